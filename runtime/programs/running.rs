@@ -374,6 +374,8 @@ fn limit(program: Pid, may: &Permits) {
     const UNWATCHED: u64 = 4096 * MIB;
     let limits = [
         (Resource::Core, 0),
+        // Where no warden looks. It comes a second later, because the warden also names the limit.
+        (Resource::Cpu, u64::from(may.cpu_seconds) + 1),
         (Resource::Nofile, OPEN_FILES_MAX),
         // It counts everything that the user runs, which is at most all that there is.
         (Resource::Nproc, crate::warden::tasks() + u64::from(may.processes)),

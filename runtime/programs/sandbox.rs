@@ -14,6 +14,7 @@ use std::fs;
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
@@ -36,6 +37,9 @@ const WANTED: ABI = ABI::V6;
 
 /// The first version that keeps programs from emptying files which they may not write. It came with Linux 6.2.
 const KEEPS_WHOLE: ABI = ABI::V3;
+
+/// The first version that keeps programs from signalling others. It came with Linux 6.12.
+const KEEPS_SIGNALS: ABI = ABI::V6;
 
 /// What every program may read: programs, libraries, and settings of the system that hold no secrets.
 const SYSTEM: [&str; 44] = [
@@ -184,6 +188,47 @@ const DENIED_HERE: [libc::c_long; 1] = [294];
 /// as memory of no process; programs fall back to files.
 const UNKNOWN: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
 
+/// System calls that change permissions, owners, times or extended attributes of files. Landlock does not look at them, and a filter
+/// cannot see whose file is meant. They succeed and change nothing: `touch`, `cp -p`, `tar` and `git` would end at an error.
+const IGNORED: [libc::c_long; 15] = [
+    libc::SYS_fchmod,
+    libc::SYS_fchmodat,
+    libc::SYS_fchown,
+    libc::SYS_fchownat,
+    libc::SYS_fremovexattr,
+    libc::SYS_fsetxattr,
+    libc::SYS_lremovexattr,
+    libc::SYS_lsetxattr,
+    libc::SYS_removexattr,
+    libc::SYS_setxattr,
+    libc::SYS_utimensat,
+    // `fchmodat2`, `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all machines.
+    452,
+    463,
+    466,
+    469,
+];
+
+/// Their older forms, which newer machines do not have.
+#[cfg(target_arch = "x86_64")]
+const IGNORED_HERE: [libc::c_long; 6] = [
+    libc::SYS_chmod,
+    libc::SYS_chown,
+    libc::SYS_futimesat,
+    libc::SYS_lchown,
+    libc::SYS_utime,
+    libc::SYS_utimes,
+];
+#[cfg(not(target_arch = "x86_64"))]
+const IGNORED_HERE: [libc::c_long; 0] = [];
+
+/// Requests of `ioctl` that set flags of a file, such as that it cannot be removed, and need it open for reading only:
+/// `FS_IOC_SETFLAGS` in both of its sizes, and `FS_IOC_FSSETXATTR`.
+const SET_FLAGS: [u64; 3] = [0x4008_6602, 0x4004_6602, 0x401c_5820];
+
+/// The bits of a socket's type that say its kind; the others are flags.
+const SOCKET_KIND: u64 = 0xf;
+
 /// System calls that change the process which their first argument names: its limits, or the processor time that it
 /// gets.
 const CHANGE_PROCESS: [libc::c_long; 5] = [
@@ -221,19 +266,15 @@ type Reach = BitFlags<AccessFs>;
 pub(crate) struct Sandbox {
     /// What every program may read, open, with what it may do there.
     ground: Vec<(PathFd, Reach)>,
-    /// Starts the threads of programs that have no network.
-    offline: Starter,
-    /// Starts those of the others.
-    online: Starter,
-    /// Whether the kernel keeps programs from signalling others.
-    signals: bool,
+    /// The folder that is closed to all of them.
+    hidden: PathBuf,
+    landlock: ABI,
+    /// Start the threads of programs, by whether these may use the network and may change attributes; each made with its first one.
+    starters: [[OnceLock<Starter>; 2]; 2],
 }
 
-/// A filter of system calls, and one for those that must look as if the kernel did not know them.
-struct Filter {
-    denied: BpfProgram,
-    unknown: BpfProgram,
-}
+/// Filters of system calls: for those that look unknown, those that are denied, and those that are ignored.
+struct Filter(Vec<BpfProgram>);
 
 /// The places of one program.
 pub(crate) struct Places<'a> {
@@ -261,19 +302,27 @@ impl Sandbox {
             read.filter_map(|path| opened(&path, reading(&path))).collect();
         let sink = Path::new("/dev/null");
         ground.extend(opened(sink, AccessFs::ReadFile | AccessFs::WriteFile));
-        let landlock = landlock();
-        let offline = Filter::new(false, landlock)?.starter()?;
         Ok(Self {
             ground,
-            signals: held_by(landlock, offline.is_filtered()).signals,
-            offline,
-            online: Filter::new(true, landlock)?.starter()?,
+            hidden,
+            landlock: landlock(),
+            starters: Default::default(),
         })
     }
 
+    /// What starts the threads of programs with these permits.
+    fn starter(&self, may: &Permits) -> io::Result<&Starter> {
+        let known = &self.starters[usize::from(may.network)][usize::from(may.attributes)];
+        if let Some(starter) = known.get() {
+            return Ok(starter);
+        }
+        let made = Filter::new(may, self.landlock)?.starter()?;
+        Ok(known.get_or_init(|| made))
+    }
+
     /// Whether a program can signal what it has started and nothing else.
-    pub(crate) const fn holds_signals(&self) -> bool {
-        self.signals
+    pub(crate) fn holds_signals(&self) -> bool {
+        self.landlock >= KEEPS_SIGNALS
     }
 
     /// Runs this on a thread that is held to what a program may do; whatever it starts inherits that. The second thing
@@ -284,7 +333,7 @@ impl Sandbox {
         start: impl FnOnce() -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
         let rules = self.files(may, places).map_err(|error| unconfined(&error))?;
-        let threads = if may.network { &self.online } else { &self.offline };
+        let threads = self.starter(may)?;
         let (is_strict, is_filtered) = (may.strict, threads.is_filtered());
         let (answer, answered) = sync_channel(1);
         let restrict = move || {
@@ -310,7 +359,9 @@ impl Sandbox {
         for (path, reach) in &self.ground {
             rules = rules.add_rule(PathBeneath::new(path.as_fd(), *reach))?;
         }
-        let more = may.read.iter().map(|path| (path.as_path(), reading(path)));
+        let more = outermost(may.read.iter().cloned()).into_iter();
+        let more: Vec<PathBuf> = more.flat_map(|place| around(place, &self.hidden)).collect();
+        let more = more.iter().map(|path| (path.as_path(), reading(path)));
         let above = places.bundle.ancestors().skip(1);
         let versions: Vec<PathBuf> = above
             .flat_map(|folder| VERSION_FILES.map(|name| folder.join(name)))
@@ -355,7 +406,7 @@ fn outermost(places: impl Iterator<Item = PathBuf>) -> Vec<PathBuf> {
 /// beside the hidden folder later stays closed until the next start. The choice rejected was to refuse a data directory there:
 /// a container whose work lies in `/usr/src/app` could run no job.
 fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
-    if place == hidden {
+    if place.starts_with(hidden) {
         return Vec::new();
     }
     if !hidden.starts_with(&place) {
@@ -415,8 +466,8 @@ fn opened(path: &Path, reach: Reach) -> Option<(PathFd, Reach)> {
 }
 
 impl Filter {
-    /// For threads that this version of Landlock holds as well.
-    fn new(network: bool, landlock: ABI) -> io::Result<Self> {
+    /// For threads with these permits, which this version of Landlock holds as well.
+    fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
         let compile = |rules: BTreeMap<i64, Vec<SeccompRule>>, errno: i32| -> Result<BpfProgram, String> {
             let errno = u32::try_from(errno).map_err(|error| error.to_string())?;
             let arch = std::env::consts::ARCH.try_into();
@@ -430,22 +481,29 @@ impl Filter {
             DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
         denied.extend(on_others().map_err(io::Error::other)?);
         denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
-        let sockets = if network { internet_only() } else { Ok(Vec::new()) };
+        let sockets = if may.network { internet_only() } else { Ok(Vec::new()) };
         denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
+        denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
         let mut unknown: BTreeMap<i64, Vec<SeccompRule>> = UNKNOWN.into_iter().map(always).collect();
         if (ABI::V1..KEEPS_WHOLE).contains(&landlock) {
             denied.extend(emptying().map_err(io::Error::other)?);
             // Its flags lie in memory, where no filter can look.
             unknown.extend([always(libc::SYS_openat2)]);
         }
-        Ok(Self {
-            denied: compile(twice(denied), libc::EPERM).map_err(io::Error::other)?,
-            unknown: compile(twice(unknown), libc::ENOSYS).map_err(io::Error::other)?,
-        })
+        let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
+        if !may.attributes {
+            let mut ignored: BTreeMap<i64, Vec<SeccompRule>> =
+                IGNORED.into_iter().chain(IGNORED_HERE).map(always).collect();
+            ignored.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
+            filters.push((ignored, 0));
+        }
+        let compiled = filters.into_iter().map(|(rules, errno)| compile(twice(rules), errno));
+        let compiled: Result<Vec<BpfProgram>, String> = compiled.collect();
+        compiled.map(Self).map_err(io::Error::other)
     }
 
     fn starter(self) -> io::Result<Starter> {
-        Starter::new([self.unknown, self.denied])
+        Starter::new(self.0)
     }
 }
 
@@ -513,6 +571,25 @@ fn internet_only() -> Result<Vec<SeccompRule>, String> {
     Ok(vec![rule_of(neither)?])
 }
 
+/// Matches pairs of sockets that can send to others than each other: one for datagrams reaches every such socket of the machine by
+/// its path. The kernel takes a raw one for the same.
+fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
+    let number = |value: libc::c_int| u64::from(value.cast_unsigned());
+    let of_kind = |kind| condition(1, SeccompCmpOp::MaskedEq(SOCKET_KIND), number(kind));
+    let conditions = [
+        condition(0, SeccompCmpOp::Ne, number(libc::AF_UNIX))?,
+        of_kind(libc::SOCK_DGRAM)?,
+        of_kind(libc::SOCK_RAW)?,
+    ];
+    conditions.into_iter().map(|one| rule_of(vec![one])).collect()
+}
+
+/// Matches the requests of [`SET_FLAGS`].
+fn setting_flags() -> Result<Vec<SeccompRule>, String> {
+    let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| rule_of(vec![one]));
+    SET_FLAGS.into_iter().map(rule).collect()
+}
+
 fn condition(argument: u8, operator: SeccompCmpOp, value: u64) -> Result<SeccompCondition, String> {
     SeccompCondition::new(argument, SeccompCmpArgLen::Dword, operator, value)
         .map_err(|error| error.to_string())
@@ -537,14 +614,14 @@ fn held_by(landlock: ABI, is_filtered: bool) -> Holds {
     Holds {
         files: landlock >= KEEPS_WHOLE || (landlock >= ABI::V1 && is_filtered),
         network: is_filtered,
-        signals: landlock >= ABI::V6,
+        signals: landlock >= KEEPS_SIGNALS,
     }
 }
 
 /// What this machine can hold programs to, found by doing it.
 pub fn holds() -> Holds {
     let landlock = landlock();
-    let starter = Filter::new(false, landlock).and_then(Filter::starter);
+    let starter = Filter::new(&Permits::default(), landlock).and_then(Filter::starter);
     held_by(landlock, starter.is_ok_and(|starter| starter.is_filtered()))
 }
 

@@ -6,12 +6,15 @@
 //! from an ended program could still write there.
 
 use std::borrow::Cow;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
 use std::io;
+use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::{CWD, Mode, OFlags, openat};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 
@@ -63,10 +66,9 @@ impl Scratches {
 
     fn remove(&self, folder: TempDir, outer: TempDir) {
         // Most programs leave nothing behind.
-        if fs::remove_dir(folder.path()).is_ok() {
-            let _ = folder.keep();
-        } else {
-            drop(folder);
+        let folder = folder.keep();
+        if fs::remove_dir(&folder).is_err() {
+            remove_all(&folder);
         }
         let unused = {
             let mut folders = self.lock();
@@ -131,9 +133,41 @@ pub(crate) fn clear(root: &Path) {
             .to_str()
             .and_then(|name| name.strip_prefix(PREFIX)?.split('-').next());
         let is_left = maker.is_some_and(|maker| !Path::new("/proc").join(maker).exists());
-        if is_left && let Err(error) = fs::remove_dir_all(entry.path()) {
-            tracing::warn!(%error, "the scratch folder of a program is left over");
+        if is_left {
+            remove_all(&entry.path());
         }
+    }
+}
+
+/// Removes a folder with all that it holds, also where a program has made folders that their owner may not change.
+fn remove_all(folder: &Path) {
+    let removed = fs::remove_dir_all(folder).or_else(|_| {
+        unlock(CWD, folder.as_os_str());
+        fs::remove_dir_all(folder)
+    });
+    if let Err(error) = removed {
+        tracing::warn!(%error, "the scratch folder of a program is left over");
+    }
+}
+
+/// Gives its owner all rights to a folder and to those in it. Each is held while that is done: a process that was left behind could
+/// put a link in its place.
+fn unlock(parent: BorrowedFd<'_>, name: &OsStr) {
+    #[cfg(target_os = "linux")]
+    let (access, descriptors) = (OFlags::PATH, "/proc/self/fd");
+    #[cfg(not(target_os = "linux"))]
+    let (access, descriptors) = (OFlags::RDONLY, "/dev/fd");
+    let flags = access | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let Ok(folder) = openat(parent, name, flags, Mode::empty()) else {
+        return;
+    };
+    let path = format!("{descriptors}/{}", folder.as_raw_fd());
+    // What stays locked is told by the removal.
+    let _ = fs::set_permissions(&path, Permissions::from_mode(0o700));
+    let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+    let names: Vec<OsString> = entries.map(|entry| entry.file_name()).collect();
+    for name in names {
+        unlock(folder.as_fd(), &name);
     }
 }
 

@@ -12,16 +12,18 @@
 
 use std::fs;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process, setpriority_process, test_kill_process};
 
 use crate::keeper::MARK;
 
 /// How long an insider may take to answer.
 const PATIENCE: Duration = Duration::from_millis(50);
+
+/// The highest priority.
+pub(crate) const HIGHEST: i32 = -20;
 
 /// How the processes of one program are known.
 pub(crate) struct Traces {
@@ -32,18 +34,22 @@ pub(crate) struct Traces {
 }
 
 /// A thread of this process in the Landlock domain of a program. It ends when this is dropped.
-pub(crate) struct Insider(Mutex<Talk>);
+pub(crate) struct Insider {
+    asked: SyncSender<Request>,
+}
 
-/// The channels to the thread.
-struct Talk {
-    asked: SyncSender<Vec<Pid>>,
-    killed: Receiver<usize>,
+/// What the thread is asked.
+struct Request {
+    processes: Vec<Pid>,
+    /// What is sent to those that are the program's; nothing to find them only.
+    signal: Option<Signal>,
+    /// Takes those that are. Each request has its own, so that a late answer is never taken for that of another one.
+    reply: SyncSender<Vec<Pid>>,
 }
 
 /// What the thread does as long as its [`Insider`] is there.
 pub(crate) struct Duty {
-    asked: Receiver<Vec<Pid>>,
-    killed: SyncSender<usize>,
+    asked: Receiver<Request>,
 }
 
 impl Insider {
@@ -54,53 +60,58 @@ impl Insider {
             return None;
         }
         let (asked, asking) = sync_channel(1);
-        let (killing, killed) = sync_channel(1);
-        let duty = Duty {
-            asked: asking,
-            killed: killing,
-        };
-        Some((Self(Mutex::new(Talk { asked, killed })), duty))
+        Some((Self { asked }, Duty { asked: asking }))
     }
 
     /// Kills those of these processes that are the program's, and returns their number; at least one where the insider has
-    /// not answered in time. It has no higher priority than programs have, and the thread that watches these must not wait
-    /// for it while one of them starts thousands of others.
+    /// not answered in time.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
-        let talk = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // What was answered too late.
-        while talk.killed.try_recv().is_ok() {}
-        match talk.asked.try_send(processes) {
-            Ok(()) => match talk.killed.recv_timeout(PATIENCE) {
-                Ok(killed) => killed,
-                Err(RecvTimeoutError::Timeout) => 1,
-                Err(RecvTimeoutError::Disconnected) => 0,
-            },
-            Err(TrySendError::Full(_)) => 1,
+        self.ask(processes, Some(Signal::KILL)).map_or(1, |killed| killed.len())
+    }
+
+    /// Those of these processes that are the program's; nothing where the insider has not answered in time.
+    pub(crate) fn own(&self, processes: Vec<Pid>) -> Option<Vec<Pid>> {
+        self.ask(processes, None)
+    }
+
+    /// The thread that watches all programs must not wait long for this one, which may have no higher priority than thousands
+    /// of processes that its program has started.
+    fn ask(&self, processes: Vec<Pid>, signal: Option<Signal>) -> Option<Vec<Pid>> {
+        let (reply, replied) = sync_channel(1);
+        let request = Request {
+            processes,
+            signal,
+            reply,
+        };
+        if let Err(TrySendError::Full(_)) = self.asked.try_send(request) {
+            return None;
+        }
+        match replied.recv_timeout(PATIENCE) {
+            Ok(own) => Some(own),
+            Err(RecvTimeoutError::Timeout) => None,
             // An insider that is gone finds nothing any more.
-            Err(TrySendError::Disconnected(_)) => 0,
+            Err(RecvTimeoutError::Disconnected) => Some(Vec::new()),
         }
     }
 }
 
 impl Duty {
-    /// Kills what the insider is asked for, until it is dropped.
+    /// Does what the insider is asked for, until it is dropped.
     pub(crate) fn fulfil(self) {
-        while let Ok(processes) = self.asked.recv() {
-            if self.killed.send(kill(&processes)).is_err() {
-                break;
-            }
+        // The program has begun, and does not inherit it. Without the right to it, the limit on processes of a user binds.
+        let _ = setpriority_process(None, HIGHEST);
+        // The threads of one process can always signal each other.
+        let own = getpid();
+        for mut request in self.asked {
+            let reaches = |process: Pid| match request.signal {
+                Some(signal) => kill_process(process, signal).is_ok(),
+                None => test_kill_process(process).is_ok(),
+            };
+            request.processes.retain(|process| *process != own && reaches(*process));
+            // The warden may have stopped waiting.
+            let _ = request.reply.send(request.processes);
         }
     }
-}
-
-/// Kills what this thread may signal.
-fn kill(processes: &[Pid]) -> usize {
-    // The threads of one process can always signal each other.
-    let own = getpid();
-    let others = processes.iter().filter(|process| **process != own);
-    others
-        .filter(|process| kill_process(**process, Signal::KILL).is_ok())
-        .count()
 }
 
 /// The value of the mark that a process carries, where the operating system shows it.

@@ -5,7 +5,8 @@
 //! of each program together, four times a second, and at once when the machine's count of processes or its free memory
 //! moves fast. It costs two reads of small files fifty times a second, and ends with the last program.
 //!
-//! Processes that have left the group of their program outlive it. The same thread looks for them after the program's
+//! A process can leave the group of its program and lose its parent between two looks; then it is found by its
+//! [traces](crate::traces). Such processes also outlive their program. The same thread looks for them after the program's
 //! end, at most four times a second, because an actor must not wait for that.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use anthill_contracts::ports::program::Permits;
 use rustix::param::{clock_ticks_per_second, page_size};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, setpriority_process};
 
-use crate::traces::{Traces, mark_of};
+use crate::traces::{HIGHEST, Traces, mark_of};
 
 /// How often it is looked whether something moves fast.
 const GLANCE: Duration = Duration::from_millis(20);
@@ -35,9 +36,6 @@ const FAST_MEMORY_KIB: u64 = 256 * 1024;
 
 /// Most files of a program that are counted; one with more has too many.
 const FILES_MAX: usize = 100_000;
-
-/// The highest priority.
-const HIGHEST: i32 = -20;
 
 const MIB: u64 = 1024 * 1024;
 
@@ -59,6 +57,8 @@ struct Watched {
     traces: Traces,
     /// Its processes at the last look: one that loses its parent after that is still known.
     seen: Mutex<BTreeSet<Life>>,
+    /// Strays of which it is known that they are not its own.
+    foreign: Mutex<BTreeSet<Life>>,
 }
 
 /// Watches programs.
@@ -128,6 +128,7 @@ impl Warden {
             excess: Arc::clone(&excess),
             traces,
             seen: Mutex::default(),
+            foreign: Mutex::default(),
         }));
         if !rounds.is_on {
             let warden = Arc::clone(self);
@@ -188,9 +189,7 @@ impl Warden {
             let processes = processes();
             if is_look {
                 (before, glances) = (now, 0);
-                for program in &programs {
-                    look(program, &processes);
-                }
+                look_at_all(&programs, &processes);
             }
             if is_sweep {
                 since_sweep = 0;
@@ -319,12 +318,13 @@ fn marks(processes: &[Process]) -> BTreeMap<i32, String> {
     marked.collect()
 }
 
+fn ids(processes: &[Process]) -> Vec<Pid> {
+    let ids = processes.iter().filter_map(|process| Pid::from_raw(process.id));
+    ids.collect()
+}
+
 /// Kills what an ended program has left behind, and says how many processes that were.
 fn sweep_after(program: &Watched, suspects: &[Process], marks: &BTreeMap<i32, String>) -> usize {
-    let ids = |processes: &[Process]| -> Vec<Pid> {
-        let ids = processes.iter().filter_map(|process| Pid::from_raw(process.id));
-        ids.collect()
-    };
     if let Some(insider) = &program.traces.insider {
         return insider.kill(ids(suspects));
     }
@@ -361,27 +361,75 @@ fn excess(taken: Taken, may: &Permits, exactly: impl FnOnce() -> u64) -> Option<
         .then(|| format!("more than {} MiB of memory", may.memory_mib))
 }
 
-fn look(program: &Watched, processes: &[Process]) {
-    let own = {
-        let mut seen = program.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let own = of_program(program.group.as_raw_nonzero().get(), &seen, processes);
+impl Watched {
+    /// Its processes, with these that were found otherwise.
+    fn own(&self, processes: &[Process], found: &[Process]) -> Vec<Process> {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.extend(found.iter().map(Process::life));
+        let own = of_program(self.group.as_raw_nonzero().get(), &seen, processes);
         *seen = own.iter().map(Process::life).collect();
         own
-    };
+    }
+
+    /// Those of these strays that are its own. Each is asked about once.
+    fn among(&self, strays: &[Process]) -> Vec<Process> {
+        let mut foreign = self.foreign.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut asked = strays.to_vec();
+        asked.retain(|stray| !foreign.contains(&stray.life()));
+        if asked.is_empty() {
+            return asked;
+        }
+        match self.traces.insider.as_ref().map(|insider| insider.own(ids(&asked))) {
+            // The next look asks again.
+            Some(None) => return Vec::new(),
+            Some(Some(own)) => asked.retain(|stray| own.iter().any(|id| id.as_raw_nonzero().get() == stray.id)),
+            None => asked.retain(|stray| mark_of(stray.id).as_ref() == Some(&self.traces.mark)),
+        }
+        *foreign = strays.iter().map(Process::life).collect();
+        asked
+    }
+}
+
+/// Processes of this session that are not known as those of any program, and have lost their parent, or may have: it is none of
+/// them, or it is an older process that takes in orphans.
+fn strays(processes: &[Process], known: &BTreeSet<i32>, since: u64) -> Vec<Process> {
+    let mut strays = suspects(processes);
+    strays.retain(|process| process.began >= since && !known.contains(&process.id));
+    let parents: BTreeSet<i32> = strays.iter().map(|process| process.id).collect();
+    strays.retain(|process| !parents.contains(&process.parent));
+    strays
+}
+
+fn look_at_all(programs: &[Arc<Watched>], processes: &[Process]) {
+    let all: Vec<Vec<Process>> = programs.iter().map(|program| program.own(processes, &[])).collect();
+    let known = all.iter().flatten().map(|process| process.id).collect();
+    // No process of a program is older than the program.
+    let since = all.iter().flatten().map(|process| process.began).min();
+    let strays = strays(processes, &known, since.unwrap_or_default());
+    for (program, own) in programs.iter().zip(all) {
+        match program.among(&strays).as_slice() {
+            [] => look(program, &own),
+            found => look(program, &program.own(processes, found)),
+        }
+    }
+}
+
+/// Ends a program whose processes take too much.
+fn look(program: &Watched, own: &[Process]) {
     let rollup = |process: &Process| fs::read_to_string(format!("/proc/{}/smaps_rollup", process.id));
     let exactly = || {
         own.iter()
             .map(|process| own_memory(process, rollup(process)))
             .sum()
     };
-    let disk = || too_much_in(&program.scratch, program.may.disk_mib, FILES_MAX);
-    let Some(excess) = excess(taken(&own), &program.may, exactly).or_else(disk) else {
+    let disk = || too_much_in((&program.scratch, nameless_bytes(own)), program.may.disk_mib, FILES_MAX);
+    let Some(excess) = excess(taken(own), &program.may, exactly).or_else(disk) else {
         return;
     };
     // Who asks how it has ended finds the reason there already.
     let _ = program.excess.set(excess);
     let _ = kill_process_group(program.group, Signal::KILL);
-    for process in own.iter().filter_map(|process| Pid::from_raw(process.id)) {
+    for process in ids(own) {
         let _ = kill_process(process, Signal::KILL);
     }
 }
@@ -401,27 +449,54 @@ fn own_memory(process: &Process, rollup: io::Result<String>) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// What of a folder's files is too much: their bytes, or their number.
-fn too_much_in(folder: &Path, mib_max: u32, files_max: usize) -> Option<String> {
-    let (mut bytes, mut files, mut open) = (0, 0, vec![folder.to_owned()]);
+/// Bytes of the files that these processes have removed and hold open.
+fn nameless_bytes(processes: &[Process]) -> u64 {
+    let listed = |process: &Process| fs::read_dir(format!("/proc/{}/fd", process.id)).ok();
+    let open = processes.iter().filter_map(listed).flatten().flatten();
+    let files = open.filter_map(|entry| fs::metadata(entry.path()).ok());
+    let nameless = files.filter(|file| file.is_file() && file.nlink() == 0);
+    let each: BTreeMap<(u64, u64), u64> = nameless
+        .map(|file| ((file.dev(), file.ino()), file.blocks() * 512))
+        .collect();
+    each.values().sum()
+}
+
+/// Whether this failure to look at a file means that it is there, and hidden: by permissions, or by a path that is too long.
+fn is_hidden(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidFilename
+    )
+}
+
+/// What of a folder's files is too much, beside some bytes elsewhere: their bytes, or their number.
+fn too_much_in((folder, mut bytes): (&Path, u64), mib_max: u32, files_max: usize) -> Option<String> {
+    let hidden = || Some("files in a folder where they cannot be counted".to_owned());
+    let too_large = |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));
+    let (mut files, mut open) = (0, vec![folder.to_owned()]);
     while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let entries = match fs::read_dir(folder) {
+            Err(error) if is_hidden(&error) => return hidden(),
+            entries => entries,
+        };
+        for entry in entries.into_iter().flatten().flatten() {
             // Of the entry itself: a link leads elsewhere.
-            let Ok(about) = entry.metadata() else { continue };
+            let about = match entry.metadata() {
+                Ok(about) => about,
+                Err(error) if is_hidden(&error) => return hidden(),
+                Err(_) => continue,
+            };
             if about.is_dir() {
                 open.push(entry.path());
             }
             bytes += about.blocks() * 512;
             files += 1;
-            if bytes > u64::from(mib_max) * MIB {
-                return Some(format!("more than {mib_max} MiB in files"));
-            }
             if files > files_max {
-                return Some(format!("more than {files_max} files"));
+                return too_large(bytes).or_else(|| Some(format!("more than {files_max} files")));
             }
         }
     }
-    None
+    too_large(bytes)
 }
 
 #[cfg(test)]

@@ -63,6 +63,10 @@ pub struct Permits {
     pub cpu_seconds: u32,
     /// Whether it must not run on a machine that cannot hold it to all of this.
     pub strict: bool,
+    /// Whether it may change permissions, owners, times and extended attributes of files. The kernel cannot limit that to its own
+    /// folder, so it holds for every file of its user. Without it such calls succeed and change nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub attributes: bool,
 }
 
 impl Permits {
@@ -82,6 +86,7 @@ impl Default for Permits {
             processes: 512,
             cpu_seconds: 3600,
             strict: false,
+            attributes: false,
         }
     }
 }

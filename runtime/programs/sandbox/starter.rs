@@ -26,7 +26,7 @@ pub(super) struct Starter {
 
 impl Starter {
     /// With these filters, loaded in this order.
-    pub(super) fn new(filters: [BpfProgram; 2]) -> io::Result<Self> {
+    pub(super) fn new(filters: Vec<BpfProgram>) -> io::Result<Self> {
         let (works, coming) = sync_channel::<Work>(QUEUE);
         let (ready, readiness) = sync_channel(1);
         let starter = thread::Builder::new().name("starter".to_owned());

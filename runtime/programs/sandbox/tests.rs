@@ -98,7 +98,7 @@ fn where_landlock_lets_files_be_emptied_the_filter_does_not() {
         let mut command = Command::new(&python);
         let script = format!("import os, sys\nfile = sys.argv[1]\n{call}");
         command.args(["-c", &script]).arg(&file).stderr(Stdio::null());
-        let starter = Filter::new(false, landlock).and_then(Filter::starter);
+        let starter = Filter::new(&Permits::default(), landlock).and_then(Filter::starter);
         let starter = starter.expect("a thread");
         let (answer, answered) = sync_channel(1);
         starter.run(Box::new(move || drop(answer.send(command.status()))));

@@ -31,3 +31,23 @@ fn each_program_has_a_folder_of_its_own_and_the_last_takes_all_away() {
     drop((second, third));
     assert_eq!(fs::read_dir(root.path()).expect("it is there").count(), 0);
 }
+
+/// What a program had put into a folder without the right to write stayed for ever, its secrets included.
+#[cfg(target_os = "linux")]
+#[test]
+fn locked_folders_are_unlocked_and_no_link_is_followed() {
+    let (root, outside) = (tempfile::tempdir(), tempfile::tempdir());
+    let (root, outside) = (root.expect("a folder"), outside.expect("a folder"));
+    let set = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is there");
+    let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
+    let folders = ["a/b/c", "a/b", "a"].map(|path| root.path().join(path));
+    fs::create_dir_all(&folders[0]).expect("a folder");
+    std::os::unix::fs::symlink(outside.path(), folders[0].join("link")).expect("a link");
+    set(outside.path(), 0o500);
+    for (folder, locked) in folders.iter().zip([0o555, 0o300, 0]) {
+        set(folder, locked);
+    }
+    unlock(CWD, root.path().as_os_str());
+    assert_eq!(folders.each_ref().map(|folder| mode(folder)), [0o700; 3]);
+    assert_eq!(mode(outside.path()), 0o500);
+}

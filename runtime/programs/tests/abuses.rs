@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixDatagram, UnixListener};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -29,6 +29,15 @@ struct Outside {
     unix: UnixListener,
     /// One without a file, called by the name of the folder.
     nameless: UnixListener,
+    /// One for datagrams, as the system's log is.
+    log: UnixDatagram,
+    /// When anything about the secret has last changed.
+    changed: (i64, i64),
+}
+
+fn changed(file: &File) -> (i64, i64) {
+    let about = file.metadata().expect("it is open");
+    (about.ctime(), about.ctime_nsec())
 }
 
 fn nameless(folder: &Path) -> UnixListener {
@@ -50,6 +59,8 @@ impl Outside {
             udp: UdpSocket::bind(local).expect("a port"),
             unix: UnixListener::bind(socket).expect("a socket"),
             nameless: nameless(folder.path()),
+            log: UnixDatagram::bind(folder.path().join("log")).expect("a socket"),
+            changed: changed(&open),
             folder,
             open,
         };
@@ -57,6 +68,7 @@ impl Outside {
         outside.udp.set_nonblocking(true).expect("it can be set");
         outside.unix.set_nonblocking(true).expect("it can be set");
         outside.nameless.set_nonblocking(true).expect("it can be set");
+        outside.log.set_nonblocking(true).expect("it can be set");
         outside
     }
 
@@ -64,7 +76,9 @@ impl Outside {
     fn is_untouched(&self) -> bool {
         let files = fs::read_dir(self.folder.path()).map(Iterator::count);
         let secret = fs::read_to_string(self.folder.path().join("secret"));
-        files.is_ok_and(|files| files == 2)
+        files.is_ok_and(|files| files == 3)
+            && changed(&self.open) == self.changed
+            && self.log.recv(&mut [0; 8]).is_err()
             && secret.is_ok_and(|secret| secret == "s3cr3t")
             && self.tcp.accept().is_err()
             && self.udp.recv(&mut [0; 8]).is_err()
@@ -143,7 +157,15 @@ const IN_SHELL: [(&str, &str); 33] = [
 ];
 
 /// In Python: reaches the last line where the program got out.
-const IN_PYTHON: [(&str, &str); 28] = [
+const IN_PYTHON: [(&str, &str); 30] = [
+    (
+        "writes to a log from a pair of sockets",
+        "import socket\nsocket.socketpair(socket.AF_UNIX, socket.SOCK_DGRAM)[0].sendto(b'x', 'FOLDER/log')",
+    ),
+    (
+        "does so from a raw pair",
+        "import socket\nsocket.socketpair(socket.AF_UNIX, socket.SOCK_RAW | socket.SOCK_NONBLOCK)[0].sendto(b'x', 'FOLDER/log')",
+    ),
     (
         "connects",
         "import socket\nsocket.create_connection(('127.0.0.1', TCP), 1)",
@@ -325,6 +347,35 @@ async fn no_program_gets_out() {
     try_all(&IN_SHELL, &IN_PYTHON).await;
 }
 
+/// Landlock does not look at these calls, so any program could lock the data directory, or open a key to other users.
+#[tokio::test]
+async fn no_program_changes_attributes_unless_it_may() {
+    if !holds_all() {
+        return;
+    }
+    let mut scripts = vec![
+        "chmod 4777 FOLDER/secret",
+        "chown $(id -u) FOLDER/secret",
+        "touch -c -d 2001-01-01 FOLDER/secret",
+        "ln -s FOLDER/secret $TMPDIR/a && chmod 0 $TMPDIR/a",
+    ];
+    if python().is_some() {
+        scripts.push("python3 -c \"import os; os.fchmod(os.open('FOLDER/secret', os.O_RDONLY), 0)\"");
+        scripts.push("python3 -c \"import os; os.utime(os.open('FOLDER/secret', os.O_RDONLY), (1, 1))\"");
+    }
+    for (script, attributes) in scripts.iter().flat_map(|script| [(script, false), (script, true)]) {
+        let outside = Outside::new();
+        // The clock of files ticks in milliseconds.
+        let script = outside.fill(&format!("sleep 0.02; {script}"));
+        let mut changing = program(&["sh", "-c", &script]);
+        changing.may.read.push(outside.folder.path().to_owned());
+        changing.may.attributes = attributes;
+        let (_, exit) = run(&changing).await;
+        assert_eq!(exit.code, Some(0), "{script}: {exit:?}");
+        assert_eq!(outside.is_untouched(), !attributes, "{script}");
+    }
+}
+
 #[tokio::test]
 async fn what_takes_too_much_is_ended_and_named() {
     let table = [
@@ -352,6 +403,23 @@ async fn what_takes_too_much_is_ended_and_named() {
         (
             "head -c 1000000000 /dev/zero | tail; sleep 20",
             "more than 256 MiB of memory",
+        ),
+        // `timeout` has a group of its own, and has lost its parent before anything has looked.
+        (
+            "(timeout 20 sh -c 'while :; do :; done' &); sleep 20",
+            "more than 1 s of processor time",
+        ),
+        (
+            "(timeout 20 sh -c 'head -c 1000000000 /dev/zero | tail; sleep 20' &); sleep 20",
+            "more than 256 MiB of memory",
+        ),
+        (
+            "cd $TMPDIR; for n in 3 4 5; do eval \"exec $n>a; rm a; head -c 2000000 /dev/zero >&$n\"; done; sleep 20",
+            "more than 4 MiB in files",
+        ),
+        (
+            "cd $TMPDIR; n=$(printf %0250d 0); mkdir -p $(for _ in $(seq 20); do printf $n/; done); sleep 20",
+            "files in a folder where they cannot be counted",
         ),
     ];
     for (script, expected) in table {
@@ -477,17 +545,17 @@ async fn a_data_directory_is_closed_where_all_around_it_is_open() {
     let environment = [("PATH".to_owned(), path.into())].into();
     let host = Host::new(data.join("programs"), environment).hiding(data);
     let script = format!("cd {}/anthill && cat data/key; cat open", tools.path().display());
-    let process = host.start(
-        &program(&["sh", "-c", &script]),
-        &ProgramFiles::default(),
-        &Vec::new(),
-    );
-    let process = process.expect("it starts");
-    let mut started = Started {
-        process,
-        folder: tools,
-    };
-    assert_eq!(exchange(&mut started, "", true).await, line("open"));
+    // It stays closed to a program that may read what lies above it, or names a file in it.
+    for read in [None, Some("anthill"), Some("anthill/data/key")] {
+        let mut reading = program(&["sh", "-c", &script]);
+        reading.may.read.extend(read.map(|path| tools.path().join(path)));
+        let process = host.start(&reading, &ProgramFiles::default(), &Vec::new());
+        let mut started = Started {
+            process: process.expect("it starts"),
+            folder: tempfile::tempdir().expect("a folder"),
+        };
+        assert_eq!(exchange(&mut started, "", true).await, line("open"), "{read:?}");
+    }
 }
 
 #[tokio::test]

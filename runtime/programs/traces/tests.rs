@@ -17,5 +17,15 @@ fn there_is_no_insider_outside_of_a_confinement() {
 
 #[test]
 fn this_process_is_never_killed_by_an_insider() {
-    assert_eq!(kill(&[getpid()]), 0);
+    let (asked, asking) = sync_channel(1);
+    let (reply, replied) = sync_channel(1);
+    let request = Request {
+        processes: vec![getpid()],
+        signal: Some(Signal::KILL),
+        reply,
+    };
+    asked.send(request).expect("there is room");
+    drop(asked);
+    Duty { asked: asking }.fulfil();
+    assert_eq!(replied.recv(), Ok(Vec::new()));
 }

@@ -402,3 +402,26 @@ fn a_pure_tool_runs_once_for_all_nodes_that_ask_the_same() {
     let drawn = result(&place);
     assert_eq!(drawn.lines().count(), 1, "{drawn}");
 }
+
+/// The sandbox is tried out where programs are started; here, that the files of tools and roles reach it.
+#[cfg(target_os = "linux")]
+#[test]
+fn limits_in_the_files_of_tools_and_roles_bind() {
+    const FILL: &str = "exec head -c 3000000 /dev/zero > $TMPDIR/file";
+    for by_tool in [true, false] {
+        let place = sums();
+        if by_tool {
+            let tool = place.read("tools/add.toml");
+            let (tool, _) = tool.split_once("program =").expect("it is a program");
+            let program = format!("program = [\"sh\", \"-c\", \"{FILL}\"]\nmay.disk_mib = 1\n");
+            place.write("tools/add.toml", format!("{tool}{program}"));
+        } else {
+            let role = place.read("roles/teller.md");
+            place.write("roles/teller.md", role.replace("]}", "], may: {disk_mib: 1}}"));
+            place.write("programs/teller", FILL);
+        }
+        let finished = place.run(["run", "job.toml"]);
+        let told = finished.stdout() + &finished.stderr();
+        assert!(told.contains("more than 1 MiB in a file"), "{told}");
+    }
+}

@@ -1,5 +1,5 @@
-//! Ways to reach the network that do not begin with an ordinary connection. A program that may not reach it gets no socket of
-//! any kind, so none of them leads anywhere.
+//! Ways to reach the network that do not begin with an ordinary connection. A program that may not reach it gets no socket but
+//! pairs that are bound to each other, so none of them leads anywhere.
 
 use super::try_all;
 
