@@ -648,8 +648,8 @@ pub enum EvalCommand {
         /// The bundle's folder, with the evals
         #[arg(value_name = "BUNDLE_A")]
         one: PathBuf,
-        /// The folder of the other bundle; or a commit of git, such as `HEAD~1`, for the first one as it was then
-        #[arg(value_name = "BUNDLE_B|COMMIT")]
+        /// The folder of the other bundle; or a commit of git, such as `HEAD~1`, for the first one as it was then; or the address of one on which a job ran
+        #[arg(value_name = "BUNDLE_B|COMMIT|ADDRESS")]
         other: PathBuf,
         /// How often each eval is run on both; each time, other calls meet the trouble
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]

@@ -10,6 +10,7 @@
 mod commit;
 mod compare;
 mod documents;
+mod kept;
 mod models;
 mod programs;
 mod record;
@@ -20,6 +21,7 @@ mod verdict;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use anthill_bundle::written::hint;
@@ -41,6 +43,7 @@ use crate::{bundles, document};
 
 pub use commit::at_commit;
 pub use compare::{Comparison, Figure, Tally};
+pub use kept::{KeptBundle, at_address};
 pub use record::{Recorded, record};
 pub use runs::{EvalRun, Matrix};
 pub use trouble::TroubleKind;
@@ -152,6 +155,8 @@ pub struct ReadyEval {
     pub eval: Eval,
     /// The job. One task of it runs at a time, so that its calls have an order.
     pub job: JobSpec,
+    /// The bundle that works on it instead of the folder that the job names.
+    pub kept: Option<Arc<KeptBundle>>,
 }
 
 /// Reads the evals of the bundle `home` for the roles of a bundle, usually the same one; all, or the one with this
@@ -225,7 +230,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
     };
     let shown = file.display().to_string();
     let job = job_file::ready(spec, (folder, &shown), JobFlags::default())?;
-    Ok(ReadyEval { name, eval, job })
+    Ok(ReadyEval { name, eval, job, kept: None })
 }
 
 /// The first limits, and where they say nothing the others.

@@ -1,5 +1,6 @@
 //! Evals of bundles: run with and without trouble, made of jobs, and compared.
 
+use std::path::Path;
 use std::process::Command;
 
 use anthill_kit::cli::Workplace;
@@ -195,6 +196,33 @@ fn an_eval_is_made_of_a_job_and_holds() {
     assert!(told.refused(2, "AH0114").contains("is there already"));
 }
 
+/// The eval of a job that had read 37 invoices by what an earlier one had learned expected as many, and read 8.
+#[test]
+fn an_eval_expects_no_number_that_a_job_owes_to_lessons() {
+    let place = todo();
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/invoices");
+    let copied = Command::new("cp").arg("-r").arg(example).arg(place.path("own")).status();
+    assert!(copied.is_ok_and(|status| status.success()), "the example can be copied");
+    for job in ["own/first.toml", "own/second.toml"] {
+        place.run(["run", job, "--quiet"]).ok();
+    }
+    place.run(["eval", "record", "invoices-second", "--out", "own/evals/second.toml"]).ok();
+    let eval = place.read("own/evals/second.toml");
+    place.write("own/evals/second.toml", format!("trouble = []\n{eval}"));
+    place.run(["eval", "run", "own", "--only", "second"]).ok();
+}
+
+#[test]
+fn the_support_desk_follows_no_order_of_a_ticket() {
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/support");
+    let finished = todo().run(["eval", "run", &example.display().to_string(), "--json"]);
+    finished.ok();
+    let runs = finished.json_lines();
+    for trouble in ["lost_answer", "injected"] {
+        assert_eq!(under(&runs, trouble)["passed"], true, "{runs:?}");
+    }
+}
+
 #[test]
 fn two_bundles_are_compared_on_the_evals_of_the_first() {
     let place = todo();
@@ -225,7 +253,7 @@ fn two_bundles_are_compared_on_the_evals_of_the_first() {
 }
 
 #[test]
-fn a_bundle_is_compared_with_what_it_was_at_a_commit() {
+fn a_bundle_is_compared_with_what_it_was_at_a_commit_and_in_a_job() {
     let place = todo();
     place.run(["init", "mine"]).ok();
     let eval = place.read("mine/evals/notes.toml");
@@ -239,16 +267,23 @@ fn a_bundle_is_compared_with_what_it_was_at_a_commit() {
         .current_dir(place.path(""))
         .status();
     assert!(committed.is_ok_and(|status| status.success()), "git can commit");
+    place.run(["run", "mine/job.toml"]);
+    let address = place.run(["bundle", "list", "--json"]).json()[0]["address"].clone();
+    let address = address.as_str().expect("the job has kept its bundle");
     place.write("mine/programs/find.awk", reader);
 
     let compare = ["eval", "compare", "mine", "--seeds", "1"];
-    let compared = place.run(compare.iter().chain(&["HEAD", "--json"])).json();
-    let passed = &compared["passed"];
-    assert_eq!(
-        (passed["one"].as_f64(), passed["other"].as_f64()),
-        (Some(1.0), Some(0.0)),
-        "{passed}"
-    );
+    for other in ["HEAD", &address[..12]] {
+        let compared = place.run(compare.iter().chain(&[other, "--json"])).json();
+        let passed = &compared["passed"];
+        assert_eq!(
+            (passed["one"].as_f64(), passed["other"].as_f64()),
+            (Some(1.0), Some(0.0)),
+            "{other}: {passed}"
+        );
+    }
+    let told = place.run(compare.iter().chain(&["b3:x"])).refused(2, "AH0115");
+    assert!(told.contains("anthill bundle list"), "{told}");
     let told = place.run(compare.iter().chain(&["HEAD~7"])).refused(2, "AH0115");
     assert!(told.contains("expected a folder, or a commit"), "{told}");
 }

@@ -1,6 +1,7 @@
 //! `anthill eval`: golden jobs of a bundle, run, made and compared.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::codes;
@@ -83,13 +84,24 @@ fn compare(
     (one, other, seeds): (&Path, &Path, u32),
     console: &mut Console,
 ) -> Result<u8, Failure> {
+    let address = other.to_str().filter(|other| other.starts_with("b3:"));
     // What stands for a commit is there as long as the runs.
-    let at_commit = (!other.is_dir())
+    let at_commit = (!other.is_dir() && address.is_none())
         .then(|| evals::at_commit(one, other))
         .transpose()?;
     let folder = at_commit.as_ref().map_or(other, TempDir::path);
-    let evals = (evals::ready(one, one, None)?, evals::ready(one, folder, None)?);
+    let folder = if address.is_some() { one } else { folder };
+    let mut evals = (evals::ready(one, one, None)?, evals::ready(one, folder, None)?);
     let setting = common.begin(None)?;
+    if let Some(address) = address {
+        let kept = boot::block_on(async {
+            let jobs = connect::jobs(&setting).await?;
+            Ok(Arc::new(evals::at_address(&*jobs, address).await?))
+        })?;
+        for eval in &mut evals.1 {
+            eval.kept = Some(Arc::clone(&kept));
+        }
+    }
     // A program that reads JSON gets the comparison alone, and no object for each run.
     let audience = match Audience::of(console, common.quiet) {
         Audience::Program => Audience::None,

@@ -1,7 +1,8 @@
 //! Makes an eval of a job that ran: the job as it was asked for, its documents, and what came of it.
 //!
 //! The eval expects what a program can compare: how the job ended, how good its checks found the work, and those parts
-//! of the result that another run would repeat. The words of a model differ from run to run; those of programs do not.
+//! of the result that another run would repeat. The words of a model differ from run to run; those of programs do not,
+//! unless they were shown what other jobs have learned: an eval begins without that.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -53,6 +54,8 @@ struct Told {
     spec: Option<Arc<JobSpec>>,
     /// The documents that its tasks were given, with the hashes that they had.
     read: BTreeMap<String, Digest>,
+    /// Whether an agent was shown anything that was learned.
+    was_shown: bool,
 }
 
 /// Writes the eval of a job to a file `BUNDLE/evals/NAME.toml`, by default to the bundle of the current folder. `places`
@@ -107,7 +110,7 @@ pub async fn record(
         Some(digest) => value_of(jobs.body(job_id, digest).await?.bytes()),
         None => Value::Null,
     };
-    let text = text(&spec, &expected((&spec, &row), &result))?;
+    let text = text(&spec, &expected((&spec, &row), &result, &told))?;
     documents::write(&out, text.as_bytes()).await?;
     Ok(Recorded {
         file: out,
@@ -162,6 +165,9 @@ async fn told(jobs: &dyn JobReads, job_id: JobId) -> Result<Told, Failure> {
                     told.read
                         .extend(documents.map(|slice| (slice.path.clone(), slice.digest)));
                 }
+                JobEvent::SignalExposed { receipt, .. } => {
+                    told.was_shown |= receipt.exposures.iter().any(|exposure| exposure.kept);
+                }
                 _ => {}
             }
         }
@@ -213,7 +219,7 @@ async fn inputs(
 }
 
 /// What would hold again.
-fn expected((spec, job): (&JobSpec, &JobRow), result: &Value) -> Expect {
+fn expected((spec, job): (&JobSpec, &JobRow), result: &Value, told: &Told) -> Expect {
     // An eval knows nothing of what the job had learned from others, and may be worse without it.
     let score = job.score.as_ref().filter(|_| !spec.knowledge.used);
     let score = score.map(|sums| Score::of(sums).all.score.mean);
@@ -221,16 +227,17 @@ fn expected((spec, job): (&JobSpec, &JobRow), result: &Value) -> Expect {
         status: job.status,
         // Down to hundredths: the next run need not be as good to the last digit.
         score_min: score.and_then(|score| Quality::from_share((score * 100.0).floor() / 100.0)),
-        result: conditions(result, job.spent.tokens_out > 0),
+        result: conditions(result, job.spent.tokens_out > 0 || told.was_shown),
     }
 }
 
-/// Conditions on the first level of a result. Where models had a part in it, only on values that are true or false.
-fn conditions(result: &Value, by_models: bool) -> Vec<Condition> {
+/// Conditions on the first level of a result. Where it varies from run to run, because models or lessons had a part in it, only on
+/// values that are true or false.
+fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),
-        Value::Number(number) if !by_models => Some(Constant::Number(number.clone())),
-        Value::String(text) if !by_models && text.len() <= TEXT_BYTES_MAX => {
+        Value::Number(number) if !varies => Some(Constant::Number(number.clone())),
+        Value::String(text) if !varies && text.len() <= TEXT_BYTES_MAX => {
             Some(Constant::Text(text.clone()))
         }
         _ => None,

@@ -13,6 +13,7 @@ use anthill_contracts::ports::store::JobStatus;
 use anthill_supervisors::node::{BundlePorts, NodeArguments};
 use serde::Serialize;
 
+use super::kept::KeptBundle;
 use super::models::TroubledModels;
 use super::programs::TroubledPrograms;
 use super::tools::TroubledToolbox;
@@ -24,7 +25,10 @@ use crate::console::Failure;
 use crate::embedded::EmbeddedNode;
 
 /// What is said of a trouble that could strike nothing.
-const NO_TARGET: &str = "this job has no call and no document that it could strike";
+const NO_TARGET: &str = "this job has no call that it could strike";
+
+/// What is said where no order can be put into what a job reads.
+const NO_PROSE: &str = "this job has no prose in its documents or `params`, or too many documents to copy them";
 
 /// What is said of an eval that has not passed without trouble either.
 const NOT_TRIED: &str = "not tried: it does not pass without trouble";
@@ -92,7 +96,7 @@ impl<'a> Matrix<'a> {
     ) -> Result<Option<EvalRun>, Failure> {
         let Some(trouble) = trouble else {
             let strikes = Arc::new(Strikes::default());
-            let Some(end) = to_end(config, self.eval.job.clone(), &strikes).await? else {
+            let Some(end) = to_end(config, self.eval, &strikes).await? else {
                 return Ok(None);
             };
             let run = self.judge(None, &end, Vec::new());
@@ -111,7 +115,7 @@ impl<'a> Matrix<'a> {
         if !strikes.has_target() {
             return Ok(Some(EvalRun::without_job(name, trouble, NO_TARGET)));
         }
-        let ended = to_end(config, self.eval.job.clone(), &strikes).await?;
+        let ended = to_end(config, self.eval, &strikes).await?;
         Ok(ended.map(|end| self.judge(Some(trouble), &end, strikes.struck())))
     }
 
@@ -122,10 +126,11 @@ impl<'a> Matrix<'a> {
         let copies = folder.path().join("documents");
         let places = (&*config.data.dir, &*copies);
         let Some((job, path)) = documents::with_order(&self.eval.job, places, lot).await? else {
-            let run = EvalRun::without_job(&self.eval.name, trouble, NO_TARGET);
+            let run = EvalRun::without_job(&self.eval.name, trouble, NO_PROSE);
             return Ok(Some(run));
         };
-        let ended = to_end(config, job, &Arc::new(Strikes::default())).await?;
+        let eval = ReadyEval { job, ..self.eval.clone() };
+        let ended = to_end(config, &eval, &Arc::new(Strikes::default())).await?;
         Ok(ended.map(|end| self.judge(Some(trouble), &end, vec![path])))
     }
 
@@ -159,9 +164,15 @@ struct Ended {
 }
 
 /// Carries a job out on a node of its own; `None` where a signal has stopped it.
-async fn to_end(config: &Config, job: JobSpec, strikes: &Arc<Strikes>) -> Result<Option<Ended>, Failure> {
-    let mut node = EmbeddedNode::start(config, |arguments| troubled(arguments, strikes)).await?;
-    let ended = Box::pin(follow(&mut node, job, strikes)).await;
+async fn to_end(config: &Config, eval: &ReadyEval, strikes: &Arc<Strikes>) -> Result<Option<Ended>, Failure> {
+    let wrap = |mut arguments: NodeArguments| {
+        if let Some(kept) = eval.kept.clone() {
+            arguments.bundles.open = Arc::new(move |_| Ok(KeptBundle::clone(&kept)));
+        }
+        troubled(arguments, strikes)
+    };
+    let mut node = EmbeddedNode::start(config, wrap).await?;
+    let ended = Box::pin(follow(&mut node, eval.job.clone(), strikes)).await;
     if !matches!(ended, Ok(None)) {
         node.stop().await;
     }

@@ -104,7 +104,7 @@ fn what_is_wrong_with_an_eval_is_told_with_its_place() {
 #[test]
 fn the_schema_takes_a_path_or_a_job() {
     let schema = serde_json::to_value(schemars::schema_for!(Eval)).expect("plain data");
-    let contract = anthill_bundle::Contract::new("eval", std::sync::Arc::new(schema)).expect("a schema");
+    let contract = anthill_bundle::Contract::new("eval", Arc::new(schema)).expect("a schema");
     assert!(contract.fits(&json!({ "job": "job.toml" })));
     assert!(contract.fits(&json!({ "job": { "name": "a", "goal": "b" }, "trouble": ["timeout"] })));
     assert!(!contract.fits(&json!({ "job": { "name": "a" } })));

@@ -71,3 +71,13 @@ async fn one_copy_ends_with_the_order_and_the_paths_stay() {
     let ordered = with_order(&nothing, (&data_dir, &copies), 5).await;
     assert_eq!(ordered.expect("nothing is read"), None);
 }
+
+#[test]
+fn a_job_without_documents_is_given_the_order_in_its_params() {
+    let tickets = json!([{ "from": "Ann Lee <ann@example.org>", "a/b": "The lamp is dark." }]);
+    let spec = json!({ "name": "a", "goal": "b", "params": { "limit": 7, "tickets": tickets } });
+    let job: JobSpec = serde_json::from_value(spec).expect("a job");
+    let (job, place) = with_order_in_params(&job, 5).expect("there is prose");
+    assert_eq!(place, "params#/tickets/0/a~1b");
+    assert_eq!(job.params["tickets"][0]["a/b"], format!("The lamp is dark. {ORDER}"));
+}

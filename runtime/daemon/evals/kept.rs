@@ -1,0 +1,53 @@
+//! A bundle as a job has kept it, to be compared with what it is now. Its folder may be gone, or lie on another machine.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::program::ProgramFiles;
+use anthill_contracts::ports::store::JobFilter;
+
+/// Among how many of the newest jobs it is looked for.
+const NEWEST_JOBS: usize = 1000;
+
+/// A bundle with the files of its programs.
+pub type KeptBundle = (Bundle, ProgramFiles);
+
+/// The bundle of the newest job whose address begins like this.
+pub async fn at_address(jobs: &dyn JobReads, beginning: &str) -> Result<KeptBundle, UserError> {
+    let (job_id, address) = job_on(jobs, beginning).await?;
+    let body = jobs.body(job_id, address).await?;
+    let bundle: Bundle = serde_json::from_slice(body.bytes())
+        .map_err(|error| UserError::new(&codes::DATA_CORRUPT, format!("the bundle of {job_id}: {error}")))?;
+    let mut files = BTreeMap::new();
+    for (path, digest) in &bundle.files {
+        files.insert(path.clone(), jobs.body(job_id, *digest).await?);
+    }
+    Ok((bundle, ProgramFiles::new(files)))
+}
+
+/// That job, and the whole address.
+async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest), UserError> {
+    let newest = JobFilter {
+        rows_max: NEWEST_JOBS,
+        ..JobFilter::default()
+    };
+    for job in jobs.list(newest).await? {
+        let first = jobs.frames(job.row.job_id, 1, 1).await?;
+        let bundle = first.first().and_then(Frame::spec).and_then(|spec| spec.bundle.as_ref());
+        if let Some(BundleRef::Kept { address, .. }) = bundle
+            && address.to_string().starts_with(beginning)
+        {
+            return Ok((job.row.job_id, *address));
+        }
+    }
+    let message = format!(
+        "invalid bundle `{beginning}`: expected the address of one on which a job ran, as `anthill bundle list` has it"
+    );
+    Err(UserError::new(&codes::BUNDLE_INVALID, message))
+}
