@@ -74,6 +74,8 @@ pub enum AgentEvent {
     Reserve(Reservation),
     /// Its request for this step is about to go out to the model. It waits until that is on record.
     Asks(StepId),
+    /// In this step it claims the work of this name, and waits for the answer.
+    Claims(StepId, String),
     /// It has taken a step.
     StepTaken {
         /// The step with what it cost.
@@ -137,7 +139,7 @@ impl AgentEvent {
     /// Whether the agent says nothing after this, and stops.
     pub const fn is_final(&self) -> bool {
         match self {
-            Self::Reserve(_) | Self::Asks(_) | Self::StepTaken { .. } => false,
+            Self::Reserve(_) | Self::Asks(_) | Self::Claims(..) | Self::StepTaken { .. } => false,
             Self::Posted { .. }
             | Self::Reviewed { .. }
             | Self::Merged(_)
@@ -159,6 +161,8 @@ pub enum AgentCommand {
     Refused(StepId, Dimension),
     /// That the model is asked for the step is durable, and so it may be.
     MayAsk(StepId),
+    /// Whether what it has claimed in the step is its own; who holds that is durable.
+    Claimed(StepId, bool),
     /// The step is durable.
     Durable(StepId),
 }

@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod answer;
 pub mod blackboard;
+pub mod claims;
 pub mod executor;
 pub mod gate;
 pub mod guards;

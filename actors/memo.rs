@@ -5,7 +5,7 @@
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::bundle::{CheckSpec, EVERY_TOOL, RoleInput, RoleSpec, Run};
+use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInput, RoleSpec, Run};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
@@ -47,6 +47,10 @@ pub fn memo_key(
     }
     if !role.spec.tools.is_empty() && matches!(input, MemoInput::Item(_)) {
         // What its tools have shown it of other documents stands in no key.
+        return None;
+    }
+    if role.spec.tools.iter().any(|tool| tool == CLAIM_TOOL) {
+        // What it did depends on what others had claimed, and work that is taken over would claim nothing.
         return None;
     }
     let own_tools = own_tools(roles, role)?;

@@ -345,10 +345,7 @@ impl AgentState {
         };
         match running.machine.granted(step_id) {
             Some(Action::Ask(request)) => self.take_ask(step_id, request),
-            Some(Action::Run(call, call_id)) => {
-                self.take_tool(step_id, (call, call_id));
-                Ok(())
-            }
+            Some(Action::Run(call, call_id)) => self.take_tool(step_id, (call, call_id)),
             None => Ok(()),
         }
     }

@@ -10,6 +10,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::request::KeptRequest;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
@@ -31,7 +32,7 @@ use super::{AgentArguments, Answer, Composed, POST_ARTIFACT, Prepared, transcrip
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
 use crate::gate::BrokenOff;
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
-use crate::{metrics, stall};
+use crate::{claims, metrics, stall};
 
 /// What a tool call costs, whatever comes of it. One that only reads is a search step beside.
 const TOOL_COST: Amount = Amount {
@@ -164,6 +165,9 @@ impl AgentState {
                 }
                 return Ok(None);
             }
+            AgentCommand::Claimed(step_id, is_won) => {
+                return self.on_tool_ended(step_id, Arc::new(claims::output(is_won)));
+            }
             AgentCommand::Granted(step_id) if runs_program => {
                 return self.on_program_granted(step_id).map(|()| None);
             }
@@ -294,10 +298,7 @@ impl AgentState {
                 Err(failure) => self.say_last(AgentEvent::Failed { failure }),
             },
             LoopStep::Take(step_id, Action::Ask(request)) => self.take_ask(step_id, request),
-            LoopStep::Take(step_id, Action::Run(call, call_id)) => {
-                self.take_tool(step_id, (call, call_id));
-                Ok(())
-            }
+            LoopStep::Take(step_id, Action::Run(call, call_id)) => self.take_tool(step_id, (call, call_id)),
             LoopStep::Record(taken) => self.record(*taken),
             LoopStep::Conclude(answer) => {
                 self.conclude(answer);
@@ -419,7 +420,16 @@ impl AgentState {
         Ok(())
     }
 
-    pub(super) fn take_tool(&mut self, step_id: StepId, (call, call_id): (Arc<ToolCall>, ToolCallId)) {
+    pub(super) fn take_tool(&mut self, step_id: StepId, (call, call_id): (Arc<ToolCall>, ToolCallId)) -> Result<(), ActorProcessingErr> {
+        let mut refusal = self.refusal(&call.tool);
+        // A job that began with a tool of its own by this name goes on with it.
+        let own = self.arguments.ports.roles.own_tools();
+        if refusal.is_none() && call.tool == CLAIM_TOOL && !own.tools.contains_key(CLAIM_TOOL) {
+            match claims::name_of(&call) {
+                Ok(name) => return self.say(AgentEvent::Claims(step_id, name)),
+                Err(invalid) => refusal = Some(invalid),
+            }
+        }
         let task_id = self.arguments.key.task_id;
         let ports = self.arguments.ports.clone();
         let context = ToolContext {
@@ -432,7 +442,6 @@ impl AgentState {
             needs_whole: matches!(self.stage, Stage::Running(_)),
             span: Some(self.trace().step(step_id)),
         };
-        let refusal = self.refusal(&call.tool);
         let craft = Arc::clone(&self.arguments.craft);
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
         let origin = Arc::clone(&self.arguments.origin);
@@ -455,6 +464,7 @@ impl AgentState {
             }
         };
         self.spawn(span, running);
+        Ok(())
     }
 
     /// Refuses a call of a tool that this agent was not offered: its role does not list it, or it is held back while work is

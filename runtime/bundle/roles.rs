@@ -8,7 +8,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::bundle::{
-    Bundle, EVERY_TOOL, JSON, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
+    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
 };
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
 use anthill_contracts::job::task::ReasonCode;
@@ -95,9 +95,10 @@ impl ReadyRole {
     /// The tools that it may call, of those that there are.
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
-        there
-            .iter()
-            .filter(move |tool| names.iter().any(|name| *name == tool.name || name == EVERY_TOOL))
+        there.iter().filter(move |tool| {
+            let means = |name: &String| *name == tool.name || (name == EVERY_TOOL && tool.name != CLAIM_TOOL);
+            names.iter().any(means)
+        })
     }
 
     /// Why the body of an output does not fit the contract of this role; none where it does, or where a composer answers for

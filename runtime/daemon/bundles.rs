@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::{fs, io};
 
-use anthill_actors::planner;
+use anthill_actors::{claims, planner};
 use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
 use anthill_bundle::folder::{self, Files, Flaw, KNOWLEDGE, Known, MANIFEST, PROGRAMS, Reading, TOOLS};
 use anthill_bundle::join::{JOIN, Join};
@@ -176,7 +176,7 @@ fn node_tools() -> &'static [ToolSpec] {
     static SPECS: OnceLock<Vec<ToolSpec>> = OnceLock::new();
     SPECS.get_or_init(|| {
         let tools = StandardToolbox::new().specs().into_iter();
-        tools.chain([post_artifact_spec()]).collect()
+        tools.chain([post_artifact_spec(), claims::spec()]).collect()
     })
 }
 

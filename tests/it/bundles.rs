@@ -10,6 +10,7 @@ use anthill_kit::finished::Finished;
 use crate::cli::workplace;
 
 mod canaries;
+mod claims;
 mod evidence;
 pub(crate) mod invoices;
 mod natives;

@@ -22,6 +22,10 @@ use crate::ports::tool::OwnTool;
 /// What stands in [`RoleSpec::tools`] for every tool that there is.
 pub const EVERY_TOOL: &str = "*";
 
+/// The tool with which a task claims work, so that no other task of its job does it too. A role has it only where it names it: what
+/// comes of a job with claims depends on which task is first.
+pub const CLAIM_TOOL: &str = "claim";
+
 /// The contract of an output that is plain text.
 pub const TEXT: &str = "text";
 

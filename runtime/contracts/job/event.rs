@@ -318,6 +318,13 @@ pub enum JobEvent {
         /// The step.
         step_id: StepId,
     },
+    /// A task has claimed a piece of work that no other one holds. Others are refused it as long as this one stands.
+    WorkClaimed {
+        /// The task.
+        task_id: TaskId,
+        /// What the agents of the job call that work.
+        name: String,
+    },
 }
 
 /// Why a larger model takes a task over.
@@ -387,6 +394,7 @@ impl JobEvent {
             Self::TaskDegraded { .. } => "task_degraded",
             Self::StepLost { .. } => "step_lost",
             Self::StepAsked { .. } => "step_asked",
+            Self::WorkClaimed { .. } => "work_claimed",
         }
     }
 

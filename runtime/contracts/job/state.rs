@@ -22,17 +22,21 @@ use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::knowledge::recall::Cut;
-use crate::knowledge::signal::{Arm, EvidenceClass, Proposal, Receipt, TaskScore};
+use crate::knowledge::signal::{Arm, Proposal, Receipt, TaskScore};
 use crate::ports::clock::Timestamp;
-use crate::ports::store::{JobScore, JobStatus};
+use crate::ports::store::JobStatus;
 
+pub use claims::Claims;
 pub use nodes::{NodeStanding, NodeState};
 pub use questions::{Question, Questions};
+pub use scores::Scores;
 pub use tasks::Tasks;
 pub use tiers::RefusedTier;
 
+mod claims;
 mod nodes;
 mod questions;
+mod scores;
 mod tasks;
 mod tiers;
 
@@ -98,6 +102,9 @@ pub struct JobState {
     /// What it has met, where it has paused with the reason `held`.
     #[serde(default)]
     pub obstacle: Option<Box<Obstacle>>,
+    /// What tasks have claimed.
+    #[serde(default)]
+    pub claims: Claims,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -283,6 +290,7 @@ impl JobState {
             until: None,
             questions: Questions::default(),
             obstacle: None,
+            claims: Claims::default(),
         }
     }
 
@@ -363,6 +371,7 @@ impl JobState {
                 });
             }
             JobEvent::InputsChanged { paths } => self.set_aside.extend(paths.iter().cloned()),
+            JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
             // What is set aside and what is allowed stands in the lead's ledger.
             JobEvent::BudgetReserved { .. }
             | JobEvent::BudgetReleased { .. }
@@ -921,49 +930,6 @@ impl JobState {
     }
 }
 
-/// The scores of one job so far.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Scores {
-    /// Documents with known answers.
-    answered: BTreeSet<String>,
-    by_answers: JobScore,
-    by_checks: JobScore,
-}
-
-impl Scores {
-    /// The score of the job, where any of its tasks has one.
-    pub fn of_job(&self) -> Option<&JobScore> {
-        let all = [&self.by_answers, &self.by_checks];
-        all.into_iter().find(|score| score.tasks() > 0)
-    }
-
-    /// Notes which documents of the job have known answers.
-    pub(super) fn begin(&mut self, spec: &JobSpec) {
-        let known = spec
-            .review
-            .answers
-            .iter()
-            .filter(|answer| !answer.quotes.is_empty());
-        self.answered = known.map(|answer| answer.document.clone()).collect();
-    }
-
-    /// Who judges the work of a task.
-    fn class_of(&self, task: &TaskState) -> EvidenceClass {
-        if task.path().is_some_and(|path| self.answered.contains(path)) {
-            EvidenceClass::Test
-        } else {
-            EvidenceClass::Verifier
-        }
-    }
-
-    const fn sum_of(&mut self, class: EvidenceClass) -> &mut JobScore {
-        match class {
-            EvidenceClass::Test => &mut self.by_answers,
-            _ => &mut self.by_checks,
-        }
-    }
-}
-
 impl JobState {
     /// Sets the score of a task in place of an earlier one. Nothing is said of a task without work: one that reads no
     /// document and has posted no version.
@@ -972,7 +938,7 @@ impl JobState {
         let is_judged = task.has_posted || task.path().is_some();
         let score = score_milli.filter(|_| is_judged).map(|score_milli| TaskScore {
             score_milli,
-            class: self.scores.class_of(task),
+            class: self.scores.class_of(task.path()),
             arm: task.arm,
         });
         self.set_score(position, score);
@@ -980,7 +946,7 @@ impl JobState {
 
     /// Sets the score that work had where it was done. One by answers that this job does not know is left out.
     pub(super) fn take_over(&mut self, position: usize, score: TaskScore) {
-        let class = self.scores.class_of(&self.tasks[position]);
+        let class = self.scores.class_of(self.tasks[position].path());
         self.set_score(position, Some(score).filter(|score| score.class == class));
     }
 

@@ -245,6 +245,10 @@ pub fn events() -> Vec<JobEvent> {
         task_id: reader(0),
         step_id: StepId::derive(reader(0), 0),
     });
+    events.push(JobEvent::WorkClaimed {
+        task_id: reader(0),
+        name: "the cellar".to_owned(),
+    });
     events
 }
 

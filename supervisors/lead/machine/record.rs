@@ -238,6 +238,17 @@ impl Record {
         self.hold(LeadStep::Tell(from, AgentCommand::MayAsk(step_id)));
     }
 
+    /// Gives the work of this name to an agent's task unless another one holds it, and says which once that is on record.
+    pub(super) fn claim(&mut self, from: AgentKey, step_id: StepId, name: String) {
+        let holder = self.job.claims.holder(&name, &self.job.tasks);
+        let task_id = from.task_id;
+        if holder.is_none() {
+            self.emit(JobEvent::WorkClaimed { task_id, name });
+        }
+        let is_won = holder.is_none_or(|holder| holder == task_id);
+        self.hold(LeadStep::Tell(from, AgentCommand::Claimed(step_id, is_won)));
+    }
+
     /// Books what calls of models may have cost that were made for one task, or for any, and whose end no agent will tell.
     pub(super) fn book_lost(&mut self, of: Option<TaskId>) {
         let ledger = &self.job.ledger;

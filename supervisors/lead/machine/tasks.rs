@@ -172,6 +172,7 @@ impl<B: Bugs> Lead<B> {
             // Agents that are about to be stopped ask nothing more.
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
+            AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
             AgentEvent::StepTaken { step, bodies, next } => {
                 if self.on_step_taken(from, *step, bodies)
                     && let Some(wanted) = next

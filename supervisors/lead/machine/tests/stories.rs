@@ -412,6 +412,47 @@ fn only_what_a_model_was_asked_for_is_spent_whatever_ends_its_agent() {
     }
 }
 
+#[test]
+fn claimed_work_has_one_holder_until_that_one_fails() {
+    let claim = |told: &mut Told, id: &str, name: &str| {
+        // After a crash or a restart it is another attempt.
+        let attempt = told.lead.job().tasks[&worker(id).task_id].attempt;
+        let from = AgentKey { attempt, ..worker(id) };
+        let step_id = StepId::derive(from.task_id, 0);
+        told.report(from, AgentEvent::Claims(step_id, name.to_owned()));
+        match told.steps.last() {
+            Some(LeadStep::Tell(to, AgentCommand::Claimed(_, is_won))) if *to == from => *is_won,
+            last => panic!("{id} is not answered: {last:?}"),
+        }
+    };
+    let mut told = Told::over(&[]);
+    told.begin(Limits::default(), None);
+    let nodes = ["one", "two"].map(|id| PlanNode {
+        optional: true,
+        ..node(id, NodeKind::Agent, &[])
+    });
+    told.hear(templated(nodes.into()));
+    assert!(claim(&mut told, "one", "roof"));
+    assert!(!claim(&mut told, "two", "roof"));
+    assert!(claim(&mut told, "two", "cellar"));
+
+    let mut told = Told::over(&told.events);
+    told.begin(Limits::default(), None);
+    assert!(!claim(&mut told, "two", "roof"), "the next lead knows");
+    assert!(claim(&mut told, "one", "roof"), "its holder may ask again");
+    let failure = AgentFailure {
+        reason: ReasonCode::ProgramFailed,
+        detail: String::new(),
+        concerns_job: false,
+    };
+    let from = AgentKey {
+        attempt: 2,
+        ..worker("one")
+    };
+    told.report(from, AgentEvent::Failed { failure });
+    assert!(claim(&mut told, "two", "roof"), "it was given back");
+}
+
 /// The calls of a job whose tokens were used up were let end; one never did, and the wall time meant nothing any more.
 #[test]
 fn the_wall_stops_calls_that_were_let_end() {

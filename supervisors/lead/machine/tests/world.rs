@@ -522,6 +522,7 @@ impl World {
                 };
                 self.report(key, AgentEvent::Failed { failure });
             }
+            AgentCommand::Claimed(..) => unreachable!("no agent of this world claims work"),
             AgentCommand::Durable(step_id) => {
                 if !self.durable_steps.contains(&step_id) {
                     self.told_early.push(format!("{step_id} was called durable"));

@@ -1,0 +1,22 @@
+//! What can be claimed.
+
+use serde_json::Value;
+
+use super::*;
+
+#[test]
+fn a_name_is_a_text_up_to_the_bound() {
+    let check = |args: Value, expected: bool| {
+        let call = ToolCall {
+            call: String::new(),
+            tool: CLAIM_TOOL.to_owned(),
+            args,
+        };
+        assert_eq!(name_of(&call).is_ok(), expected, "{}", call.args);
+    };
+    check(json!({ "name": "x".repeat(NAME_BYTES_MAX) }), true);
+    check(json!({ "name": "x".repeat(NAME_BYTES_MAX + 1) }), false);
+    check(json!({ "name": "" }), false);
+    check(json!({ "name": 7 }), false);
+    check(json!("x"), false);
+}
