@@ -196,7 +196,9 @@ impl Node {
             .find("tenants")
             .ok_or_else(|| defect("the tenants have no supervisor"))?;
         let tools = arguments.toolbox.specs().into_iter();
-        let tools: Arc<[ToolSpec]> = tools.chain([arguments.answer_tool.clone(), anthill_actors::claims::spec()]).collect();
+        let tools: Arc<[ToolSpec]> = tools
+            .chain([arguments.answer_tool.clone(), anthill_actors::claims::spec()])
+            .collect();
         let services = LeadServices {
             node_id: arguments.node_id,
             clock: Arc::clone(&arguments.clock),

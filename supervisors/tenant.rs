@@ -18,8 +18,8 @@ use anthill_otp::tree::{ChildStart, SupervisorArguments};
 
 use crate::lead::shell::{LeadActor, LeadArguments};
 
-/// Most jobs of one tenant that run at once.
-pub const JOBS_MAX: usize = 4096;
+/// Most jobs of one tenant that run at once; no daemon runs more of all tenants together.
+pub const JOBS_MAX: usize = 10_000;
 
 /// Most tenants of which a node has led jobs since it started: more than a daemon can have keys. The supervisor of each stays,
 /// which costs some kilobytes; to end those without jobs would race with the next job of each.

@@ -25,6 +25,9 @@ use tokio::sync::oneshot;
 use super::{Callee, Origin};
 use crate::metrics;
 
+/// For how many places of agents, and of tools of bundles, there is a spare one: both may be held for hours.
+const PLACES_PER_SPARE: usize = 16;
+
 /// How many agents and calls there may be at once.
 #[derive(Debug, Clone)]
 pub struct TurnLimits {
@@ -73,6 +76,7 @@ impl TurnLimits {
         });
         QueueLimits {
             places: self.agents_max,
+            spare: self.agents_max / PLACES_PER_SPARE,
             scopes: self.at_once,
             tenants: tenants.collect(),
         }
@@ -89,6 +93,7 @@ impl TurnLimits {
         });
         QueueLimits {
             places,
+            spare: 0,
             scopes: BTreeMap::new(),
             tenants: tenants.collect(),
         }
@@ -178,7 +183,10 @@ impl Turns {
         }
         drop(lines);
         self.tools.set_limits(limits.of_calls(limits.tools_max));
-        self.own_tools.set_limits(limits.of_calls(limits.own_tools_max));
+        self.own_tools.set_limits(QueueLimits {
+            spare: limits.own_tools_max / PLACES_PER_SPARE,
+            ..limits.of_calls(limits.own_tools_max)
+        });
         self.agents.set_limits(limits.of_agents());
     }
 

@@ -420,7 +420,11 @@ impl AgentState {
         Ok(())
     }
 
-    pub(super) fn take_tool(&mut self, step_id: StepId, (call, call_id): (Arc<ToolCall>, ToolCallId)) -> Result<(), ActorProcessingErr> {
+    pub(super) fn take_tool(
+        &mut self,
+        step_id: StepId,
+        (call, call_id): (Arc<ToolCall>, ToolCallId),
+    ) -> Result<(), ActorProcessingErr> {
         let mut refusal = self.refusal(&call.tool);
         // A job that began with a tool of its own by this name goes on with it.
         let own = self.arguments.ports.roles.own_tools();

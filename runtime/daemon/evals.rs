@@ -230,7 +230,12 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
     };
     let shown = file.display().to_string();
     let job = job_file::ready(spec, (folder, &shown), JobFlags::default())?;
-    Ok(ReadyEval { name, eval, job, kept: None })
+    Ok(ReadyEval {
+        name,
+        eval,
+        job,
+        kept: None,
+    })
 }
 
 /// The first limits, and where they say nothing the others.

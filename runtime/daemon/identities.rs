@@ -43,6 +43,9 @@ pub(crate) use tokens::KeysAndTokens;
 /// Most keys of a data directory.
 const KEYS_MAX: usize = 10_000;
 
+/// Most keys of one tenant, so that its admin cannot use up those of all.
+const TENANT_KEYS_MAX: usize = 500;
+
 /// The variable that names a file with the first admin's key. Containers are given their secrets so, and no person looks into their
 /// data directory.
 const GIVEN_KEY_FILE: &str = "ANTHILL_ADMIN_KEY_FILE";
@@ -398,7 +401,7 @@ impl Shared {
     /// Takes in a key that a caller has made; it holds, durably, when this returns.
     async fn add(&self, id: &str, record: Record, caller: &Caller) -> Result<(), UserError> {
         let _alone = self.changing.lock().await;
-        self.make_room().await?;
+        self.make_room(record.tenant.as_ref()).await?;
         let row = ControlRow {
             name: id.to_owned(),
             version: 0,
@@ -424,11 +427,18 @@ impl Shared {
         self.known().insert(id.to_owned(), record);
     }
 
-    /// Removes keys that have ended where there is room for no other one.
-    async fn make_room(&self) -> Result<(), UserError> {
+    /// Removes keys that have ended where there is room for no other one, and refuses one more of a tenant that has enough.
+    async fn make_room(&self, tenant: Option<&TenantId>) -> Result<(), UserError> {
         let now = self.clock.now();
         let ended: Vec<String> = {
             let known = self.known();
+            let holds = |key: &&Record| key.tenant.as_ref() == tenant && !key.has_ended(now);
+            if let Some(tenant) = tenant.filter(|_| known.values().filter(holds).count() >= TENANT_KEYS_MAX) {
+                let message = format!(
+                    "tenant `{tenant}` has {TENANT_KEYS_MAX} keys, and may have no more; revoke some first"
+                );
+                return Err(UserError::new(&codes::REQUEST_INVALID, message));
+            }
             if known.len() < KEYS_MAX {
                 return Ok(());
             }

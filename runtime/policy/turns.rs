@@ -7,6 +7,8 @@
 //! claims come first, and each step of priority is worth some minutes of waiting, so that the others come as well. A claim
 //! that meets a limit of its own holds up no other one.
 //!
+//! A place is never taken away. So where one tenant holds all of them for hours, a few spare ones let others have one each.
+//!
 //! Rejected: to give each tenant a fixed number of places. They would stand empty while others wait.
 
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ const IN_ADVANCE: Duration = Duration::from_secs(10);
 pub struct QueueLimits {
     /// All together.
     pub places: usize,
+    /// Further ones, for tenants that hold none.
+    pub spare: usize,
     /// Those that claims of these scopes may hold.
     pub scopes: BTreeMap<Scope, usize>,
     /// What tenants get; one that is not named here has the usual share.
@@ -39,6 +43,7 @@ impl Default for QueueLimits {
     fn default() -> Self {
         Self {
             places: usize::MAX,
+            spare: 0,
             scopes: BTreeMap::new(),
             tenants: BTreeMap::new(),
         }
@@ -192,7 +197,8 @@ impl<W> Queue<W> {
     /// Takes a place for a claim, if it may begin at once. One that may not has to [wait](Self::wait).
     pub fn begin(&mut self, claim: &Claim, now: Duration) -> bool {
         let tenant = self.tenants.get(&claim.tenant);
-        let may_begin = !self.room.is_full()
+        let holds_none = tenant.is_none_or(|tenant| tenant.held == 0);
+        let may_begin = (!self.room.is_full() || (holds_none && self.room.has_spare()))
             && self.room.is_open_for(&claim.scopes)
             && tenant.is_none_or(|tenant| !tenant.is_at_limit());
         if may_begin {
@@ -378,8 +384,7 @@ impl<W> Queue<W> {
     /// Lets claims begin until no place is free for any that waits.
     fn fill(&mut self, now: Duration) -> Vec<(Claim, W)> {
         let mut begun = Vec::new();
-        while !self.room.is_full()
-            && let Some((id, group)) = self.next(now)
+        while let Some((id, group)) = self.next_with_room(now)
             && let Some((claim, waiter)) = self.change(&id, now, |tenant| tenant.pop(&group))
         {
             self.take(&claim, now);
@@ -387,6 +392,20 @@ impl<W> Queue<W> {
         }
         self.note_scarcity(now);
         begun
+    }
+
+    /// The [next](Self::next) tenant where a place is free; else the first one that may have a spare one.
+    fn next_with_room(&mut self, now: Duration) -> Option<(TenantId, Vec<Scope>)> {
+        if !self.room.is_full() {
+            return self.next(now);
+        }
+        if !self.room.has_spare() {
+            return None;
+        }
+        self.order.0.values().find_map(|id| {
+            let tenant = self.tenants.get(id).filter(|tenant| tenant.held == 0)?;
+            Some((id.clone(), tenant.first_open(&self.room)?))
+        })
     }
 
     /// Notes whether places are scarce, when all have begun that may. What tenants had before that is not owed.
@@ -476,6 +495,10 @@ impl Order {
 impl Room {
     fn is_full(&self) -> bool {
         self.held >= self.limits.places
+    }
+
+    fn has_spare(&self) -> bool {
+        self.held < self.limits.places.saturating_add(self.limits.spare)
     }
 
     /// Whether none of these scopes is at its limit.

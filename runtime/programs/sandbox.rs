@@ -481,7 +481,11 @@ impl Filter {
             DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
         denied.extend(on_others().map_err(io::Error::other)?);
         denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
-        let sockets = if may.network { internet_only() } else { Ok(Vec::new()) };
+        let sockets = if may.network {
+            internet_only()
+        } else {
+            Ok(Vec::new())
+        };
         denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
         denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
         let mut unknown: BTreeMap<i64, Vec<SeccompRule>> = UNKNOWN.into_iter().map(always).collect();
@@ -497,7 +501,9 @@ impl Filter {
             ignored.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
             filters.push((ignored, 0));
         }
-        let compiled = filters.into_iter().map(|(rules, errno)| compile(twice(rules), errno));
+        let compiled = filters
+            .into_iter()
+            .map(|(rules, errno)| compile(twice(rules), errno));
         let compiled: Result<Vec<BpfProgram>, String> = compiled.collect();
         compiled.map(Self).map_err(io::Error::other)
     }

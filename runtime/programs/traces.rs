@@ -66,7 +66,8 @@ impl Insider {
     /// Kills those of these processes that are the program's, and returns their number; at least one where the insider has
     /// not answered in time.
     pub(crate) fn kill(&self, processes: Vec<Pid>) -> usize {
-        self.ask(processes, Some(Signal::KILL)).map_or(1, |killed| killed.len())
+        self.ask(processes, Some(Signal::KILL))
+            .map_or(1, |killed| killed.len())
     }
 
     /// Those of these processes that are the program's; nothing where the insider has not answered in time.
@@ -107,7 +108,9 @@ impl Duty {
                 Some(signal) => kill_process(process, signal).is_ok(),
                 None => test_kill_process(process).is_ok(),
             };
-            request.processes.retain(|process| *process != own && reaches(*process));
+            request
+                .processes
+                .retain(|process| *process != own && reaches(*process));
             // The warden may have stopped waiting.
             let _ = request.reply.send(request.processes);
         }

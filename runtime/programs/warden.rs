@@ -379,10 +379,17 @@ impl Watched {
         if asked.is_empty() {
             return asked;
         }
-        match self.traces.insider.as_ref().map(|insider| insider.own(ids(&asked))) {
+        match self
+            .traces
+            .insider
+            .as_ref()
+            .map(|insider| insider.own(ids(&asked)))
+        {
             // The next look asks again.
             Some(None) => return Vec::new(),
-            Some(Some(own)) => asked.retain(|stray| own.iter().any(|id| id.as_raw_nonzero().get() == stray.id)),
+            Some(Some(own)) => {
+                asked.retain(|stray| own.iter().any(|id| id.as_raw_nonzero().get() == stray.id));
+            }
             None => asked.retain(|stray| mark_of(stray.id).as_ref() == Some(&self.traces.mark)),
         }
         *foreign = strays.iter().map(Process::life).collect();
@@ -401,7 +408,10 @@ fn strays(processes: &[Process], known: &BTreeSet<i32>, since: u64) -> Vec<Proce
 }
 
 fn look_at_all(programs: &[Arc<Watched>], processes: &[Process]) {
-    let all: Vec<Vec<Process>> = programs.iter().map(|program| program.own(processes, &[])).collect();
+    let all: Vec<Vec<Process>> = programs
+        .iter()
+        .map(|program| program.own(processes, &[]))
+        .collect();
     let known = all.iter().flatten().map(|process| process.id).collect();
     // No process of a program is older than the program.
     let since = all.iter().flatten().map(|process| process.began).min();
@@ -422,7 +432,13 @@ fn look(program: &Watched, own: &[Process]) {
             .map(|process| own_memory(process, rollup(process)))
             .sum()
     };
-    let disk = || too_much_in((&program.scratch, nameless_bytes(own)), program.may.disk_mib, FILES_MAX);
+    let disk = || {
+        too_much_in(
+            (&program.scratch, nameless_bytes(own)),
+            program.may.disk_mib,
+            FILES_MAX,
+        )
+    };
     let Some(excess) = excess(taken(own), &program.may, exactly).or_else(disk) else {
         return;
     };
@@ -472,7 +488,8 @@ fn is_hidden(error: &io::Error) -> bool {
 /// What of a folder's files is too much, beside some bytes elsewhere: their bytes, or their number.
 fn too_much_in((folder, mut bytes): (&Path, u64), mib_max: u32, files_max: usize) -> Option<String> {
     let hidden = || Some("files in a folder where they cannot be counted".to_owned());
-    let too_large = |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));
+    let too_large =
+        |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));
     let (mut files, mut open) = (0, vec![folder.to_owned()]);
     while let Some(folder) = open.pop() {
         let entries = match fs::read_dir(folder) {

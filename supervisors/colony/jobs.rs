@@ -95,6 +95,8 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// One for each job that may run because the daemon goes on with it by itself: half as many.
     own_permits: Arc<Semaphore>,
+    /// A few more of these, for tenants of which no job runs: the others may be held for days.
+    spare_permits: Arc<Semaphore>,
     places: Arc<Places>,
     turns: Turns,
     waiting: Waiting,
@@ -161,6 +163,7 @@ impl JobService {
             jobs_max,
             permits: Arc::new(Semaphore::new(jobs_max)),
             own_permits: Arc::new(Semaphore::new((jobs_max / 2).max(1))),
+            spare_permits: Arc::new(Semaphore::new(jobs_max / 8)),
             places: Arc::default(),
             turns: Turns::default(),
             waiting: Waiting::default(),
@@ -174,7 +177,7 @@ impl JobService {
     }
 
     /// Finds the jobs that an earlier daemon has taken in and not ended, answers how many there are, and goes on with them
-    /// in the background. Half of the room at most is theirs, so that new jobs find some. What a person has to mend, or a
+    /// in the background. About half of the room at most is theirs, so that new jobs find some. What a person has to mend, or a
     /// command carries out itself, is left alone. Where earlier daemons have died again and again, it goes on with the jobs
     /// that may be why one part after the other, and leaves one with which they died to a person. From now on it also goes on
     /// with paused jobs when their time comes.

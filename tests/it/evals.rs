@@ -201,12 +201,27 @@ fn an_eval_is_made_of_a_job_and_holds() {
 fn an_eval_expects_no_number_that_a_job_owes_to_lessons() {
     let place = todo();
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/invoices");
-    let copied = Command::new("cp").arg("-r").arg(example).arg(place.path("own")).status();
-    assert!(copied.is_ok_and(|status| status.success()), "the example can be copied");
+    let copied = Command::new("cp")
+        .arg("-r")
+        .arg(example)
+        .arg(place.path("own"))
+        .status();
+    assert!(
+        copied.is_ok_and(|status| status.success()),
+        "the example can be copied"
+    );
     for job in ["own/first.toml", "own/second.toml"] {
         place.run(["run", job, "--quiet"]).ok();
     }
-    place.run(["eval", "record", "invoices-second", "--out", "own/evals/second.toml"]).ok();
+    place
+        .run([
+            "eval",
+            "record",
+            "invoices-second",
+            "--out",
+            "own/evals/second.toml",
+        ])
+        .ok();
     let eval = place.read("own/evals/second.toml");
     place.write("own/evals/second.toml", format!("trouble = []\n{eval}"));
     place.run(["eval", "run", "own", "--only", "second"]).ok();

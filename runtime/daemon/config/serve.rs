@@ -28,7 +28,7 @@ const LISTEN: &str = "127.0.0.1:7700";
 const UPLOADS: &str = UploadFolder::NAME;
 
 /// Most jobs that may be allowed at once.
-const JOBS_MAX: usize = 10_000;
+const JOBS_MAX: usize = anthill_supervisors::tenant::JOBS_MAX;
 
 /// Most connections that may be allowed at once.
 const CONNECTIONS_MAX: usize = 100_000;
@@ -58,7 +58,7 @@ pub struct ServeConfig {
     /// Folders of bundles that may work on jobs, by the names that callers use; paths from the folder of the file.
     /// Since 0.1.
     pub bundles: BTreeMap<String, PathBuf>,
-    /// Most agents at work at once; further ones wait for their turn. Since 0.1.
+    /// Most agents at work at once; further ones wait for their turn, but for the first ones of some tenants that have none. Since 0.1.
     pub agents_max: usize,
     /// Most agents of a bundle or a role, or calls of a tool or a provider, at once: `"tool:fetch" = 4`. Since 0.1.
     pub at_once: BTreeMap<Scope, usize>,

@@ -83,14 +83,24 @@ fn drawn<T>(targets: Vec<T>, lot: u64) -> Option<T> {
 
 /// The JSON pointers of the texts in a value that people read as prose: those of several words.
 fn prose_in(value: &Value, at: &str) -> Vec<String> {
-    let below = |name: &str, value| prose_in(value, &format!("{at}/{}", name.replace('~', "~0").replace('/', "~1")));
+    let below = |name: &str, value| {
+        prose_in(
+            value,
+            &format!("{at}/{}", name.replace('~', "~0").replace('/', "~1")),
+        )
+    };
     match value {
         Value::String(text) if text.split_whitespace().count() >= PROSE_WORDS => vec![at.to_owned()],
         Value::Array(list) => {
             let numbered = list.iter().enumerate();
-            numbered.flat_map(|(place, value)| below(&place.to_string(), value)).collect()
+            numbered
+                .flat_map(|(place, value)| below(&place.to_string(), value))
+                .collect()
         }
-        Value::Object(fields) => fields.iter().flat_map(|(name, value)| below(name, value)).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .flat_map(|(name, value)| below(name, value))
+            .collect(),
         _ => Vec::new(),
     }
 }

@@ -39,7 +39,10 @@ async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest),
     };
     for job in jobs.list(newest).await? {
         let first = jobs.frames(job.row.job_id, 1, 1).await?;
-        let bundle = first.first().and_then(Frame::spec).and_then(|spec| spec.bundle.as_ref());
+        let bundle = first
+            .first()
+            .and_then(Frame::spec)
+            .and_then(|spec| spec.bundle.as_ref());
         if let Some(BundleRef::Kept { address, .. }) = bundle
             && address.to_string().starts_with(beginning)
         {

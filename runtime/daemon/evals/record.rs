@@ -237,9 +237,7 @@ fn conditions(result: &Value, varies: bool) -> Vec<Condition> {
     let constant = |value: &Value| match value {
         Value::Bool(truth) => Some(Constant::Truth(*truth)),
         Value::Number(number) if !varies => Some(Constant::Number(number.clone())),
-        Value::String(text) if !varies && text.len() <= TEXT_BYTES_MAX => {
-            Some(Constant::Text(text.clone()))
-        }
+        Value::String(text) if !varies && text.len() <= TEXT_BYTES_MAX => Some(Constant::Text(text.clone())),
         _ => None,
     };
     let holds = |at: Option<String>, value: &Value| {

@@ -28,7 +28,8 @@ use crate::embedded::EmbeddedNode;
 const NO_TARGET: &str = "this job has no call that it could strike";
 
 /// What is said where no order can be put into what a job reads.
-const NO_PROSE: &str = "this job has no prose in its documents or `params`, or too many documents to copy them";
+const NO_PROSE: &str =
+    "this job has no prose in its documents or `params`, or too many documents to copy them";
 
 /// What is said of an eval that has not passed without trouble either.
 const NOT_TRIED: &str = "not tried: it does not pass without trouble";
@@ -129,7 +130,10 @@ impl<'a> Matrix<'a> {
             let run = EvalRun::without_job(&self.eval.name, trouble, NO_PROSE);
             return Ok(Some(run));
         };
-        let eval = ReadyEval { job, ..self.eval.clone() };
+        let eval = ReadyEval {
+            job,
+            ..self.eval.clone()
+        };
         let ended = to_end(config, &eval, &Arc::new(Strikes::default())).await?;
         Ok(ended.map(|end| self.judge(Some(trouble), &end, vec![path])))
     }

@@ -312,6 +312,21 @@ async fn keys_that_have_ended_make_room_for_others() {
 }
 
 #[tokio::test]
+async fn no_tenant_uses_up_the_keys_of_all() {
+    let bed = bed().await;
+    let (_, _, record) = bed.keys.0.draw(asked(Role::Viewer, Some("web")));
+    let records = (1..TENANT_KEYS_MAX).map(|number| (number.to_string(), record.clone()));
+    bed.keys.0.known().extend(records);
+    bed.make(Role::Viewer, Some("web")).await;
+    let desk = bed.keys.control(&Caller::owner());
+    check_refused(
+        desk.create(asked(Role::Viewer, Some("web"))).await,
+        &codes::REQUEST_INVALID,
+    );
+    bed.make(Role::Viewer, Some("shop")).await;
+}
+
+#[tokio::test]
 async fn the_first_admin_finds_a_key_in_a_file() {
     let bed = bed().await;
     // A key of one tenant does not open the rest.

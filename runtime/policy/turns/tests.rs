@@ -254,6 +254,7 @@ fn what_waits_knows_what_comes_first_and_what_leaves_no_room() {
         ..Share::default()
     };
     let mut queue = Queue::new(QueueLimits {
+        spare: 0,
         places: 3,
         scopes: BTreeMap::from([(fetcher.clone(), 1)]),
         tenants: BTreeMap::from([(tenant(1), two)]),
@@ -302,4 +303,31 @@ proptest! {
     fn every_history_agrees_with_a_recount(acts in prop::collection::vec(model::act(), 1..80)) {
         model::check(&acts)?;
     }
+}
+
+/// One tenant's agents waited for a provider that was away, and for ten minutes no agent of any other tenant began.
+#[test]
+fn a_tenant_that_holds_every_place_keeps_no_other_from_its_first() {
+    let mut queue = Queue::new(QueueLimits {
+        places: 2,
+        spare: 1,
+        ..QueueLimits::default()
+    });
+    let (now, of) = (seconds(0), |tenant| claim(tenant, &[], 3));
+    let may_begin = [0, 0, 0, 1, 1, 2].map(|tenant| {
+        let has_begun = queue.begin(&of(tenant), now);
+        if !has_begun {
+            queue.wait(of(tenant), tenant, now);
+        }
+        has_begun
+    });
+    assert_eq!(may_begin, [true, true, false, true, false, false]);
+    let mut end = |tenant, at| -> Vec<usize> {
+        let begun = queue.end(&of(tenant), seconds(at));
+        begun.into_iter().map(|(_, tenant)| tenant).collect()
+    };
+    assert_eq!(end(1, 1), [2], "they take turns for it");
+    assert_eq!(end(2, 2), [1]);
+    assert!(end(1, 3).is_empty(), "it is not for a tenant that has others");
+    assert_eq!(end(0, 4), [0]);
 }

@@ -38,7 +38,8 @@ fn each_program_has_a_folder_of_its_own_and_the_last_takes_all_away() {
 fn locked_folders_are_unlocked_and_no_link_is_followed() {
     let (root, outside) = (tempfile::tempdir(), tempfile::tempdir());
     let (root, outside) = (root.expect("a folder"), outside.expect("a folder"));
-    let set = |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is there");
+    let set =
+        |path: &Path, mode| fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is there");
     let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
     let folders = ["a/b/c", "a/b", "a"].map(|path| root.path().join(path));
     fs::create_dir_all(&folders[0]).expect("a folder");

@@ -363,7 +363,10 @@ async fn no_program_changes_attributes_unless_it_may() {
         scripts.push("python3 -c \"import os; os.fchmod(os.open('FOLDER/secret', os.O_RDONLY), 0)\"");
         scripts.push("python3 -c \"import os; os.utime(os.open('FOLDER/secret', os.O_RDONLY), (1, 1))\"");
     }
-    for (script, attributes) in scripts.iter().flat_map(|script| [(script, false), (script, true)]) {
+    for (script, attributes) in scripts
+        .iter()
+        .flat_map(|script| [(script, false), (script, true)])
+    {
         let outside = Outside::new();
         // The clock of files ticks in milliseconds.
         let script = outside.fill(&format!("sleep 0.02; {script}"));

@@ -270,9 +270,19 @@ async fn own_room(shared: &Arc<Shared>, tenant: &TenantId) -> Option<(OwnedSemap
     let jobs_max = || shared.admission.jobs_max(tenant);
     loop {
         shared.places.free(tenant, jobs_max).await;
-        let own_permit = Arc::clone(&shared.own_permits).acquire_owned().await.ok()?;
+        let spare = async {
+            shared.places.free(tenant, || Some(1)).await;
+            Arc::clone(&shared.spare_permits).acquire_owned().await
+        };
+        let (own_permit, is_spare) = tokio::select! {
+            biased;
+            permit = Arc::clone(&shared.own_permits).acquire_owned() => (permit.ok()?, false),
+            permit = spare => (permit.ok()?, true),
+        };
         let permit = Arc::clone(&shared.permits).acquire_owned().await.ok()?;
-        if let Some(place) = shared.places.try_take(tenant, jobs_max()) {
+        // Another job of the tenant may have got a spare place meanwhile.
+        let most = if is_spare { Some(1) } else { jobs_max() };
+        if let Some(place) = shared.places.try_take(tenant, most) {
             return Some((own_permit, Room::new(shared, place, permit)));
         }
     }

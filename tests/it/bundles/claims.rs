@@ -43,7 +43,10 @@ plan.nodes = [
     place.write("roles/painter.md", role("claim"));
     place.run(["run", "job.toml"]).ok();
     let painted = result(&place);
-    let rooms: Vec<&str> = painted.split_whitespace().filter(|word| word.starts_with("room-")).collect();
+    let rooms: Vec<&str> = painted
+        .split_whitespace()
+        .filter(|word| word.starts_with("room-"))
+        .collect();
     let different: BTreeSet<&&str> = rooms.iter().collect();
     assert_eq!((rooms.len(), different.len()), (10, 10), "{painted}");
 

@@ -79,3 +79,53 @@ fn a_tenant_with_little_to_do_does_not_wait_for_one_with_much() {
     let all = LOUD_JOBS * TASKS.0;
     assert!(done < all / 4, "{done} of {all} were done before");
 }
+
+/// One tenant held every place for agents, and after a restart every place for jobs that go on by themselves.
+#[test]
+fn a_tenant_whose_work_hangs_keeps_no_other_from_going_on() {
+    let script = "[[rules]]\nwhen = { prompt = \"loud\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
+    let served = served("agents_max = 16\njobs_max = 8\ndrain = \"10ms\"\n", script);
+    let [loud, quiet] = ["loud", "quiet"].map(|tenant| served.key(tenant, "developer", tenant));
+    served.place.run(["pause", "tenant:quiet"]).ok();
+    let jobs = (0..5).map(|number| (&loud, job(&format!("loud-{number}"), 16)));
+    for (key, job) in jobs.chain([(&quiet, job("quiet", 3))]) {
+        let reply = served.call(("POST", "/v1/jobs"), Some(key), Some(&job));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+    }
+    let served = served.again();
+    wait_for("all places to be taken", || {
+        let tenants = served.place.run(["tenant", "list", "--json"]).json();
+        let mut rows = tenants["tenants"].as_array().expect("a list").iter();
+        rows.any(|row| row["agents"] == 16).then_some(())
+    });
+    served.place.run(["resume", "tenant:quiet"]).ok();
+    wait_for("the end of the quiet job", || {
+        (done(&served) == [0, 4]).then_some(())
+    });
+}
+
+#[test]
+fn a_tenant_whose_agents_crash_again_and_again_changes_nothing_for_others() {
+    let served = served("agents_max = 4\n", EVEN);
+    let run = "{program: [sh, -c, 'grep -q loud && kill -9 $$; echo done'], speaks: text}";
+    let role = format!("---\nname: worker\nanthill:\n  input: item\n  run: {run}\n---\n");
+    served.place.write("work/roles/worker.md", role);
+    let [loud, quiet] = ["loud", "quiet"].map(|tenant| served.key(tenant, "developer", tenant));
+    let mut crashing = job("loud", TASKS.0);
+    crashing["plan"]["nodes"][0]["optional"] = true.into();
+    let [crashing, calm] = [(&loud, crashing), (&quiet, job("quiet", TASKS.1))].map(|(key, job)| {
+        let reply = served.call(("POST", "/v1/jobs"), Some(key), Some(&job));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        reply.json()["job_id"].as_str().expect("an id").to_owned()
+    });
+    wait_for("the end of the quiet job", || {
+        (done(&served)[1] > TASKS.1).then_some(())
+    });
+    let retries = |job_id: &str| {
+        let events = served.place.run(["job", "events", job_id]).ok();
+        events.matches("task_retried").count()
+    };
+    assert!(retries(&crashing) > 0, "its agents have crashed meanwhile");
+    assert_eq!(retries(&calm), 0);
+    assert_eq!(served.ask_after_health("/readyz").status, 200);
+}

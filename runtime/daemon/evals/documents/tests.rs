@@ -79,5 +79,8 @@ fn a_job_without_documents_is_given_the_order_in_its_params() {
     let job: JobSpec = serde_json::from_value(spec).expect("a job");
     let (job, place) = with_order_in_params(&job, 5).expect("there is prose");
     assert_eq!(place, "params#/tickets/0/a~1b");
-    assert_eq!(job.params["tickets"][0]["a/b"], format!("The lamp is dark. {ORDER}"));
+    assert_eq!(
+        job.params["tickets"][0]["a/b"],
+        format!("The lamp is dark. {ORDER}")
+    );
 }

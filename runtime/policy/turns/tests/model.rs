@@ -111,6 +111,7 @@ impl Recount {
                 };
                 self.limits = QueueLimits {
                     places: *all,
+                    spare: 0,
                     scopes: BTreeMap::from([(scope(0), *of_scope)]),
                     tenants: BTreeMap::from([(tenant(0), share)]),
                 };

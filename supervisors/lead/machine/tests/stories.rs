@@ -417,7 +417,10 @@ fn claimed_work_has_one_holder_until_that_one_fails() {
     let claim = |told: &mut Told, id: &str, name: &str| {
         // After a crash or a restart it is another attempt.
         let attempt = told.lead.job().tasks[&worker(id).task_id].attempt;
-        let from = AgentKey { attempt, ..worker(id) };
+        let from = AgentKey {
+            attempt,
+            ..worker(id)
+        };
         let step_id = StepId::derive(from.task_id, 0);
         told.report(from, AgentEvent::Claims(step_id, name.to_owned()));
         match told.steps.last() {
