@@ -1,8 +1,8 @@
 //! Gate: what every agent passes before it begins, and before each call of a model or a tool.
 //!
-//! Four questions are asked there, each by a part of its own: whether an operator [holds](holds) the work back, whose
-//! [turn](turns) it is, whether its tenant can [pay](accounts) for it, and whether that leaves others room on the
-//! [disk](disk). An agent that may not go on ends with the reason `held`, which pauses its job, and a daemon goes on with the
+//! Five questions are asked there, each by a part of its own: whether an operator [holds](holds) the work back, whose
+//! [turn](turns) it is, whether its tenant may use the [model](models) and can [pay](accounts) for it, and whether that leaves
+//! others room on the [disk](disk). An agent that may not go on ends with the reason `held`, which pauses its job, and a daemon goes on with the
 //! job when that has changed. So nothing waits in memory for a person or for the next day, and a restart forgets nothing.
 //! Only for its turn an agent waits here.
 //!
@@ -28,6 +28,7 @@ use anthill_contracts::ports::tool::ToolOutput;
 use disk::Disk;
 use holds::Holds;
 use levels::Levels;
+use models::AllowedModels;
 use requests::{Call, Waits};
 use turns::{Turn, TurnLimits, TurnWait, Turns};
 use under_way::{Activity, Noted, Request, UnderWay};
@@ -36,6 +37,7 @@ pub mod accounts;
 pub mod disk;
 pub mod holds;
 pub mod levels;
+pub mod models;
 mod requests;
 pub mod turns;
 pub mod under_way;
@@ -83,6 +85,8 @@ pub struct GateParts {
     pub holds: Arc<Holds>,
     /// Whose turn it is.
     pub turns: Arc<Turns>,
+    /// Which models they may ask.
+    pub models: Arc<AllowedModels>,
     /// What tenants may spend.
     pub accounts: Arc<Accounts>,
     /// What their jobs may take on the disk.
@@ -172,6 +176,7 @@ impl Gate {
         let callee = Callee::Provider(model.provider());
         let waits = Arc::new(Waits::new(parts, origin, (model, worst.amount)));
         let in_turn = async {
+            parts.models.check(&origin.tenant, model)?;
             parts.disk.go_on(&origin.tenant).await?;
             // Before its turn: a call that waits for money must not keep a place at the provider from another tenant's.
             let drawing = parts.accounts.draw(&origin.tenant, (model, worst));

@@ -55,6 +55,7 @@ fn gate(limits: TurnLimits) -> (Gate, Arc<Holds>, TempDir) {
         accounts: Arc::new(Accounts::new(Budgets::default(), store, clock)),
         disk: Arc::new(disk),
         levels: Arc::default(),
+        models: Arc::default(),
     });
     (gate, holds, folder)
 }

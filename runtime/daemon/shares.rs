@@ -1,14 +1,17 @@
 //! How a daemon shares out what it has: the gate that its agents pass, made of the configuration, and changed with it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_actors::gate::accounts::{Accounts, Budgets};
 use anthill_actors::gate::disk::{Disk, DiskQuotas};
 use anthill_actors::gate::holds::Holds;
 use anthill_actors::gate::levels::Levels;
+use anthill_actors::gate::models::AllowedModels;
 use anthill_actors::gate::turns::{TenantTurns, TurnLimits, Turns};
 use anthill_actors::gate::under_way::UnderWay;
 use anthill_actors::gate::{Gate, GateParts};
+use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::operations::Scope;
 use anthill_contracts::ports::store::Store;
@@ -27,6 +30,8 @@ pub(crate) struct Shares {
     pub(crate) disk: Arc<Disk>,
     /// With how much less than usual work goes on.
     pub(crate) levels: Arc<Levels>,
+    /// Which models they may ask.
+    models: Arc<AllowedModels>,
     /// What is under way for each job.
     under_way: Arc<UnderWay>,
 }
@@ -34,7 +39,10 @@ pub(crate) struct Shares {
 impl Shares {
     /// The shares that a configuration names, with what was spent as the store tells it.
     pub(crate) fn new(config: &Config, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+        let models = Arc::<AllowedModels>::default();
+        models.set(models_of(&config.serve));
         Self {
+            models,
             holds: Arc::default(),
             turns: Arc::new(Turns::new(turns_of(config), Arc::clone(&clock))),
             under_way: Arc::new(UnderWay::new(Arc::clone(&clock))),
@@ -56,6 +64,7 @@ impl Shares {
             accounts: Arc::clone(&self.accounts),
             disk: Arc::clone(&self.disk),
             levels: Arc::clone(&self.levels),
+            models: Arc::clone(&self.models),
             under_way: Arc::clone(&self.under_way),
         })
     }
@@ -64,6 +73,7 @@ impl Shares {
     pub(crate) fn change(&self, config: &Config) {
         self.turns.set_limits(turns_of(config));
         self.accounts.set_budgets(budgets_of(&config.serve));
+        self.models.set(models_of(&config.serve));
         self.disk.set_quotas(quotas_of(config));
     }
 }
@@ -90,6 +100,13 @@ fn turns_of(config: &Config) -> TurnLimits {
         tenants: tenants.collect(),
         ..TurnLimits::default()
     }
+}
+
+fn models_of(config: &ServeConfig) -> BTreeMap<TenantId, Vec<String>> {
+    let tenants = config.tenants.iter();
+    tenants
+        .map(|(name, tenant)| (name.clone(), tenant.models.clone()))
+        .collect()
 }
 
 fn budgets_of(config: &ServeConfig) -> Budgets {

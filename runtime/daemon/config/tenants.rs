@@ -1,6 +1,7 @@
 //! `[serve.tenants]`, `[serve.at_once]`, `[serve.budget]` and `[serve.keep]`: how a daemon shares out what it has, and for how
 //! long it keeps what jobs leave.
 
+use anthill_actors::gate::models;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
@@ -58,11 +59,7 @@ impl Default for TenantConfig {
 impl TenantConfig {
     /// Whether its jobs may use a model.
     pub fn allows(&self, model: &ModelName) -> bool {
-        let is_named = |pattern: &String| match pattern.strip_suffix("/*") {
-            Some(provider) => provider == model.provider(),
-            None => *pattern == model.to_string(),
-        };
-        self.models.is_empty() || self.models.iter().any(is_named)
+        models::allows(&self.models, model)
     }
 }
 

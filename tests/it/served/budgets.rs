@@ -1,10 +1,12 @@
 //! Tenants of one daemon with a budget, a bound on their jobs and a list of models: one that comes to its limits is told so,
 //! and the others notice nothing.
 
+use anthill_kit::cli::Workplace;
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
 use super::rig::{Reply, Served};
+use crate::cli::workplace;
 
 /// The model of the rig's script.
 pub(crate) const MODEL: &str = "scripted/script.toml";
@@ -37,7 +39,12 @@ usage = { tokens_in = 1000, tokens_out = 100 }
 
 /// A daemon with this configuration, for a bundle whose one role asks its model once.
 pub(crate) fn daemon(config: &str) -> Served {
-    let served = Served::start(config);
+    daemon_in(workplace(), config)
+}
+
+/// The same in this folder.
+pub(super) fn daemon_in(place: Workplace, config: &str) -> Served {
+    let served = Served::start_in(place, config);
     let place = &served.place;
     place.write("script.toml", WORDS);
     place.write("word/bundle.toml", "name = \"word\"\n");
@@ -232,4 +239,36 @@ fn a_tenant_has_as_many_jobs_and_such_models_as_it_may() {
         "{}",
         refused.text()
     );
+}
+
+/// Jobs that had been taken in went on asking a model that their tenant might not use any more.
+#[test]
+fn jobs_under_way_go_by_the_models_and_prices_of_a_reload() {
+    let served = daemon(CONFIG);
+    let key = served.key("shop", "developer", "shop");
+    let reload = |from: &str, to: &str| {
+        let config = served.place.read("anthill.toml");
+        served.place.write("anthill.toml", config.replace(from, to));
+        served.place.run(["reload"]).ok();
+    };
+    let job_when = |what: &str, is_so: &dyn Fn(&Value) -> bool| {
+        wait_for(what, || {
+            let jobs = served.call(("GET", "/v1/jobs"), Some(&key), None).json();
+            Some(jobs["rows"][0].clone()).filter(is_so)
+        })
+    };
+    served.place.run(["pause", "tenant:shop"]).ok();
+    assert_eq!(submit(&served, &key, ("late", MODEL)).status, 200);
+    reload("[\"scripted/*\"]", "[\"builtin/*\"]");
+    served.place.run(["resume", "tenant:shop"]).ok();
+    let held = job_when("the job to be held", &|job| {
+        job["detail"]
+            .as_str()
+            .is_some_and(|detail| detail.contains("may not use"))
+    });
+    assert_eq!(held["spent"]["tokens_out"], 0, "{held}");
+    reload("out = 1000.0", "out = 3000.0");
+    reload("[\"builtin/*\"]", "[\"scripted/*\"]");
+    let ended = job_when("its end", &|job| job["status"] == "succeeded");
+    assert_eq!(ended["spent"]["usd_micro"], 300_000, "{ended}");
 }

@@ -1,0 +1,43 @@
+//! Which models the jobs of each tenant may ask. A job is held to that when it is submitted; here it is held to the list as it is now.
+
+use std::collections::BTreeMap;
+use std::sync::{PoisonError, RwLock};
+
+use anthill_contracts::id::{ModelName, TenantId};
+use anthill_contracts::job::obstacle::Obstacle;
+
+use crate::metrics;
+
+/// The lists of the tenants that have one.
+#[derive(Default)]
+pub struct AllowedModels(RwLock<BTreeMap<TenantId, Vec<String>>>);
+
+/// Whether a list of `PROVIDER/NAME` and `PROVIDER/*` allows a model; an empty one allows all.
+pub fn allows(list: &[String], model: &ModelName) -> bool {
+    let is_named = |pattern: &String| match pattern.strip_suffix("/*") {
+        Some(provider) => provider == model.provider(),
+        None => *pattern == model.to_string(),
+    };
+    list.is_empty() || list.iter().any(is_named)
+}
+
+impl AllowedModels {
+    /// Goes by these lists from now on.
+    pub fn set(&self, lists: BTreeMap<TenantId, Vec<String>>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = lists;
+    }
+
+    /// Stops a job that is about to ask a model which its tenant may not use.
+    pub(super) fn check(&self, tenant: &TenantId, model: &ModelName) -> Result<(), Box<Obstacle>> {
+        let lists = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        if lists.get(tenant).is_none_or(|list| allows(list, model)) {
+            return Ok(());
+        }
+        metrics::refused_action(tenant, "allow_list");
+        let words = format!(
+            "tenant `{tenant}` may not use the model `{model}` any more: the job goes on when `serve.tenants.{tenant}.models` \
+             names it again"
+        );
+        Err(Box::new(Obstacle::Other(words)))
+    }
+}
