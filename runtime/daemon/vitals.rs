@@ -212,9 +212,14 @@ impl Vitals {
         self.signs().node = Some(node);
         let mut asking = JoinSet::new();
         let clock = Arc::clone(&self.clock);
+        let journal = Arc::clone(&store);
         asking.spawn(self.clone().ask(Part::Disk, move || {
-            let (control, clock) = (Arc::clone(&control), Arc::clone(&clock));
-            async move { write(&*control, &*clock).await }
+            let (control, clock, store) = (Arc::clone(&control), Arc::clone(&clock), Arc::clone(&journal));
+            async move {
+                // The journal has a thread of its own, which may hang alone.
+                store.writes().await?;
+                write(&*control, &*clock).await
+            }
         }));
         let journal = Arc::clone(&store);
         asking.spawn(self.clone().ask(Part::Journal, move || {

@@ -179,6 +179,11 @@ impl SqliteStore {
         }
     }
 
+    /// Waits until the writer of the journal has made durable all that was handed to it before.
+    pub async fn writes(&self) -> Result<(), StoreError> {
+        self.write(Work::Probe).await.map(drop)
+    }
+
     /// Begins to note which jobs grow, for [`Self::grown`], and notes those whose last frame was appended since this moment.
     pub async fn follow(&self, since: Timestamp) -> Result<(), StoreError> {
         let growth = &self.owner()?.inbox.growth;

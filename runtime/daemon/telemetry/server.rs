@@ -11,6 +11,7 @@
 //! page from elsewhere in a browser of this machine reaches it too when it has its own name lead here, so a request must name this
 //! machine as its programs do.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, mpsc};
@@ -33,14 +34,14 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{self, Runtime};
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, JoinSet};
 use tokio::time;
 
 use crate::manager::Manager;
 use crate::metrics::{self, CPU_SECONDS};
 use crate::vitals::Vitals;
 
-/// Most connections at once; further ones are closed at once.
+/// Most connections at once; for a further one the oldest is closed, so that idle ones keep no probe out.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Longest life of a connection. It has one request, so silent clients leave soon room for others.
@@ -156,6 +157,7 @@ fn opened(listener: net::TcpListener) -> io::Result<(Runtime, TcpListener)> {
 
 async fn serve(listener: TcpListener, told: Told) {
     let mut connections = JoinSet::new();
+    let mut open: VecDeque<AbortHandle> = VecDeque::new();
     let manager = Manager::of_environment();
     let every = manager.beat().map_or(UPKEEP_EVERY, |beat| beat.min(UPKEEP_EVERY));
     let mut upkeep = time::interval(every);
@@ -163,10 +165,15 @@ async fn serve(listener: TcpListener, told: Told) {
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                    connections.spawn(answer(stream, told.clone()));
+                Ok((stream, _)) => {
+                    open.retain(|connection| !connection.is_finished());
+                    if open.len() >= CONNECTIONS_MAX && let Some(oldest) = open.pop_front() {
+                        oldest.abort();
+                    }
+                    open.push_back(connections.spawn(answer(stream, told.clone())));
+                    // What has come is answered, and what was closed gives its descriptor back.
+                    tokio::task::yield_now().await;
                 }
-                Ok(_) => tracing::warn!("a connection for metrics or health was refused, too many are open"),
                 Err(error) => {
                     tracing::warn!(%error, "a connection for metrics or health failed");
                     // Out of file descriptors, for example: the next try would fail as fast.

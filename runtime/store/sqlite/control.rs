@@ -4,7 +4,7 @@
 //! of a row and replaces it. So no process has the file for itself, and the lock of the data directory plays no part. One
 //! connection behind a mutex is enough for a few writes a second. Every row carries a hash; one that does not fit it is
 //! told as damaged, and in a list it has lost its value. After a failed write the file is opened anew before anything else is
-//! done with it. The [trail] of who has changed what lies beside these rows.
+//! done with it. One that is deleted is written anew from what the connection still holds. The [trail] of who has changed what lies beside these rows.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -18,9 +18,10 @@ use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace,
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::StoreError;
 use futures::future::BoxFuture;
+use rusqlite::backup::Backup;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
-use crate::sqlite::directory::{self, CONTROL_FILE, open_failure};
+use crate::sqlite::directory::{self, CONTROL_FILE, OpenFile, open_failure};
 use crate::sqlite::failure::{Health, io_failure, read_failure, stopped, write_failure};
 use crate::sqlite::{creation, schema};
 
@@ -65,6 +66,7 @@ pub struct ControlDb {
 /// The connection and what is known of it.
 struct Open {
     conn: Connection,
+    file: OpenFile,
     health: Health,
     /// About how many bytes this process has added to the log since it was last copied.
     log_bytes: u64,
@@ -76,7 +78,10 @@ type Stored = (ControlRow, Vec<u8>);
 impl ControlDb {
     /// Opens the facts of a data directory, and makes both where there are none. Blocks on the disk.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
-        let dir = directory::share(dir, |dir| creation::create(dir, CONTROL_FILE, make_tables))?;
+        let dir = directory::share(dir, |dir| {
+            directory::check_control(dir)?;
+            creation::create(dir, CONTROL_FILE, make_tables)
+        })?;
         let open = Arc::new(Mutex::new(Open::at(&dir)?));
         Ok(Self { dir, open })
     }
@@ -122,6 +127,9 @@ impl ControlDb {
         let (dir, open) = (self.dir.clone(), Arc::clone(&self.open));
         let working = tokio::task::spawn_blocking(move || {
             let mut open = open.lock().unwrap_or_else(PoisonError::into_inner);
+            if open.file.is_gone() {
+                open.restore(&dir)?;
+            }
             if open.health.check().is_err()
                 && let Ok(anew) = Open::at(&dir)
             {
@@ -198,9 +206,23 @@ impl Open {
         }
         Ok(Self {
             conn,
+            file: OpenFile::of(dir, CONTROL_FILE)?,
             health: Health::default(),
             log_bytes: 0,
         })
+    }
+
+    /// Goes on with the file that is at the path, and first writes what this connection holds to it where there is none. A data
+    /// directory that is gone as a whole is not made anew.
+    fn restore(&mut self, dir: &Path) -> Result<(), StoreError> {
+        fs::metadata(dir).map_err(|error| io_failure(dir, &error))?;
+        tracing::warn!(
+            "`{CONTROL_FILE}` was deleted or replaced; it is written anew unless another one is there"
+        );
+        let copy = |to: &mut Connection| Backup::new(&self.conn, to)?.step(-1).map(drop);
+        directory::share(dir, |dir| creation::create(dir, CONTROL_FILE, copy))?;
+        *self = Self::at(dir)?;
+        Ok(())
     }
 
     fn get(&self, space: ControlSpace, name: &str) -> Result<Option<ControlRow>, StoreError> {

@@ -17,7 +17,7 @@ use crate::sqlite::failure::io_failure;
 use crate::sqlite::schema;
 
 /// What the names of the files end with in which the engine looks for what a database lacks.
-const LOGS: [&str; 2] = ["-wal", "-journal"];
+const LOGS: [&str; 3] = ["-wal", "-shm", "-journal"];
 
 /// Makes a database in a directory where there is none, with what `set_up` puts into it. Its content is durable then, and its name
 /// once the directory was synced. No other process may make the same one meanwhile.

@@ -4,7 +4,7 @@
 //! Who holds it stands in the file, for the error message of the one who comes second.
 //!
 //! `SQLite` writes on to a file that was deleted, and makes an empty one where there is none. So a store looks whether the journal
-//! is still [there](OpenJournal), and a directory that had one gets no other.
+//! is still [there](OpenFile), and a directory that had one gets no other.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -77,7 +77,7 @@ pub(crate) fn claim_knowledge(dir: &Path) -> Result<Claim, StoreError> {
 }
 
 /// Makes the directory if needed, and has `make` see to the file for the small facts of a daemon. Commands write there beside the
-/// daemon, so its lock is held for no longer than that.
+/// daemon, so its lock is held for no longer than that. From then on the directory is one that has had that file.
 pub(crate) fn share(
     dir: &Path,
     make: impl FnOnce(&Path) -> Result<(), StoreError>,
@@ -86,10 +86,32 @@ pub(crate) fn share(
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
     let lock = open_lock(&path, CONTROL_LOCK_FILE)?;
     lock.lock().map_err(|error| io_failure(&path, &error))?;
-    let claim = Claim { path, lock };
+    let mut claim = Claim { path, lock };
     make(&claim.path)?;
     sync(&claim.path)?;
+    if !is_signed(&claim.path, CONTROL_LOCK_FILE) {
+        // A full disk keeps no reader out; the next process signs.
+        let _ = claim.sign();
+    }
     Ok(claim.path.clone())
+}
+
+/// Whether a process has written into this lock.
+fn is_signed(dir: &Path, lock: &str) -> bool {
+    fs::metadata(dir.join(lock)).is_ok_and(|lock| lock.len() > 0)
+}
+
+/// Refuses where the small facts of a daemon are gone. With an empty file in their place, held work would go on, and jobs under a
+/// legal hold would be removed.
+pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
+    if is_signed(dir, CONTROL_LOCK_FILE) && is_missing(&fs::metadata(dir.join(CONTROL_FILE))) {
+        let detail = format!(
+            "`{CONTROL_FILE}` is gone, with keys, holds and the audit trail: put it back, or remove `{CONTROL_LOCK_FILE}` to begin \
+             without them"
+        );
+        return Err(StoreError::Corrupt { detail });
+    }
+    Ok(())
 }
 
 /// Finds a directory with a journal in it and touches nothing.
@@ -115,8 +137,7 @@ pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
 /// Refuses where the journal is gone that processes have had here.
 pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
     let journal = dir.join(JOURNAL_FILE);
-    let had_one = fs::metadata(dir.join(LOCK_FILE)).is_ok_and(|lock| lock.len() > 0);
-    if had_one && is_missing(&fs::metadata(&journal)) {
+    if is_signed(dir, LOCK_FILE) && is_missing(&fs::metadata(&journal)) {
         return Err(gone(&journal));
     }
     Ok(())
@@ -153,17 +174,17 @@ fn is_missing(looked: &io::Result<fs::Metadata>) -> bool {
         .is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
-/// The journal that this process has open, known from any other file that may come to its path.
+/// A database that this process has open, known from any other file that may come to its path.
 #[derive(Debug)]
-pub(crate) struct OpenJournal {
+pub(crate) struct OpenFile {
     path: PathBuf,
     identity: [u64; 2],
 }
 
-impl OpenJournal {
+impl OpenFile {
     /// That of a directory, which has just been opened.
-    pub(crate) fn of(dir: &Path) -> Result<Self, StoreError> {
-        let path = dir.join(JOURNAL_FILE);
+    pub(crate) fn of(dir: &Path, file: &str) -> Result<Self, StoreError> {
+        let path = dir.join(file);
         let about = fs::metadata(&path).map_err(|error| io_failure(dir, &error))?;
         Ok(Self {
             identity: identity(&about),
@@ -171,13 +192,18 @@ impl OpenJournal {
         })
     }
 
-    /// Refuses where it is not at its path any more. A path that cannot be looked at says nothing of that.
-    pub(crate) fn check(&self) -> Result<(), StoreError> {
+    /// Whether it is not at its path any more. A path that cannot be looked at says nothing of that.
+    pub(crate) fn is_gone(&self) -> bool {
         let looked = fs::metadata(&self.path);
         let is_other = looked
             .as_ref()
             .is_ok_and(|about| identity(about) != self.identity);
-        if is_other || is_missing(&looked) {
+        is_other || is_missing(&looked)
+    }
+
+    /// Refuses where this journal is gone.
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
+        if self.is_gone() {
             return Err(gone(&self.path));
         }
         Ok(())

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 use crate::journal::{AckGate, FrameHeader};
 use crate::metrics;
 use crate::sqlite::blobs::{FileHold, PreparedBlob};
-use crate::sqlite::directory::OpenJournal;
+use crate::sqlite::directory::{JOURNAL_FILE, OpenFile};
 use crate::sqlite::failure::{Health, read_failure, write_failure};
 use crate::sqlite::growth::NewFrame;
 use crate::sqlite::leases::LeaseRow;
@@ -97,6 +97,8 @@ pub(crate) enum Work {
     },
     /// Gives back a part of what removed jobs have held.
     Sweep(Piece),
+    /// Writes nothing, and shows that the writer gets to it.
+    Probe,
 }
 
 impl Work {
@@ -105,7 +107,7 @@ impl Work {
             Self::Append(append) => {
                 append.body.len() + append.blobs.iter().map(PreparedBlob::stored_bytes).sum::<usize>()
             }
-            Self::TakeLease { .. } | Self::Remove { .. } | Self::Sweep(_) => 0,
+            Self::TakeLease { .. } | Self::Remove { .. } | Self::Sweep(_) | Self::Probe => 0,
             Self::PutSnapshot { snapshot, .. } => snapshot.state.len(),
         }
     }
@@ -219,7 +221,7 @@ impl WriterHandle {
 /// The thread's own state.
 pub(crate) struct Writer {
     conn: Connection,
-    journal: OpenJournal,
+    journal: OpenFile,
     queue: Receiver<Command>,
     gauge: Arc<QueueGauge>,
     health: Arc<Health>,
@@ -253,7 +255,7 @@ impl Writer {
         ports: WriterPorts,
     ) -> Result<(Self, WriterHandle), StoreError> {
         let conn = schema::open_journal(dir, &options)?;
-        let journal = OpenJournal::of(dir)?;
+        let journal = OpenFile::of(dir, JOURNAL_FILE)?;
         let has_removed = sweep::is_open(&conn).map_err(read_failure)?;
         let (sender, queue) = sync_channel(options.queue_max);
         let gauge = Arc::new(QueueGauge::default());

@@ -30,7 +30,7 @@ async fn answered(mut stream: TcpStream, host: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_connection_above_the_bound_is_closed_unanswered() {
+async fn a_connection_above_the_bound_takes_the_place_of_an_idle_one() {
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     let Told { metrics, vitals, .. } = told();
     let server = MetricsServer::start(any, metrics, vitals).expect("a free port");
@@ -40,10 +40,15 @@ async fn a_connection_above_the_bound_is_closed_unanswered() {
         open.push(stream.expect("the server listens"));
     }
     let above = open.pop().expect("one above the bound");
-    assert_eq!(answered(above, "localhost").await, "");
-    let last = open.pop().expect("the last one within the bound");
-    let answer = answered(last, "localhost").await;
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    for within in [above, open.remove(1)] {
+        let answer = answered(within, "localhost").await;
+        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    }
+    assert_eq!(
+        answered(open.remove(0), "localhost").await,
+        "",
+        "the oldest has made room"
+    );
 }
 
 #[test]

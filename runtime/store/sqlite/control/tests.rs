@@ -288,3 +288,38 @@ async fn a_killed_process_loses_nothing_that_it_acknowledged() {
     }
     assert!(acknowledged > 30, "it did write: {acknowledged}");
 }
+
+/// Holds and keys were acknowledged into a file that had been deleted, and the next start began without any.
+#[tokio::test]
+async fn a_file_that_is_deleted_is_written_anew_or_missed() {
+    for deleted in [&[""][..], &["", "-wal", "-shm"]] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let delete = || {
+            for end in deleted {
+                directory::remove(&folder.path().join(format!("{CONTROL_FILE}{end}")))
+                    .expect("it can be removed");
+            }
+        };
+        let (db, beside) = (open(folder.path()), open(folder.path()));
+        assert_eq!(db.swap(ControlSpace::Keys, row("before", 0)).await, Ok(true));
+        delete();
+        assert_eq!(db.swap(ControlSpace::Keys, row("after", 0)).await, Ok(true));
+        assert_eq!(beside.swap(ControlSpace::Keys, row("beside", 0)).await, Ok(true));
+        drop((db, beside));
+        let rows = open(folder.path())
+            .list(ControlSpace::Keys, String::new(), 9)
+            .await;
+        let names: Vec<String> = rows
+            .expect("it is read")
+            .into_iter()
+            .map(|row| row.name)
+            .collect();
+        assert_eq!(names, ["after", "before", "beside"], "{deleted:?}");
+
+        delete();
+        let refused = ControlDb::open(folder.path()).err();
+        assert!(matches!(refused, Some(StoreError::Corrupt { .. })), "{refused:?}");
+        fs::remove_file(folder.path().join("control.lock")).expect("it is there");
+        open(folder.path());
+    }
+}

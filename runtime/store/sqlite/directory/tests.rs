@@ -58,7 +58,7 @@ fn a_journal_that_is_gone_gets_no_successor() {
     fs::write(&journal, "").expect("it may be written");
     first.sign().expect("it is ours");
     drop(first);
-    let open = OpenJournal::of(&dir).expect("it is there");
+    let open = OpenFile::of(&dir, JOURNAL_FILE).expect("it is there");
     assert_eq!(open.check(), Ok(()));
     fs::rename(&journal, &aside).expect("it is moved");
     let gone = Err(gone(&journal));

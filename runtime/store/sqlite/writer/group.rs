@@ -69,6 +69,7 @@ impl<'a> Group<'a> {
                 costs,
             } => self.remove((job_id, last_seq), &costs)?,
             Work::Sweep(piece) => self.sweep(&piece)?,
+            Work::Probe => Ok(Written::Done),
         };
         self.report.refused += u64::from(answer.is_err());
         Ok(answer)
