@@ -7,6 +7,9 @@
 //! a wrong configuration as well. An answer that holds a secret is kept nowhere: its request is refused when it is sent again, and says
 //! what the first one has made. The choice rejected was a record in each service, as submitted jobs have one: it would say
 //! the same in ten places.
+//!
+//! The daemon may die between a request's effect and the record of its answer. Most requests can be carried out again then. For the
+//! [others](AT_MOST_ONCE) it is on record beforehand that they have begun, and they are refused when they are sent again.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,6 +48,13 @@ pub(crate) const NOT_KEPT: [(&str, &str); 5] = [
     ("/v1/knowledge/query", "it changes nothing"),
     ("/v1/uploads", "the same documents have the same name"),
 ];
+
+/// How the paths of requests end that do something else the second time: a second key, one more version back, work that is done anew.
+const AT_MOST_ONCE: [&str; 3] = ["/v1/keys", "/rollback", "/resume"];
+
+/// What is said of such a request whose end is not on record.
+const END_UNKNOWN: &str = "the daemon ended while it carried out the first request under this idempotency key: look whether that \
+                           has taken effect, and if not, send it under another key";
 
 /// Comes with an answer that holds a secret, in the extensions of the response: what is said where its request is sent once more.
 #[derive(Clone)]
@@ -139,17 +149,29 @@ impl Drop for Claim {
 }
 
 impl Claim {
-    /// Writes an answer down that tells of success, or what is said in place of a secret, and hands every answer on.
-    async fn keep(self, asked: Digest, mut response: Response) -> Response {
-        if !response.status().is_success() {
-            return response;
+    /// Carries a request out, and sees to what is said when it is sent again.
+    async fn carry_out(self, (request, asked): (Request, Digest), next: Next) -> Response {
+        let path = request.uri().path();
+        let is_marked = AT_MOST_ONCE.iter().any(|end| path.ends_with(end));
+        if is_marked {
+            self.write(asked, conflict(END_UNKNOWN)).await;
         }
+        let response = next.run(request).await;
+        if response.status().is_success() {
+            return self.keep(asked, response).await;
+        }
+        if is_marked && let Err(problem) = self.shared.given.forget(self.key.clone()).await {
+            warn!(%problem, "a refused request cannot be sent again under its idempotency key");
+        }
+        response
+    }
+
+    /// Writes an answer down that tells of success, or what is said in place of a secret, and hands it on.
+    async fn keep(self, asked: Digest, mut response: Response) -> Response {
         let Some(ToldOnce(again)) = response.extensions_mut().remove() else {
             return self.write(asked, response).await;
         };
-        let status = StatusCode::CONFLICT;
-        let refusal = Problem::refused(status, &again).with_status(status);
-        self.write(asked, refusal).await;
+        self.write(asked, conflict(&again)).await;
         response
     }
 
@@ -205,11 +227,13 @@ pub(crate) async fn once(session: Session, mut request: Request, next: Next) -> 
             let message = "another request was sent under this idempotency key";
             Err(UserError::new(&codes::SUBMISSION_DIFFERS, message).into())
         }
-        None => {
-            let work = async move { claim.keep(asked, next.run(request).await).await };
-            Ok(repeats.carry_out(work).await?)
-        }
+        None => Ok(repeats.carry_out(claim.carry_out((request, asked), next)).await?),
     }
+}
+
+/// The refusal of a request that was sent before.
+fn conflict(why: &str) -> Response {
+    Problem::refused(StatusCode::CONFLICT, why).with_status(StatusCode::CONFLICT)
 }
 
 /// A request with its body in memory, and the hash of what it asks.

@@ -493,6 +493,11 @@ impl GivenAnswers for Kept {
         kept.insert(key, given);
         Box::pin(ready(Ok(())))
     }
+
+    fn forget(&self, key: RequestKey) -> Answer<'_, ()> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
+        Box::pin(ready(Ok(())))
+    }
 }
 
 /// An answer that has come to its end.

@@ -156,6 +156,18 @@ impl GivenAnswers for KeptAnswers {
             self.make_room(ages, at).await
         })
     }
+
+    fn forget(&self, key: RequestKey) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let (name, mut known) = (name_of(&key), self.known.lock().await);
+            if let Some(ages) = known.get_mut(&key.tenant) {
+                ages.retain(|(_, other)| *other != name);
+            }
+            let version = self.version(&name).await?;
+            self.control.remove(ControlSpace::Answers, name, version).await?;
+            Ok(())
+        })
+    }
 }
 
 /// Removes the answers that are over, of all tenants.

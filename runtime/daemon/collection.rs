@@ -116,6 +116,11 @@ impl Keeper {
             Self::OfTenant => format!("{job_id}/tenant"),
         }
     }
+
+    /// The job that a record of this name keeps.
+    fn job_of(row: &str) -> Option<JobId> {
+        row.split('/').next()?.parse().ok()
+    }
 }
 
 /// A job as far as its age matters.
@@ -413,7 +418,7 @@ impl Collector {
         removing.await
     }
 
-    /// Removes documents that were not used since this moment and that no open job reads. Answers how many uploads these
+    /// Removes documents that were not used since this moment and that no open or kept job has read. Answers how many uploads these
     /// are, and their bytes.
     async fn collect_uploads(&self, since: Timestamp, dry_run: bool) -> Result<(u64, u64), UserError> {
         let uploads = Arc::clone(&self.arguments.uploads);
@@ -433,14 +438,30 @@ impl Collector {
         removing.await
     }
 
+    /// The jobs that people keep.
+    async fn kept(&self) -> Result<Vec<JobId>, StoreError> {
+        let (mut kept, mut after) = (Vec::new(), String::new());
+        loop {
+            let rows = self
+                .arguments
+                .control
+                .list(ControlSpace::Kept, after.clone(), PAGE_ROWS)
+                .await?;
+            let Some(last) = rows.last() else { return Ok(kept) };
+            after.clone_from(&last.name);
+            kept.extend(rows.iter().filter_map(|row| Keeper::job_of(&row.name)));
+        }
+    }
+
     /// Leaves out the folders that jobs read which have not ended: they read them again when they go on. One that does so
-    /// while this looks may be missed, and has marked what it reads before.
+    /// while this looks may be missed, and has marked what it reads before. What a kept job has read stays with it.
     async fn leave_out_inputs(&self, unused: &mut BTreeMap<PathBuf, u64>) -> Result<(), StoreError> {
         if unused.is_empty() {
             return Ok(());
         }
-        for job in self.listed(false, None).await? {
-            let begin = self.arguments.store.frames(job.job_id, 1, 1).await?;
+        let open = self.listed(false, None).await?.into_iter().map(|job| job.job_id);
+        for job_id in open.chain(self.kept().await?) {
+            let begin = self.arguments.store.frames(job_id, 1, 1).await?;
             let inputs = begin.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
             for folder in inputs.flat_map(|input| input.path.ancestors()) {
                 unused.remove(folder);

@@ -14,6 +14,9 @@ use super::*;
 use crate::route::{Route, router};
 use crate::testing::{Answered, Kept, OneJob, ask, request};
 
+/// The path of a request that must not be carried out twice.
+const PATH: &str = "/ants/rollback";
+
 /// A route that counts what it carries out.
 struct Bed {
     kept: Arc<Kept>,
@@ -38,7 +41,7 @@ fn bed(status: StatusCode, letters: usize) -> Bed {
             (status, "x".repeat(letters)).into_response()
         }
     };
-    let route = Route::post("/ants", Role::Viewer, "Send ants", handler);
+    let route = Route::post(PATH, Role::Viewer, "Send ants", handler);
     Bed {
         repeats: Repeats::new(Arc::clone(&kept) as _),
         routes: router(&[route]),
@@ -51,7 +54,7 @@ fn bed(status: StatusCode, letters: usize) -> Bed {
 impl Bed {
     /// Sends a request of a caller under a key.
     async fn send(&self, (caller, key): (&str, &str), body: &'static str) -> Answered {
-        let mut asked = request(("POST", "/ants"), "any", body);
+        let mut asked = request(("POST", PATH), "any", body);
         let value = HeaderValue::from_str(key).expect("a header");
         asked.headers_mut().insert(IDEMPOTENCY_KEY, value);
         let mut session = Arc::new(OneJob::new(0, 0)).session();
@@ -87,11 +90,10 @@ async fn a_request_is_carried_out_once_under_its_key() {
 }
 
 #[tokio::test]
-async fn only_success_of_some_length_is_kept() {
+async fn only_success_is_kept() {
     let bytes_max = GivenAnswer::BODY_BYTES_MAX;
     for (status, letters, is_kept) in [
         (StatusCode::OK, bytes_max, true),
-        (StatusCode::OK, bytes_max + 1, false),
         (StatusCode::BAD_REQUEST, 1, false),
         (StatusCode::FORBIDDEN, 1, false),
         (StatusCode::NOT_FOUND, 1, false),
@@ -105,6 +107,23 @@ async fn only_success_of_some_length_is_kept() {
             assert_eq!((answered.status, answered.body.len()), (status, letters));
         }
         assert_eq!(bed.count(), if is_kept { 1 } else { 2 }, "{status}, {letters}");
+    }
+}
+
+/// A daemon that was killed behind a rollback went back a second version when its caller asked again.
+#[tokio::test(start_paused = true)]
+async fn a_request_whose_answer_is_not_on_record_is_not_carried_out_again() {
+    let long = bed(StatusCode::OK, GivenAnswer::BODY_BYTES_MAX + 1);
+    assert_eq!(long.send(("ci", "k"), "red").await.status, StatusCode::OK);
+    let mut killed = bed(StatusCode::OK, 1);
+    killed.room.forget_permits(Semaphore::MAX_PERMITS);
+    let broken = time::timeout(Duration::from_millis(1), killed.send(("ci", "k"), "red")).await;
+    assert!(broken.is_err(), "it takes its time");
+    killed.repeats = Repeats::new(Arc::clone(&killed.kept) as _);
+    killed.room.add_permits(1);
+    for (bed, count) in [(long, 1), (killed, 0)] {
+        let again = bed.send(("ci", "k"), "red").await;
+        assert_eq!((again.status, bed.count()), (StatusCode::CONFLICT, count));
     }
 }
 

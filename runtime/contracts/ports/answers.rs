@@ -70,6 +70,9 @@ pub trait GivenAnswers: Send + Sync {
 
     /// Keeps the answer that is about to be given under a key. Answers when that is durable.
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()>;
+
+    /// Forgets what was kept under a key.
+    fn forget(&self, key: RequestKey) -> Answer<'_, ()>;
 }
 
 #[cfg(test)]

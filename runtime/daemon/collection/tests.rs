@@ -56,7 +56,7 @@ async fn old_jobs_and_documents_go_unless_they_are_kept_or_needed() {
         wall_ms: 1,
     };
     let store = SqliteStore::open(&dir, boot::clock(), StoreOptions::default()).expect("it opens");
-    let events = vec![submitted(&json!([])), succeeded];
+    let events = vec![submitted(&json!([{ "path": unused }])), succeeded];
     append_frames(&store, ended, [(events, vec![result])]).await;
     let reads = json!([{ "path": needed.join("ants.md") }]);
     append_frames(&store, open, [(vec![submitted(&reads)], Vec::new())]).await;
@@ -80,7 +80,7 @@ async fn old_jobs_and_documents_go_unless_they_are_kept_or_needed() {
         Ok([kept, expected, removed, collector.collect(false).await?])
     });
     let [kept, expected, removed, rest] = rounds.await.expect("the rounds end");
-    assert_eq!((kept.jobs, kept.bodies, kept.kept), (0, 0, 1));
+    assert_eq!((kept.jobs, kept.bodies, kept.uploads, kept.kept), (0, 0, 0, 1));
     assert_eq!((removed.jobs, removed.bodies, removed.uploads), (1, 1, 1));
     assert_eq!((removed.program_folders, laid_out.exists()), (1, false));
     assert_eq!(removed, expected);
