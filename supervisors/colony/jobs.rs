@@ -1,7 +1,7 @@
 //! The jobs of a colony, for one caller at a time; and what keeps them going for months: a bound on those that run, jobs
 //! that go on after a restart, and a drain.
 //!
-//! One wall stands between tenants, `visible`: every method that takes the id of a job goes through it, and what is not
+//! One [wall] stands between tenants: every method that takes the id of a job goes through it, and what is not
 //! the caller's is answered as what does not exist. What begins or ends a run is carried out in a task of its own,
 //! because a request is dropped wherever it stands when its connection breaks, and a run must not be left half begun.
 
@@ -35,6 +35,7 @@ use timetable::Timetable;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 use tracing::{info, warn};
 use turns::Turns;
+use wall::Wall;
 
 use crate::node::{JobRun, LedJob, Node};
 use crate::watch::JobEnd;
@@ -51,6 +52,7 @@ mod submissions;
 mod tasks;
 mod timetable;
 mod turns;
+mod wall;
 mod watching;
 mod why;
 
@@ -255,9 +257,7 @@ impl JobService {
 
     /// The jobs that there are for a caller, to look at.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn JobReads> {
-        let shared = &self.shared;
-        let held = (Arc::clone(&shared.store), Arc::clone(&shared.bodies));
-        Arc::new(Reads::new(caller.clone(), held, Leads::Own(Arc::clone(shared))))
+        Arc::new(Reads(self.shared.wall(caller)))
     }
 
     /// The same jobs, to submit, resume, cancel and judge.
@@ -313,10 +313,20 @@ pub fn recorded(
     is_held: Arc<dyn Fn() -> bool + Send + Sync>,
 ) -> Arc<dyn JobReads> {
     let held = (store, Arc::default());
-    Arc::new(Reads::new(Caller::owner(), held, Leads::Other(is_held, clock)))
+    Arc::new(Reads(Wall::new(
+        Caller::owner(),
+        held,
+        Leads::Other(is_held, clock),
+    )))
 }
 
 impl Shared {
+    /// The jobs as this caller sees them.
+    fn wall(self: &Arc<Self>, caller: &Caller) -> Wall {
+        let held = (Arc::clone(&self.store), Arc::clone(&self.bodies));
+        Wall::new(caller.clone(), held, Leads::Own(Arc::clone(self)))
+    }
+
     /// Room for one more job of a tenant. Callers of all tenants may fill the daemon; one that belongs to a tenant leaves room
     /// to others.
     fn room(self: &Arc<Self>, caller: &Caller, tenant: &TenantId) -> Result<Room, UserError> {
@@ -349,19 +359,7 @@ impl Shared {
     }
 }
 
-/// A job as it stands, where it is there for the caller. For an unknown job and for one of another tenant the answer is the
-/// same, to the letter.
-async fn visible(store: &dyn Store, caller: &Caller, job_id: JobId) -> Result<JobRow, UserError> {
-    let row = store.job(job_id).await?;
-    let row = row.filter(|row| caller.sees(&row.tenant));
-    row.ok_or_else(|| not_found(job_id))
-}
-
 /// What a job says, on one line and cut at its bound.
 fn shortened(text: &str) -> String {
     line::shortened(text, TEXT_CHARS_MAX)
-}
-
-fn not_found(job_id: JobId) -> UserError {
-    UserError::new(&codes::JOB_NOT_FOUND, format!("there is no job {job_id}"))
 }

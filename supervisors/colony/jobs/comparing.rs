@@ -5,11 +5,10 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::comparison::Comparison;
-use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::store::{JobRow, Store, StoreError};
+use anthill_contracts::ports::store::{JobRow, StoreError};
 use sheet::{Account, Sheet};
 
-use super::visible;
+use super::wall::{VisibleJob, Wall};
 
 mod sheet;
 
@@ -17,44 +16,38 @@ mod sheet;
 const FRAMES_AT_ONCE: usize = 512;
 
 /// Compares two jobs of a caller. What belongs to two tenants is not compared, also for those who see both.
-pub(super) async fn compare(
-    store: &dyn Store,
-    caller: &Caller,
-    [from, to]: [JobId; 2],
-) -> Result<Comparison, UserError> {
-    let jobs = [
-        visible(store, caller, from).await?,
-        visible(store, caller, to).await?,
-    ];
+pub(super) async fn compare(wall: &Wall, [from, to]: [JobId; 2]) -> Result<Comparison, UserError> {
+    let jobs = [wall.row(from).await?, wall.row(to).await?];
     if jobs[0].tenant != jobs[1].tenant {
         let message = "the jobs belong to two tenants: a job is compared with others of its own";
         return Err(UserError::new(&codes::REQUEST_INVALID, message));
     }
-    let sheets = [sheet_of(store, &jobs[0]).await?, sheet_of(store, &jobs[1]).await?];
+    let sheets = [sheet_of(wall, &jobs[0]).await?, sheet_of(wall, &jobs[1]).await?];
     Ok(sheet::compared(jobs, &sheets))
 }
 
 /// What is compared of a job.
-async fn sheet_of(store: &dyn Store, job: &JobRow) -> Result<Sheet, StoreError> {
+async fn sheet_of(wall: &Wall, job: &JobRow) -> Result<Sheet, UserError> {
+    let visible = wall.pass(job.job_id).await?;
     let (mut account, mut next) = (Account::new(job.job_id), 1);
     loop {
-        let frames = store.frames(job.job_id, next, FRAMES_AT_ONCE).await?;
+        let frames = visible.frames(next, FRAMES_AT_ONCE).await?;
         let Some(last) = frames.last() else { break };
         next = last.seq + 1;
         for event in frames.iter().flat_map(|frame| &frame.events) {
             account.take(event);
         }
     }
-    let bundle = bundle_of(store, &account).await?;
+    let bundle = bundle_of(&visible, &account).await?;
     Ok(account.sheet(job, &bundle))
 }
 
 /// The bundle of a job, as it is kept with it. One that is gone has no roles to compare.
-async fn bundle_of(store: &dyn Store, account: &Account) -> Result<Bundle, StoreError> {
+async fn bundle_of(job: &VisibleJob, account: &Account) -> Result<Bundle, StoreError> {
     let Some(BundleRef::Kept { address, .. }) = account.bundle() else {
         return Ok(Bundle::default());
     };
-    match store.blob(*address).await {
+    match job.body(*address).await {
         Ok(body) => Ok(serde_json::from_slice(body.bytes()).unwrap_or_default()),
         Err(StoreError::NoBlob { .. }) => Ok(Bundle::default()),
         Err(error) => Err(error),

@@ -13,7 +13,7 @@ use anthill_contracts::ports::colony::{Answer, JobControl, Resumption, Submissio
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::JobRow;
+use anthill_contracts::ports::store::{ALL_ROWS, JobRow};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedMutexGuard;
 use tracing::warn;
@@ -21,7 +21,8 @@ use tracing::warn;
 use super::opening::Open;
 use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
-use super::{Room, Shared, opening, visible};
+use super::wall::Wall;
+use super::{Room, Shared, opening};
 use crate::colony::trail::Asked;
 use crate::lead::machine::{JobRequest, PersonAnswer};
 use crate::node::JobRun;
@@ -57,7 +58,7 @@ impl Control {
     fn request(&self, job_id: JobId, request: JobRequest) -> Answer<'_, ()> {
         let acting = Arc::clone(&self.acting);
         Box::pin(async move {
-            visible(&*acting.shared.store, &acting.caller, job_id).await?;
+            acting.wall.row(job_id).await?;
             // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
             if acting.shared.node.tell(job_id, request.clone()).await? {
                 return Ok(());
@@ -175,13 +176,15 @@ type Claim = (String, Turn);
 /// A caller at work. What it begins it must be let finish: see [`Tasks`].
 pub(super) struct Acting {
     caller: Caller,
+    wall: Wall,
     shared: Arc<Shared>,
 }
 
 impl Acting {
     /// This caller, on these jobs.
-    pub(super) const fn new(caller: Caller, shared: Arc<Shared>) -> Self {
-        Self { caller, shared }
+    pub(super) fn new(caller: Caller, shared: Arc<Shared>) -> Self {
+        let wall = shared.wall(&caller);
+        Self { caller, wall, shared }
     }
 
     /// Waits for the turn to submit a job under a key; nothing where no key counts.
@@ -196,7 +199,7 @@ impl Acting {
 
     /// Waits for the turn to change a job that is there for the caller.
     async fn turn_with(&self, job_id: JobId) -> Result<Turn, UserError> {
-        visible(&*self.shared.store, &self.caller, job_id).await?;
+        self.wall.row(job_id).await?;
         Ok(self.shared.turns.take(&job_id.to_string()).await)
     }
 
@@ -206,7 +209,7 @@ impl Acting {
         let Some(control) = &self.shared.control else {
             return Ok(Asked::default());
         };
-        let job = visible(&*self.shared.store, &self.caller, job_id).await?;
+        let job = self.wall.row(job_id).await?;
         let by = (&self.caller, self.shared.clock.now());
         let mut entry = AuditEntry::new(by, command, &job_id.to_string(), AuditEntry::ASKED);
         entry.tenant = Some(job.tenant);
@@ -298,7 +301,7 @@ impl Acting {
 
     async fn resume(&self, job_id: JobId, how: Resumption) -> Result<Begun, UserError> {
         let (shared, Resumption { budget, invalid }) = (&self.shared, how);
-        let row = visible(&*shared.store, &self.caller, job_id).await?;
+        let row = self.wall.row(job_id).await?;
         let room = shared.room(&self.caller, &row.tenant)?;
         let resumed = match invalid {
             Some(wrong) => {
@@ -324,7 +327,7 @@ impl Acting {
         if shared.node.tell(job_id, request.clone()).await? {
             return Ok(Box::pin(to_the_end(None)));
         }
-        let row = visible(&*shared.store, &self.caller, job_id).await?;
+        let row = self.wall.row(job_id).await?;
         let room = match shared.room(&self.caller, &row.tenant) {
             Err(_) if !shared.permits.is_closed() && goes_on_by_itself(&row) => {
                 if !shared.node.note(&row, request).await? || shared.waiting.has(job_id) {
@@ -354,16 +357,14 @@ impl Acting {
 
     /// The last attempt of a task, as the caller can see it.
     async fn attempt_of(&self, job_id: JobId, task_id: TaskId) -> Result<u32, UserError> {
-        visible(&*self.shared.store, &self.caller, job_id).await?;
-        let tasks = self.shared.store.tasks(job_id).await?;
+        let tasks = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
         let task = tasks.iter().find(|task| task.task_id == task_id);
         Ok(task.map_or(0, |task| task.attempt))
     }
 
     async fn judge(&self, job_id: JobId, task_id: TaskId, rating: Rating) -> Result<(), UserError> {
         let shared = &self.shared;
-        visible(&*shared.store, &self.caller, job_id).await?;
-        let tasks = shared.store.tasks(job_id).await?;
+        let tasks = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
         // The knowledge finds any task by its id, also one of another tenant.
         if !tasks.iter().any(|task| task.task_id == task_id) {
             let message = format!("there is no task {task_id} in {job_id}");

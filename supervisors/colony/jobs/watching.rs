@@ -7,14 +7,13 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::JobUpdates;
-use anthill_contracts::ports::store::{JobRow, Store};
+use anthill_contracts::ports::store::JobRow;
 use futures::stream;
 
-use super::leads::{Following, Leads};
-use super::not_found;
+use super::leads::Following;
+use super::wall::VisibleJob;
 use crate::watch::{JobEnd, JobUpdate, JobWatch};
 
 /// Frames that are read at once.
@@ -22,9 +21,7 @@ const FRAMES_AT_ONCE: usize = 64;
 
 /// One watcher of one job.
 pub(super) struct Watching {
-    store: Arc<dyn Store>,
-    leads: Arc<Leads>,
-    job_id: JobId,
+    job: VisibleJob,
     next_seq: u64,
     read: VecDeque<Frame>,
     run: Option<JobWatch>,
@@ -35,14 +32,12 @@ pub(super) struct Watching {
 
 impl Watching {
     /// Begins with frame `from_seq` of a job.
-    pub(super) fn new((store, leads): (Arc<dyn Store>, Arc<Leads>), job_id: JobId, from_seq: u64) -> Self {
+    pub(super) fn new(job: VisibleJob, from_seq: u64) -> Self {
         let next_seq = from_seq.max(1);
         // Taken at once where there is one, for its pieces of answers are told to none who comes later.
-        let run = leads.run(job_id, next_seq);
+        let run = job.leads().run(job.id(), next_seq);
         Self {
-            store,
-            leads,
-            job_id,
+            job,
             next_seq,
             read: VecDeque::new(),
             run,
@@ -71,7 +66,7 @@ impl Watching {
                 self.next_seq = frame.seq + 1;
                 return Ok(JobUpdate::Events(Arc::new(frame.into())));
             }
-            let frames = self.store.frames(self.job_id, self.next_seq, FRAMES_AT_ONCE);
+            let frames = self.job.frames(self.next_seq, FRAMES_AT_ONCE);
             self.read = frames.await?.into();
             if !self.read.is_empty() {
                 continue;
@@ -79,8 +74,7 @@ impl Watching {
             if self.is_over {
                 return Ok(JobUpdate::Ended(self.end().await?));
             }
-            let place = (self.job_id, self.next_seq);
-            match self.leads.following(&*self.store, place, self.looks).await? {
+            match self.job.following(self.next_seq, self.looks).await? {
                 Following::Run(run) => self.run = Some(run),
                 Following::More => self.looks = self.looks.wrapping_add(1),
                 // What was written before it stopped is read first.
@@ -91,9 +85,8 @@ impl Watching {
 
     /// How the job stands.
     async fn end(&self) -> Result<JobEnd, UserError> {
-        let row = self.store.job(self.job_id).await?;
-        let row = row.ok_or_else(|| not_found(self.job_id))?;
-        let untold = self.leads.untold_end(self.job_id);
+        let row = self.job.row().await?;
+        let untold = self.job.leads().untold_end(self.job.id());
         let untold = untold.filter(|_| !row.status.is_terminal());
         Ok(untold.unwrap_or_else(|| end_told_by(row)))
     }

@@ -11,12 +11,12 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::WorkSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::why::Why;
-use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::store::{JobRow, Store, StoreError};
+use anthill_contracts::ports::store::{JobRow, StoreError};
 use reasons::{Facts, Led, Room, SeenTasks};
 
+use super::Shared;
 use super::leads::Leads;
-use super::{Shared, visible};
+use super::wall::{VisibleJob, Wall};
 
 mod reasons;
 
@@ -24,17 +24,15 @@ mod reasons;
 const PAGE_ROWS: u64 = 10_000;
 
 /// Why a job of a caller does not move.
-pub(super) async fn explain(
-    (store, leads): (&dyn Store, &Leads),
-    caller: &Caller,
-    job_id: JobId,
-) -> Result<Why, UserError> {
-    let mut job = visible(store, caller, job_id).await?;
-    let mut led = led_by((store, leads), caller, &job).await?;
+pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
+    let mut job = wall.row(job_id).await?;
+    let visible = wall.pass(job_id).await?;
+    let leads = visible.leads();
+    let mut led = led_by((wall, leads), &job).await?;
     if matches!(led, Led::Not(_)) && !job.status.is_terminal() {
         // Its run may have ended behind the first look, and has said how; or another one has begun.
-        job = visible(store, caller, job_id).await?;
-        led = led_by((store, leads), caller, &job).await?;
+        job = visible.row().await?;
+        led = led_by((wall, leads), &job).await?;
     }
     let clock = match leads {
         Leads::Own(shared) => &shared.clock,
@@ -42,7 +40,7 @@ pub(super) async fn explain(
     };
     let mut facts = Facts {
         now: clock.now(),
-        caller: caller.tenant.clone(),
+        caller: wall.caller().tenant.clone(),
         job,
         led,
         outlook: None,
@@ -52,9 +50,9 @@ pub(super) async fn explain(
         delays: BTreeMap::new(),
     };
     if matches!(facts.led, Led::Now) || facts.job.reason == Some(ReasonCode::Unanswered) {
-        facts.tasks = tasks(store, job_id).await?;
-        facts.plan = store.plan(job_id).await?;
-        facts.workers_max = workers_max(store, job_id).await?;
+        facts.tasks = tasks(&visible).await?;
+        facts.plan = visible.plan().await?;
+        facts.workers_max = workers_max(&visible).await?;
     }
     if let Leads::Own(shared) = leads {
         facts.outlook = shared.node.outlook(&facts.job);
@@ -67,14 +65,9 @@ pub(super) async fn explain(
 }
 
 /// Whether a lead works on a job.
-async fn led_by(
-    (store, leads): (&dyn Store, &Leads),
-    caller: &Caller,
-    job: &JobRow,
-) -> Result<Led, StoreError> {
+async fn led_by((wall, leads): (&Wall, &Leads), job: &JobRow) -> Result<Led, UserError> {
     let Leads::Own(shared) = leads else {
-        let views = leads.views(store, vec![job.clone()]).await?;
-        let is_led = views.iter().any(|view| view.is_led);
+        let is_led = wall.view(job.job_id).await?.is_led;
         return Ok(if is_led { Led::Now } else { Led::Not(None) });
     };
     if shared.node.is_leading(job.job_id) {
@@ -85,7 +78,7 @@ async fn led_by(
     }
     let problem = shared.node.untold_end(job.job_id).and_then(|end| end.problem);
     // What is wrong with the machine is for its owner.
-    Ok(Led::Not(if caller.is_owner {
+    Ok(Led::Not(if wall.caller().is_owner {
         problem
     } else {
         problem.map(UserError::for_callers)
@@ -110,10 +103,10 @@ async fn room(shared: &Shared, job: &JobRow) -> Room {
     }
 }
 
-async fn tasks(store: &dyn Store, job_id: JobId) -> Result<SeenTasks, StoreError> {
+async fn tasks(job: &VisibleJob) -> Result<SeenTasks, StoreError> {
     let (mut seen, mut from) = (SeenTasks::default(), 0);
     loop {
-        let page = store.tasks_at(job_id, from..from + PAGE_ROWS).await?;
+        let page = job.tasks_at(from..from + PAGE_ROWS).await?;
         let is_last = (page.len() as u64) < PAGE_ROWS;
         for task in page {
             seen.take(task);
@@ -126,8 +119,8 @@ async fn tasks(store: &dyn Store, job_id: JobId) -> Result<SeenTasks, StoreError
 }
 
 /// Most agents that a job has at work at once.
-async fn workers_max(store: &dyn Store, job_id: JobId) -> Result<u64, StoreError> {
-    let first = store.frames(job_id, 1, 1).await?;
+async fn workers_max(job: &VisibleJob) -> Result<u64, StoreError> {
+    let first = job.frames(1, 1).await?;
     let spec = first.first().and_then(Frame::spec);
     let most = spec.map_or_else(|| WorkSpec::default().workers_max, |spec| spec.work.workers_max);
     Ok(u64::from(most))

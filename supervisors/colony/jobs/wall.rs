@@ -1,0 +1,182 @@
+//! The wall between tenants. It keeps the store to itself, so what answers a caller reads a job only as a [`VisibleJob`], and gets
+//! one only here: a read without the caller's tenant does not compile. What is not the caller's is answered as what does not exist.
+//!
+//! The choice rejected was a tenant in every key of the store's ports: leads, the projector and the collector read for no caller, and
+//! could name any.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::colony::JobView;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::store::{
+    ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, Store, StoreError, TaskRow,
+};
+
+use super::bodies::Bodies;
+use super::leads::{Following, Leads};
+
+/// The jobs of a store as one caller sees them.
+pub(super) struct Wall {
+    caller: Caller,
+    behind: Arc<Behind>,
+    /// The job that the caller was let through to last. A job never changes its tenant, and to look that up beside a
+    /// process that writes costs a walk over the journal.
+    passed: Mutex<Option<JobId>>,
+}
+
+/// What lies behind the wall.
+struct Behind {
+    store: Arc<dyn Store>,
+    bodies: Arc<Bodies>,
+    leads: Leads,
+}
+
+/// A job that is there for a caller.
+pub(super) struct VisibleJob {
+    job_id: JobId,
+    behind: Arc<Behind>,
+}
+
+impl Wall {
+    /// The wall before this caller.
+    pub(super) fn new(caller: Caller, (store, bodies): (Arc<dyn Store>, Arc<Bodies>), leads: Leads) -> Self {
+        Self {
+            caller,
+            behind: Arc::new(Behind { store, bodies, leads }),
+            passed: Mutex::default(),
+        }
+    }
+
+    /// Who asks.
+    pub(super) const fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Lets the caller through to a job. For an unknown job and for one of another tenant the answer is the same, to the letter.
+    pub(super) async fn pass(&self, job_id: JobId) -> Result<VisibleJob, UserError> {
+        let last = *self.passed.lock().unwrap_or_else(PoisonError::into_inner);
+        if last != Some(job_id) {
+            match self.behind.leads.tenant(job_id) {
+                Some(tenant) if self.caller.sees(&tenant) => {}
+                Some(_) => return Err(not_found(job_id)),
+                None => drop(self.row(job_id).await?),
+            }
+            *self.passed.lock().unwrap_or_else(PoisonError::into_inner) = Some(job_id);
+        }
+        let behind = Arc::clone(&self.behind);
+        Ok(VisibleJob { job_id, behind })
+    }
+
+    /// A job as it stands, where it is there for the caller.
+    pub(super) async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
+        let row = self.behind.store.job(job_id).await?;
+        let row = row.filter(|row| self.caller.sees(&row.tenant));
+        let row = row.ok_or_else(|| not_found(job_id))?;
+        *self.passed.lock().unwrap_or_else(PoisonError::into_inner) = Some(job_id);
+        Ok(row)
+    }
+
+    /// The same with what is known of its lead.
+    pub(super) async fn view(&self, job_id: JobId) -> Result<JobView, UserError> {
+        let Behind { store, leads, .. } = &*self.behind;
+        let mut views = leads.views(&**store, vec![self.row(job_id).await?]).await?;
+        views.pop().ok_or_else(|| not_found(job_id))
+    }
+
+    /// The caller's jobs, newest first.
+    pub(super) async fn list(&self, mut filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
+        if let Some(own) = &self.caller.tenant {
+            let asked = filter.tenant.replace(own.clone());
+            if asked.is_some_and(|asked| asked != *own) {
+                return Ok(Vec::new());
+            }
+        }
+        let Behind { store, leads, .. } = &*self.behind;
+        leads.views(&**store, store.jobs(filter).await?).await
+    }
+
+    /// Walks the chain of one job, or of all.
+    pub(super) async fn verify(&self, job_id: Option<JobId>) -> Result<AuditReport, UserError> {
+        // Whose a job is cannot be told of every damaged journal, and those who see all tenants need not know.
+        if self.caller.tenant.is_some() {
+            let job_id = job_id.ok_or_else(|| {
+                let message = format!(
+                    "{} belongs to one tenant, and the journals are those of all: name a job",
+                    self.caller.name
+                );
+                UserError::new(&codes::CALLER_REFUSED, message)
+            })?;
+            self.pass(job_id).await?;
+        }
+        Ok(self.behind.store.verify(job_id).await?)
+    }
+}
+
+impl VisibleJob {
+    /// Its id.
+    pub(super) const fn id(&self) -> JobId {
+        self.job_id
+    }
+
+    /// Who leads jobs.
+    pub(super) fn leads(&self) -> &Leads {
+        &self.behind.leads
+    }
+
+    /// How it stands now.
+    pub(super) async fn row(&self) -> Result<JobRow, UserError> {
+        let row = self.behind.store.job(self.job_id).await?;
+        row.ok_or_else(|| not_found(self.job_id))
+    }
+
+    /// Its plan.
+    pub(super) async fn plan(&self) -> Result<Plan, StoreError> {
+        self.behind.store.plan(self.job_id).await
+    }
+
+    /// Its tasks at these positions.
+    pub(super) async fn tasks_at(&self, positions: Range<u64>) -> Result<Vec<TaskRow>, StoreError> {
+        self.behind.store.tasks_at(self.job_id, positions).await
+    }
+
+    /// Its steps at these positions.
+    pub(super) async fn steps_at(&self, positions: Range<u64>) -> Result<Vec<StepRow>, StoreError> {
+        self.behind.store.steps_at(self.job_id, positions).await
+    }
+
+    /// The versions of its artifacts at these positions.
+    pub(super) async fn artifacts_at(&self, positions: Range<u64>) -> Result<Vec<ArtifactRow>, StoreError> {
+        self.behind.store.artifacts_at(self.job_id, positions).await
+    }
+
+    /// Frames of its journal from this one on.
+    pub(super) async fn frames(&self, from_seq: u64, frames_max: usize) -> Result<Vec<Frame>, StoreError> {
+        self.behind.store.frames(self.job_id, from_seq, frames_max).await
+    }
+
+    /// A body that its journal names. Any other is answered as the store answers for one that is nowhere.
+    pub(super) async fn body(&self, digest: Digest) -> Result<Blob, StoreError> {
+        let Behind { store, bodies, .. } = &*self.behind;
+        if !bodies.has(&**store, self.job_id, digest).await? {
+            return Err(StoreError::NoBlob { digest });
+        }
+        store.blob(digest).await
+    }
+
+    /// Waits for what comes behind its last frame; see [`Leads::following`].
+    pub(super) async fn following(&self, next_seq: u64, looks: u32) -> Result<Following, StoreError> {
+        let Behind { store, leads, .. } = &*self.behind;
+        leads.following(&**store, (self.job_id, next_seq), looks).await
+    }
+}
+
+fn not_found(job_id: JobId) -> UserError {
+    UserError::new(&codes::JOB_NOT_FOUND, format!("there is no job {job_id}"))
+}
