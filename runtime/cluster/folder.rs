@@ -6,7 +6,9 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
+};
 use std::path::{Path, PathBuf};
 
 use anthill_contracts::codes;
@@ -54,15 +56,20 @@ impl Folder {
     /// Makes it, and a folder within it, for their owner alone.
     pub(crate) fn create(&self, within: &str) -> Result<(), UserError> {
         let path = self.path(within);
-        let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
-        let lasting = made.and_then(|()| sync_folder_of(&path));
+        let lasting = create_private(&self.0)
+            .and_then(|()| create_private(&path))
+            .and_then(|()| sync_folder_of(&path));
         lasting.map_err(|error| not_written(&path, &error))
     }
 
     /// Keeps others from changing the folder until the answer is dropped.
     pub(crate) fn lock(&self) -> Result<File, UserError> {
         let path = self.path(LOCK);
-        let file = private().create(true).truncate(false).open(&path);
+        let file = match private().create_new(true).open(&path) {
+            Ok(made) => hand_over(&made, &path).map(|()| made),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => private().open(&path),
+            failed => failed,
+        };
         let locked = file.and_then(|file| file.lock().map(|()| file));
         locked.map_err(|error| not_written(&path, &error))
     }
@@ -182,8 +189,46 @@ fn write_private(path: &Path, bytes: &[u8]) -> io::Result<()> {
         _ => {}
     }
     let mut file = private().create_new(true).open(path)?;
+    hand_over(&file, path)?;
     file.write_all(bytes)?;
     file.sync_all()
+}
+
+/// Makes a folder that only its owner may enter, and those above it.
+fn create_private(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    // Without a slash at its end, behind which a link would be followed.
+    let path = path.components().as_path();
+    let above = folder_of(path);
+    DirBuilder::new().recursive(true).mode(0o700).create(above)?;
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => return Ok(()),
+        made => made?,
+    }
+    // The daemon's user could have put a link in its place, so it is looked at as it is open.
+    let (made, named) = (File::open(path)?, fs::symlink_metadata(path)?);
+    let about = made.metadata()?;
+    if about.is_dir() && (about.dev(), about.ino()) == (named.dev(), named.ino()) {
+        hand_over(&made, path)?;
+    }
+    Ok(())
+}
+
+/// Gives what the superuser has just made to the owner of the folder above it: a daemon has a user of its own, and could not read what
+/// `sudo anthill node` leaves for it.
+fn hand_over(made: &File, path: &Path) -> io::Result<()> {
+    let above = fs::metadata(folder_of(path))?;
+    if made.metadata()?.uid() == 0 && above.uid() != 0 {
+        fchown(made, Some(above.uid()), Some(above.gid()))?;
+    }
+    Ok(())
+}
+
+fn folder_of(path: &Path) -> &Path {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    folder.unwrap_or(Path::new("."))
 }
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
@@ -193,8 +238,7 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Makes the name of a file durable.
 fn sync_folder_of(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    File::open(folder_of(path))?.sync_all()
 }
 
 #[cfg(test)]

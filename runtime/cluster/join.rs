@@ -384,6 +384,7 @@ async fn be_admitted(
         certificate: shown[0].to_vec(),
         started: 0,
         signature: Vec::new(),
+        former: Vec::new(),
     });
     Ok(Joined { fleet, admission })
 }

@@ -6,13 +6,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{
-    FleetNode, LinkState, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion, ProviderNews,
+    FROM_NOW_ON, FleetNode, LinkState, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion,
+    ProviderNews, Signatures as _,
 };
 use anthill_contracts::ports::transport::Transport;
 use tokio::net::{TcpListener, TcpStream};
@@ -59,6 +60,9 @@ const RENEW_EVERY: Duration = Duration::from_mins(1);
 
 /// How often the log repeats that connections are refused for the same reason.
 const TELL_EVERY: Duration = Duration::from_mins(1);
+
+/// Most different refusals that are logged in that time: any machine can knock.
+const TOLD_MAX: usize = 32;
 
 /// What links are made of.
 pub struct LinksArguments {
@@ -133,7 +137,7 @@ struct State {
     /// What the events are to be told of each node: the newest alone, so that it has a bound.
     news: BTreeMap<u64, Option<PeerCard>>,
     /// When it was last told that connections are refused, by the reason.
-    refusals: BTreeMap<&'static str, Duration>,
+    refusals: BTreeMap<(IpAddr, String), Duration>,
     is_ended: bool,
 }
 
@@ -166,6 +170,7 @@ impl Links {
             certificate: credentials.certificate(),
             started: clock.now().0,
             signature: Vec::new(),
+            former: Vec::new(),
             card,
         };
         let membership = MembershipArguments {
@@ -586,9 +591,8 @@ impl Shared {
     fn refuse(&self, reason: &'static str, from: SocketAddr, why: &str) {
         ::metrics::counter!(metrics::REFUSED_HANDSHAKES, "reason" => reason).increment(1);
         let now = self.clock.mono();
-        let told = self.state().refusals.get(reason).copied();
-        if told.is_none_or(|told| now.saturating_sub(told) >= TELL_EVERY) {
-            self.state().refusals.insert(reason, now);
+        let is_told = is_news(&mut self.state().refusals, (from.ip(), why), now);
+        if is_told {
             warn!(%from, why, "a connection to this node of the fleet was refused");
         }
     }
@@ -742,6 +746,18 @@ impl Reader {
             self.outbox.push(&Frame::Nack { number, problem });
             return;
         }
+        // Answers count the runs of all tenants.
+        if self
+            .shared
+            .credentials
+            .tenants_of((self.node, FROM_NOW_ON))
+            .is_some()
+        {
+            let problem =
+                "a node that works for some tenants only is not told what runs elsewhere".to_owned();
+            self.outbox.push(&Frame::Nack { number, problem });
+            return;
+        }
         let (desk, outbox, node) = (Arc::clone(&self.shared.desk), self.outbox.clone(), self.node);
         self.answers.spawn(async move {
             let answer = time::timeout(within.min(ANSWER_TIME), desk.answer(node, question)).await;
@@ -761,6 +777,22 @@ impl Reader {
         }
         credentials.reissue(certificate)
     }
+}
+
+/// Whether a refusal is to be logged, which is noted then: the same machine has not been refused for the same of late.
+fn is_news(
+    told: &mut BTreeMap<(IpAddr, String), Duration>,
+    (from, why): (IpAddr, &str),
+    now: Duration,
+) -> bool {
+    told.retain(|_, at| now.saturating_sub(*at) < TELL_EVERY);
+    // Times and numbers in it differ from one try to the next.
+    let refusal = (from, why.replace(|letter: char| letter.is_ascii_digit(), ""));
+    let is_news = told.len() < TOLD_MAX && !told.contains_key(&refusal);
+    if is_news {
+        told.insert(refusal, now);
+    }
+    is_news
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{FROM_NOW_ON, FleetNode, LinkState, MEMBERS_MAX, PeerCard, Signatures};
+use serde_bytes::ByteBuf;
 
 use crate::frame::{Frame, Hello};
 use crate::tls::SAYS_REVOKED;
@@ -638,10 +639,29 @@ impl Membership {
             if node == self.number() {
                 self.give_way_to(&member, now);
             }
-            if node == self.number() || self.is_revoked(node) || !self.links.contains_key(&id) {
+            // What a revoked node has written stays, so one that joins later has to know its key; nothing new is believed of it.
+            let is_closed = self.is_revoked(node) && self.peers.contains_key(&node);
+            if node == self.number() || is_closed || !self.links.contains_key(&id) {
                 continue;
             }
-            if self.take(member, Some(by), now)? {
+            let before = self
+                .peers
+                .get(&node)
+                .map(|peer| peer.member.certificate.clone().into());
+            let former: Vec<ByteBuf> = member
+                .former
+                .iter()
+                .take(Member::FORMER_MAX)
+                .cloned()
+                .chain(before)
+                .collect();
+            let is_news = self.take(member, Some(by), now)?;
+            if let Some(peer) = self.peers.get_mut(&node) {
+                self.is_changed |= peer
+                    .member
+                    .keep_former(former, |one| self.certificates.learn(one).ok());
+            }
+            if is_news {
                 news.members.push(self.peers[&node].member.clone());
             }
             if node == by {
@@ -662,6 +682,10 @@ impl Membership {
         let is_own = by == Some(node);
         let card = mem::replace(&mut member.card, blank(node));
         let known = self.peers.get(&node);
+        if by.is_some() {
+            // Only those that were looked at are kept.
+            member.former = known.map_or_else(Vec::new, |peer| peer.member.former.clone());
+        }
         let is_older = |peer: &Peer| peer.card.is_some() || member.started <= peer.member.started;
         if !is_own && known.is_some_and(is_older) {
             return Ok(false);

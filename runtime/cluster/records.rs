@@ -13,6 +13,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::{PeerCard, Signatures};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
 use crate::authority::Enrolled;
 use crate::folder::Folder;
@@ -40,12 +41,42 @@ pub struct Member {
     pub certificate: Vec<u8>,
     /// When its process began, in milliseconds since 1970: the newest description counts.
     pub started: u64,
-    /// The signature of the node under everything but its card; empty where another one has described it.
+    /// The signature of the node under what stands above but its card; empty where another one has described it.
     #[serde(with = "serde_bytes", default)]
     pub signature: Vec<u8>,
+    /// Certificates that it has had for other keys or tenants: what it has signed with them is still read, also by
+    /// nodes that join later. The authority vouches for them, so any node may add one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former: Vec<ByteBuf>,
 }
 
 impl Member {
+    /// Most former certificates of one node that are passed on.
+    pub(crate) const FORMER_MAX: usize = 4;
+
+    /// Has certificates learned that the node may have had, and keeps those that say something else than the ones that are kept.
+    /// Answers whether there were any.
+    pub(crate) fn keep_former(
+        &mut self,
+        mut offered: Vec<ByteBuf>,
+        learn: impl Fn(&[u8]) -> Option<Enrolled>,
+    ) -> bool {
+        let before = self.former.len();
+        offered.retain(|one| **one != self.certificate && !self.former.contains(one));
+        for certificate in offered {
+            let Some(about) = learn(&certificate).filter(|about| about.node == self.card.node) else {
+                continue;
+            };
+            let kept = self.former.iter().map(|one| one.as_slice());
+            let kept = kept.chain([self.certificate.as_slice()]);
+            let is_known = kept.filter_map(&learn).any(|other| other.says_the_same(&about));
+            if self.former.len() < Self::FORMER_MAX && !is_known {
+                self.former.push(certificate);
+            }
+        }
+        self.former.len() > before
+    }
+
     /// Has this node vouch for its own description.
     pub(crate) fn sign(&mut self, keys: &(impl Signatures + ?Sized)) {
         self.signature = keys.sign(&self.statement()).to_vec();

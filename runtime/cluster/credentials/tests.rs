@@ -151,6 +151,7 @@ fn described(node: &Credentials) -> Member {
         certificate: node.certificate(),
         started: NOW.0,
         signature: Vec::new(),
+        former: Vec::new(),
     };
     member.sign(node);
     member

@@ -55,3 +55,23 @@ fn records_of_older_and_newer_programs_are_read() {
         assert_eq!(read, Some(Record { node: 7 }), "{name}");
     }
 }
+
+/// `sudo anthill node revoke` said that a node was revoked, and the daemon could not read that.
+#[test]
+fn what_the_superuser_writes_belongs_to_the_owner_of_the_data_directory() {
+    const DAEMON: u32 = 61_234;
+    let data = tempfile::tempdir().expect("a folder");
+    if std::os::unix::fs::chown(data.path(), Some(DAEMON), Some(DAEMON)).is_err() {
+        eprintln!("skipped: only the superuser can give files away");
+        return;
+    }
+    let folder = Folder::new(&data.path().join(FOLDER));
+    folder.create("tokens").expect("it can be made");
+    drop(folder.lock().expect("it is free"));
+    folder.write("tokens/one", b"a").expect("it can be written");
+    folder.revise().expect("it can be written");
+    for name in ["", "tokens", "tokens/one", LOCK, REVISION] {
+        let about = fs::metadata(folder.path(name)).expect("it is there");
+        assert_eq!((about.uid(), about.gid()), (DAEMON, DAEMON), "`{name}`");
+    }
+}

@@ -26,6 +26,7 @@ fn hello() -> Hello {
         certificate: vec![0, 200],
         started: u64::MAX,
         signature: vec![0, 200],
+        former: Vec::new(),
     };
     let revocation = Revocation {
         node: 8,

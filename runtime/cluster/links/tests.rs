@@ -1,6 +1,7 @@
 //! Links over real connections on this machine.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -19,7 +20,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::{
-    ANSWERS_MAX, AskError, Asked, HANDSHAKES_MAX, Links, LinksArguments, QUESTIONS_MAX, asking, reply,
+    ANSWERS_MAX, AskError, Asked, HANDSHAKES_MAX, Links, LinksArguments, QUESTIONS_MAX, TELL_EVERY, TOLD_MAX,
+    asking, is_news, reply,
 };
 use crate::frame::{self, Frame, Hello};
 use crate::testing::{ManualClock, NOW, enrol, fleet, folder};
@@ -175,6 +177,7 @@ impl Puppet {
             certificate: credentials.certificate(),
             started: 1,
             signature: Vec::new(),
+            former: Vec::new(),
         };
         me.sign(credentials);
         let hello = Hello {
@@ -364,4 +367,20 @@ async fn certificates_are_renewed_by_the_keeper_itself_and_over_a_link() {
         (nodes[1].certificate_ends == member.ends()).then_some(())
     })
     .await;
+}
+
+/// A token that was used before kept a wrong clock out of the log for a minute.
+#[test]
+fn each_cause_of_a_refusal_is_logged_once_a_minute_up_to_the_bound() {
+    let mut told = BTreeMap::new();
+    let mut logs = |host: usize, why, at| {
+        let from = IpAddr::from([10, 0, 0, u8::try_from(host).expect("it is small")]);
+        is_news(&mut told, (from, why), at)
+    };
+    assert!(logs(0, "the token was used before", Duration::ZERO));
+    assert!(logs(0, "its clock is 70 s behind", Duration::ZERO));
+    assert!(!logs(0, "its clock is 71 s behind", Duration::ZERO));
+    let others = (1..TOLD_MAX).filter(|host| logs(*host, "no certificate", Duration::ZERO));
+    assert_eq!(others.count(), TOLD_MAX - 2);
+    assert!(logs(0, "the token was used before", TELL_EVERY));
 }

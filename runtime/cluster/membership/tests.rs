@@ -15,16 +15,19 @@ use crate::frame::{Frame, Hello};
 use crate::tls::SAYS_REVOKED;
 use crate::{Class, Enrolled, Member, Revocation};
 
-/// Has signed every certificate of eight bytes, which are the node's number, and revocations that begin with a 1.
+/// Has signed every certificate of eight bytes, which are the node's number, or of nine with another key; and revocations that begin with a 1.
 struct Authority;
 
 impl Certificates for Authority {
     fn learn(&self, certificate: &[u8]) -> Result<Enrolled, String> {
-        let number = <[u8; 8]>::try_from(certificate).map_err(|_| "a foreign certificate".to_owned())?;
+        let parts = certificate
+            .split_first_chunk::<8>()
+            .filter(|(_, key)| key.len() <= 1);
+        let (&number, key) = parts.ok_or_else(|| "a foreign certificate".to_owned())?;
         Ok(Enrolled {
             node: u64::from_be_bytes(number),
             name: String::new(),
-            key: [0; 32],
+            key: [key.first().copied().unwrap_or_default(); 32],
             begins: Timestamp(0),
             ends: Timestamp(9),
             tenants: None,
@@ -75,6 +78,7 @@ fn member(node: u64) -> Member {
         certificate: node.to_be_bytes().to_vec(),
         started: 1,
         signature: SIGNATURE.to_vec(),
+        former: Vec::new(),
     }
 }
 
@@ -511,6 +515,28 @@ fn of_a_node_and_its_copy_the_one_that_has_started_later_stays() {
     assert_eq!(next.link_to(2, Class::Control), Some(7));
     let kept = kept(&successor(1, Vec::new()).on_tick(now)).expect("it keeps itself");
     assert_eq!((kept[0].card.node, kept[0].card.tenants.len()), (1, 0));
+}
+
+#[test]
+fn certificates_that_a_node_has_had_are_kept_up_to_the_bound() {
+    let (mut machine, now) = (machine(1), Duration::ZERO);
+    open(&mut machine, 7, (2, Class::Control), now);
+    let certificate = |node: u64, key: u8| [&node.to_be_bytes()[..], &[key]].concat();
+    let mut former = Vec::new();
+    for key in (1..).take(Member::FORMER_MAX + 2) {
+        let renewed = Member {
+            certificate: certificate(2, key),
+            former: vec![certificate(3, 9).into(), vec![1].into()],
+            ..member(2)
+        };
+        let kept = kept(&machine.on_frame(7, hello(vec![renewed]), now));
+        former.clone_from(&kept.expect("it has changed")[1].former);
+    }
+    let expected: Vec<Vec<u8>> = (1..)
+        .take(Member::FORMER_MAX)
+        .map(|key| certificate(2, key))
+        .collect();
+    assert_eq!(former, expected, "and none of another node or fleet");
 }
 
 /// Each node passes news on to all others, so one that has some all the time would keep every link of the fleet busy.

@@ -260,6 +260,11 @@ async fn revoke(config: &Config, node: &str, console: &mut Console) -> Result<u8
     } else {
         console.line(format!("node {name} ({number}) is revoked"))?;
     }
+    if !boot::is_held(&config.data.dir) {
+        console::notice(
+            "no daemon runs here: the other nodes keep their links to it until `anthill serve` tells them",
+        );
+    }
     Ok(0)
 }
 

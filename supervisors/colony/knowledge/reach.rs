@@ -43,18 +43,26 @@ pub(super) async fn of(
 
 /// What the other nodes say that these signals have reached there; nothing where there are none.
 pub(super) async fn elsewhere(signals: &[SignalId], fleet: &dyn FleetQuestions) -> Option<ReachElsewhere> {
-    let asked = signals.iter().copied().take(PeerQuestion::SIGNALS_MAX);
-    let question = PeerQuestion::Exposed {
-        signals: asked.collect(),
-    };
-    let answers = fleet.ask_all(question).await;
+    let mut answers: BTreeMap<String, Result<(u64, u64), String>> = BTreeMap::new();
+    // Also where there is no signal: the nodes are counted.
+    for part in 0..signals.len().div_ceil(PeerQuestion::SIGNALS_MAX).max(1) {
+        let asked = signals.iter().skip(part * PeerQuestion::SIGNALS_MAX);
+        let signals = asked.take(PeerQuestion::SIGNALS_MAX).copied().collect();
+        for (node, answer) in fleet.ask_all(PeerQuestion::Exposed { signals }).await {
+            let sum = answers.entry(node).or_insert(Ok((0, 0)));
+            *sum = sum.clone().and_then(|before| {
+                let PeerAnswer::Exposed { runs, jobs } = answer?;
+                Ok((before.0.saturating_add(runs), before.1.saturating_add(jobs)))
+            });
+        }
+    }
     if answers.is_empty() {
         return None;
     }
     let mut elsewhere = ReachElsewhere::default();
     for (node, answer) in answers {
         match answer {
-            Ok(PeerAnswer::Exposed { runs, jobs }) => {
+            Ok((runs, jobs)) => {
                 elsewhere.nodes += 1;
                 elsewhere.runs = elsewhere.runs.saturating_add(runs);
                 elsewhere.jobs = elsewhere.jobs.saturating_add(jobs);

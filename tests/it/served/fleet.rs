@@ -188,6 +188,64 @@ fn what_one_daemon_learns_the_other_one_knows() {
     });
 }
 
+/// A node that joined later did not know the key of a revoked one, nor one that a node had lost. It refused what these had signed,
+/// and used a lesson that all others had taken back.
+#[test]
+fn a_node_that_joins_late_believes_what_revoked_nodes_and_lost_keys_have_signed() {
+    let (one, two) = (Served::start(FLEET), Served::start(FLEET));
+    let [address, _] = join(&one, &two);
+    teach(&one, "Count the windows from outside.", "tenant");
+    let told = wait_for("the lesson", || signal(&two, "windows"));
+    let id = told["signal"].as_str().expect("an id");
+    two.place.run(["knowledge", "revoke", "--signal", id]).ok();
+    teach(&two, "Draw the stairs last.", "tenant");
+    wait_for_same_knowledge(&one, &two);
+
+    let two = two.again_after(|place| {
+        fs::remove_dir_all(place.path(".anthill/fleet")).expect("it is there");
+        enter(&one, &address, (place, "two"), &["--node", "two"]);
+    });
+    teach(&two, "Ask the porter for his key.", "tenant");
+    wait_for("what the new key has signed", || signal(&one, "porter"));
+    one.place.run(["node", "revoke", "two"]).ok();
+    wait_for_state(&one, "two", "revoked");
+
+    let three = Served::start(FLEET);
+    enter(&one, &address, (&three.place, "three"), &[]);
+    wait_for_same_knowledge(&one, &three);
+    let state = signal(&three, "windows").map(|row| row["state"].clone());
+    assert_eq!(state, Some(json!("quarantined")));
+}
+
+/// `.ci/long` names the program of an earlier commit.
+#[test]
+fn daemons_of_two_versions_exchange_in_both_directions() {
+    let Some(program) = anthill::config::environment().remove("ANTHILL_OTHER_VERSION") else {
+        eprintln!("skipped: ANTHILL_OTHER_VERSION names no other program");
+        return;
+    };
+    for keeper_is_other in [true, false] {
+        let mut pair = [
+            Served::start(FLEET),
+            Served::start_in(Workplace::new(&program), FLEET),
+        ];
+        pair.rotate_left(usize::from(keeper_is_other));
+        let [one, two] = &pair;
+        join(one, two);
+        run_job(&one.place);
+        teach(two, "Count the windows from outside.", "tenant");
+        wait_for("the lesson of the job", || {
+            signal(two, "Look into the cellar first")
+        });
+        let told = wait_for("the lesson of a person", || signal(one, "windows"));
+        let id = told["signal"].as_str().expect("an id");
+        one.place.run(["knowledge", "revoke", "--signal", id]).ok();
+        wait_for("the revocation", || {
+            signal(two, "windows").filter(|row| row["state"] == "quarantined")
+        });
+    }
+}
+
 /// A node had only to say that it works for a tenant, and was given everything of it.
 #[test]
 fn a_node_shares_what_is_known_for_those_tenants_alone_that_its_certificate_names() {
@@ -220,6 +278,13 @@ fn a_node_shares_what_is_known_for_those_tenants_alone_that_its_certificate_name
     wait_for("what the first one knows", || signal(&two, "of the menu"));
     wait_for("what the second one knows", || signal(&one, "the footer"));
     assert_eq!([signal(&two, "alarms"), signal(&one, "oldest")], [None, None]);
+    let told = signal(&two, "the footer").expect("it has said it");
+    let id = told["signal"].as_str().expect("an id");
+    let reach = two
+        .place
+        .run(["knowledge", "revoke", "--signal", id, "--json"])
+        .json();
+    assert_eq!(reach["elsewhere"]["unanswered"], json!(["one"]), "{reach}");
 }
 
 /// Has agents work on pairs of folders, and answers how much more of the second one they do where another node has worked on

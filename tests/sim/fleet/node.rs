@@ -198,6 +198,7 @@ impl Process {
                 certificate,
                 started: wall,
                 signature: Vec::new(),
+                former: Vec::new(),
             },
             ends: Timestamp(u64::MAX),
             seeds: vec!["0".to_owned()],

@@ -29,7 +29,8 @@ async fn nodes_that_do_not_answer_are_named() {
     let expected = ReachElsewhere {
         nodes: 2,
         runs: u64::MAX,
-        jobs: 3,
+        // It was asked in two parts.
+        jobs: 6,
         unanswered: vec!["two".to_owned()],
     };
     assert_eq!(reached, Some(expected));
