@@ -178,6 +178,7 @@ pub(crate) fn tenant_known(tenant: &Arc<str>) {
         counter!(JOB_RUNS, "tenant" => Arc::clone(tenant), "status" => status.as_str()).increment(0);
     }
     counter!(SUPERSEDED_RESULTS, "tenant" => Arc::clone(tenant)).increment(0);
+    drop(histogram!(JOB_RUN_SECONDS, "tenant" => Arc::clone(tenant)));
     gauge!(SPENT_DOLLARS, "tenant" => Arc::clone(tenant)).increment(0.0);
     anthill_actors::metrics::tenant_known(tenant);
 }

@@ -13,9 +13,10 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           runbook: anthill explain AnthillDown
 
+      # Under the shipped unit such a daemon is ended after 70 seconds, so this looks back and waits for nothing.
       - alert: AnthillLoopStalled
-        expr: anthill_daemon_loop_age_seconds > 30
-        for: 1m
+        expr: max_over_time(anthill_daemon_loop_age_seconds[5m]) > 45
+        for: 0m
         labels:
           severity: page
         annotations:

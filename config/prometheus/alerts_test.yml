@@ -117,6 +117,16 @@ tests:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 599m, exp_samples: []}
       - {expr: 'count_over_time(ALERTS{alertstate="firing", instance=~"b|idle"}[600m])', eval_time: 599m, exp_samples: []}
 
+  # The watchdog of the shipped unit ends a daemon that stands still, and the next one begins at once.
+  - interval: 15s
+    input_series:
+      - {series: 'anthill_daemon_loop_age_seconds{instance="a"}', values: '1x8 5+15x3 1x40'}
+    promql_expr_test:
+      - expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="AnthillLoopStalled"}', value: 1}]
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: []}
+
   # A provider goes down at work. Its jobs wait for ten minutes and pause then, so nothing asks it any more.
   - interval: 1m
     input_series:

@@ -39,7 +39,7 @@ const EMPTY: [&str; 12] = [
     "fleet: Lift of the knowledge",
     "knowledge: Gain",
     "knowledge: Gain by runs without knowledge",
-    "knowledge: Lift",
+    "knowledge: Relative lift",
 ];
 
 /// A Prometheus, and what it has seen.

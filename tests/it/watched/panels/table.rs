@@ -92,7 +92,8 @@ fn figures() -> Vec<Panel> {
             .moves(),
         Panel::figures("Stale context", Count)
             .about("Agents that finished on what had been superseded: their work is done, and paid, again.")
-            .shows("incidents", "sum(anthill:superseded_results_per_hour{tenant})"),
+            .shows("incidents", "sum(anthill:superseded_results_per_hour{tenant})")
+            .moves(),
         Panel::figures("Policy exceptions", Count)
             .about("Actions that an allow-list, a guard or a quota refused, as the page of the tenant says.")
             .shows("actions", "sum(anthill:refused_actions_per_hour{tenant})")
@@ -177,7 +178,8 @@ fn jobs() -> Vec<Panel> {
             .max(&["tenant"], "anthill_supervisors_still_seconds{tenant}"),
         Panel::lines("Stale context", Count)
             .about("Agents that finished on what had been superseded, in an hour: their work is done again.")
-            .sum(&["tenant"], "anthill:superseded_results_per_hour{tenant}"),
+            .sum(&["tenant"], "anthill:superseded_results_per_hour{tenant}")
+            .moves(),
     ]
 }
 
@@ -310,7 +312,7 @@ fn worth() -> Vec<Panel> {
                 &["instance", "bound"],
                 "anthill_actors_knowledge_control_difference_ratio{instance}",
             ),
-        Panel::lines("Lift", Difference)
+        Panel::lines("Relative lift", Difference)
             .about("The gain as a part of the result without knowledge. `anthill knowledge stats` says more.")
             .max(&["instance"], "anthill_actors_knowledge_lift_ratio{instance}"),
         Panel::lines("Novelty", Share)
