@@ -8,6 +8,8 @@ use anthill_kit::cli::Workplace;
 use serde_json::{Value, json};
 
 use crate::cli::workplace;
+use crate::served::fleet::{FLEET, join, wait_for_same_knowledge};
+use crate::served::rig::Served;
 
 /// Documents of each kind in one job.
 const DOCUMENTS: usize = 30;
@@ -204,6 +206,19 @@ fn a_second_job_takes_the_cheap_model_where_it_is_good_and_only_there() {
         "the large model alone costs {all_large}: {second:?}"
     );
     models_are_told(&place);
+}
+
+#[test]
+fn a_node_chooses_models_by_what_they_have_done_on_another_one() {
+    let [one, two] = [(); 2].map(|()| Served::start_in(prepared("1ms"), &format!("{CONFIG}{FLEET}")));
+    join(&one, &two);
+    let first = run(&one.place, "first");
+    wait_for_same_knowledge(&one, &two);
+    let second = run(&two.place, "second");
+    assert!(
+        second.early >= 0.75 && second.right >= 0.8,
+        "{first:?} then {second:?}"
+    );
 }
 
 /// What the command line says of models that were used.

@@ -7,9 +7,11 @@ use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::cli::Workplace;
 use anthill_kit::extent::{endurance, extent};
 use anthill_kit::fault_proxy::{FaultProxy, NetFault};
+use anthill_kit::model_server::{ModelServer, Protocol, Response};
 use anthill_kit::wait::{WAIT_MAX, wait_for};
 use serde_json::{Value, json};
 
+use super::budgets::{daemon_in, submit};
 use super::commands::shell;
 use super::rig::Served;
 use crate::bundles::{commands, invoices, repair};
@@ -122,7 +124,7 @@ fn join_for(one: &Served, two: &Served, tenants: &[&str]) -> [String; 2] {
 }
 
 #[track_caller]
-fn wait_for_same_knowledge(one: &Served, two: &Served) {
+pub(crate) fn wait_for_same_knowledge(one: &Served, two: &Served) {
     let known = |served: &Served| {
         served.place.run(["knowledge", "export", "known", "--quiet"]).ok();
         fs::read(served.place.path("known")).expect("it was written")
@@ -407,6 +409,32 @@ fn a_tool_that_gives_one_node_no_answer_is_left_alone_by_the_other_one_until_it_
     wait_for("the end of the outage", || {
         (ask(&two.place, &server, 3) == "3 answered, 0 stopped\n").then_some(())
     });
+}
+
+/// Both ask the same provider with the same key.
+#[test]
+fn a_node_hears_from_another_one_that_a_provider_is_out_of_order() {
+    let server = ModelServer::start(|_| Response::status(503, "text/plain", ""));
+    let provider = server.config(Protocol::Openai, "key_env = \"KEY\"\n");
+    let config = format!("{FLEET}{provider}[telemetry]\nlog = \"info\"\n[serve.bundles]\nword = \"word\"\n");
+    let [one, two] = [(); 2].map(|()| daemon_in(workplace().with_variable("KEY", "sk-0123456789"), &config));
+    join(&one, &two);
+    let ask = |served: &Served| {
+        assert_eq!(submit(served, &served.admin_key, ("new", "fake/m")).status, 200);
+        wait_for("the outage", || {
+            let why = served.place.run(["job", "why", "word"]).stdout();
+            why.contains("out of order").then_some(())
+        });
+    };
+    ask(&one);
+    // By then, seconds later, it has told the other one.
+    let tries = server.calls().len();
+    wait_for("its next two tries", || {
+        (server.calls().len() > tries + 1).then_some(())
+    });
+    ask(&two);
+    let log = two.stop().1.stderr();
+    assert!(log.contains("other nodes get no answer"), "{log}");
 }
 
 /// Four words. Another number has at most one of them.
