@@ -76,6 +76,8 @@ struct Ladder {
     /// What the cheapest fixed order pays for as many results, if it ends with the largest model as ours does, and if it may
     /// end anywhere.
     cheapest: [f64; 2],
+    /// What a learner pays that is told everything after each task, as a multiple of the first of these for as many results as its own.
+    informed: f64,
     /// Ours and all models from cheap to dear, with a check that errs.
     erring: [Yield; 2],
 }
@@ -151,8 +153,10 @@ fn ladder(table: &Table, seed: u64) -> Ladder {
     let listed: Vec<usize> = listed.into_iter().map(|place| by_price[place]).collect();
     let table = table.only(&listed);
     let ours = ladders::ours(&table, Check::PERFECT, seed);
+    let informed = ladders::informed(&table, seed);
     Ladder {
         ours,
+        informed: informed.cost / ladders::cheapest(&table, informed.good)[0],
         all: ladders::all(&table, Check::PERFECT, seed),
         cheapest: ladders::cheapest(&table, ours.good),
         erring: [
@@ -296,6 +300,7 @@ fn tell_ladders(report: &mut Report, worlds: &[World]) {
         mean("cost_over_best_order", &|ladder| {
             ladder.ours.cost / ladder.cheapest[0]
         });
+        mean("informed_over_best_order", &|ladder| ladder.informed);
         mean("cost_over_any_part", &|ladder| {
             ladder.ours.cost / ladder.cheapest[1]
         });

@@ -82,6 +82,30 @@ pub(super) fn ours(table: &Table, check: Check, seed: u64) -> Yield {
     sum
 }
 
+/// Sends a learner through the tasks in the same order that is told after each one what every arm would have done and cost. It takes
+/// the order that has paid least for a result so far, of those in which the last arm has its turn. A learner that sees only what it
+/// has tried knows less, so this is what choosing an order costs at least without hindsight.
+pub(super) fn informed(table: &Table, seed: u64) -> Yield {
+    let mut known = Sets::new(table.arms.len());
+    let mut sum = Yield::default();
+    for task in table.shuffled(seed).into_iter().map(|place| &table.tasks[place]) {
+        let orders = known.orders();
+        // The last one of equals has all arms, which are by price before anything is known.
+        let with_last = orders[orders.len() / 2..].iter().rev();
+        let best =
+            with_last.min_by(|(one, _), (other, _)| one.cost_per_good().total_cmp(&other.cost_per_good()));
+        for arm in best.into_iter().flat_map(|(_, order)| order) {
+            sum.cost += task.costs[*arm];
+            if task.solved[*arm] {
+                sum.good += 1.0;
+                break;
+            }
+        }
+        known.take(task);
+    }
+    sum
+}
+
 /// What it comes to if every task goes through all arms in their order until one is accepted.
 pub(super) fn all(table: &Table, check: Check, seed: u64) -> Yield {
     let mut sum = Yield::default();
@@ -101,35 +125,71 @@ pub(super) fn all(table: &Table, check: Check, seed: u64) -> Yield {
 /// first of the orders in which the last arm of the table has its turn, then of all. Where no order has exactly as many,
 /// some tasks go through one and the others through another.
 pub(super) fn cheapest(table: &Table, good: f64) -> [f64; 2] {
-    let yields = of_sets(table);
+    let mut sets = Sets::new(table.arms.len());
+    for task in &table.tasks {
+        sets.take(task);
+    }
+    let yields: Vec<Yield> = sets.orders().into_iter().map(|(sum, _)| sum).collect();
     let with_last = yields.len() / 2;
     [&yields[with_last..], &yields].map(|yields| mixed(yields, good))
 }
 
-/// What each set of arms comes to in its cheapest order; bit `n` of a place says whether arm `n` is in the set. What an arm
-/// costs depends on what the arms before it have left, and not on their order, so sets are enough (Held and Karp 1962).
-fn of_sets(table: &Table) -> Vec<Yield> {
-    let arms = table.arms.len();
-    let mut yields = vec![
-        Yield {
-            good: 0.0,
-            cost: f64::INFINITY,
-        };
-        1 << arms
-    ];
-    yields[0].cost = 0.0;
-    for set in 0..yields.len() {
-        let holds = |arm: &usize| set & (1 << arm) != 0;
-        let is_open = |task: &&Task| !(0..arms).filter(holds).any(|arm| task.solved[arm]);
-        let open: Vec<&Task> = table.tasks.iter().filter(is_open).collect();
-        yields[set].good = (table.tasks.len() - open.len()) as f64;
-        for arm in (0..arms).filter(|arm| !holds(arm)) {
-            let cost = yields[set].cost + open.iter().map(|task| task.costs[arm]).sum::<f64>();
-            let larger = &mut yields[set | (1 << arm)];
-            larger.cost = larger.cost.min(cost);
+/// What is known of each set of arms; bit `n` of a place says whether arm `n` is in the set. What an arm costs depends on what the
+/// arms before it have left, and not on their order, so sets are enough (Held and Karp 1962).
+struct Sets {
+    /// Tasks that an arm of the set solves.
+    good: Vec<f64>,
+    /// What each arm costs on the other tasks.
+    open_costs: Vec<Vec<f64>>,
+}
+
+impl Sets {
+    fn new(arms: usize) -> Self {
+        Self {
+            good: vec![0.0; 1 << arms],
+            open_costs: vec![vec![0.0; arms]; 1 << arms],
         }
     }
-    yields
+
+    fn take(&mut self, task: &Task) {
+        let solving: usize = task
+            .solved
+            .iter()
+            .enumerate()
+            .map(|(arm, solved)| usize::from(*solved) << arm)
+            .sum();
+        for (set, (good, costs)) in self.good.iter_mut().zip(&mut self.open_costs).enumerate() {
+            if set & solving == 0 {
+                costs
+                    .iter_mut()
+                    .zip(&task.costs)
+                    .for_each(|(sum, cost)| *sum += cost);
+            } else {
+                *good += 1.0;
+            }
+        }
+    }
+
+    /// The cheapest order of each set, with what it comes to.
+    fn orders(&self) -> Vec<(Yield, Vec<usize>)> {
+        let cost = f64::INFINITY;
+        let mut orders: Vec<_> = self
+            .good
+            .iter()
+            .map(|&good| (Yield { good, cost }, Vec::new()))
+            .collect();
+        orders[0].0.cost = 0.0;
+        for (set, costs) in self.open_costs.iter().enumerate() {
+            for (arm, cost) in costs.iter().enumerate().filter(|(arm, _)| set & (1 << arm) == 0) {
+                let (cost, larger) = (orders[set].0.cost + cost, set | (1 << arm));
+                if cost < orders[larger].0.cost {
+                    orders[larger].1 = [orders[set].1.as_slice(), &[arm]].concat();
+                    orders[larger].0.cost = cost;
+                }
+            }
+        }
+        orders
+    }
 }
 
 /// The least cost of this number of good results where tasks are divided between two of these; infinite where none has as
