@@ -24,7 +24,7 @@ mod servers;
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;
 use servers::Server;
-pub(crate) use servers::{identity_provider, tool};
+pub(crate) use servers::{identity_provider, tool, trace_collector};
 
 use crate::cli::workplace;
 

@@ -54,6 +54,15 @@ pub(crate) fn identity_provider() -> Option<Server> {
     Some(Server::start(python()?, "identity_provider", &[]))
 }
 
+/// A collector for traces that passes them on to this URL, and ends when it is dropped; nothing where it is not installed.
+pub(crate) fn trace_collector(forward_to: &str) -> Option<Server> {
+    Some(Server::start(
+        python()?,
+        "otel_collector",
+        &[("FORWARD_TO", forward_to)],
+    ))
+}
+
 /// A running server.
 pub(crate) struct Server {
     /// Such as `http://127.0.0.1:1234`.

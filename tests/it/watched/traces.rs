@@ -2,6 +2,7 @@
 //! cost, whatever happens to the collector and to the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,6 +11,7 @@ use anthill_contracts::trace::{JobTrace, TraceParent};
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, Protocol, Response, USAGE_IN, USAGE_OUT};
 use anthill_kit::wait::wait_for;
+use flate2::read::GzDecoder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Told;
 use opentelemetry_proto::tonic::trace::v1::Span;
@@ -17,6 +19,7 @@ use prost::Message as _;
 use serde_json::json;
 
 use crate::cli::workplace;
+use crate::counterparts::trace_collector;
 use crate::served::rig::Served;
 
 /// The span that asks for a job.
@@ -57,7 +60,14 @@ impl Collector {
         let mut spans = BTreeMap::new();
         for call in self.0.calls().iter().skip(1) {
             assert_eq!(call.target(), "/v1/traces");
-            let request = ExportTraceServiceRequest::decode(call.bytes()).expect("it is OTLP");
+            let mut bytes = call.bytes().to_vec();
+            if call.header("content-encoding") == Some("gzip") {
+                bytes.clear();
+                GzDecoder::new(call.bytes())
+                    .read_to_end(&mut bytes)
+                    .expect("it is gzip");
+            }
+            let request = ExportTraceServiceRequest::decode(bytes.as_slice()).expect("it is OTLP");
             let resources = request.resource_spans.into_iter();
             let scopes = resources.flat_map(|resource| resource.scope_spans);
             for span in scopes.flat_map(|scope| scope.spans) {
@@ -258,6 +268,24 @@ fn a_job_that_outlives_its_daemon_stays_one_trace() {
         asked.is_some_and(|asked| format!("{asked:?}").contains("Say it"))
     };
     assert!(spans.values().any(has_words), "they were asked for: {spans:?}");
+}
+
+#[test]
+fn a_collector_that_we_did_not_write_reads_the_trace_and_passes_it_on() {
+    let (behind, model) = (Collector::start(), ModelServer::start(|call| call.says("done")));
+    let Some(collector) = trace_collector(&behind.0.url()) else {
+        return;
+    };
+    let place = workplace().with_variable("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url);
+    model.configure(&place, Protocol::Openai, "");
+    write_job(&place);
+    place
+        .run(["run", "job.toml", "--config", "anthill.toml", "--quiet"])
+        .ok();
+    let spans = wait_for("all spans", || {
+        Some(behind.spans()).filter(|spans| spans.len() == 6)
+    });
+    compare(&place, &spans, None);
 }
 
 #[test]
