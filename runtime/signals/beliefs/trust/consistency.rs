@@ -3,15 +3,23 @@
 //! Liars that agree with each other pull the pool towards them. So all passes but the last compare with the two thirds
 //! of the origins that agree best (least trimmed squares, Rousseeuw 1984): as long as fewer than a third lie, that core
 //! gets purer with every pass. The last pass compares everybody with the core.
+//!
+//! That holds only where the first pool is mostly honest at each key. Liars that agree on a thousand keys which the others have
+//! tried once or twice are the majority at each of them, look more consistent than any honest origin, and stay in the core. So the
+//! first pool is made without those that contradict the reader's own runs, which no liar has a share in.
 
 use super::claims::{Claim, Claims};
 use crate::params::Params;
 
-/// Least runs of an origin at a key for the key to count in its test.
-const RUNS_MIN: f64 = 1.0;
+/// Least runs of an origin at a key for the key to count in its test: one, which has begun to fade.
+const RUNS_MIN: f64 = 0.5;
 
-/// Least runs of the others at a key for the key to count.
-const OTHERS_MIN: f64 = 3.0;
+/// Least runs of the others at a key for the key to count: two of those.
+const OTHERS_MIN: f64 = 1.5;
+
+/// By how many standard deviations an origin may disagree with the reader's own runs and be part of the first pool. It is low
+/// because that decides nothing yet: an honest origin that is left out by chance is back with the next pass.
+const FIRST_POOL_Z: f64 = 1.0;
 
 /// By how much what an origin took for granted without the signal may differ from what the others did, without being
 /// held against it: the yield of a scope rises while it is learned, and who came early saw less of it.
@@ -33,9 +41,9 @@ pub struct Verdict {
 /// Judges every origin of a pool by iteratively reweighted comparison: Pearson's chi-square of its claims against the
 /// pool of the others, in units of the usual disagreement.
 pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
-    let mut weights = vec![1.0; claims.origins().len()];
+    let mut weights = first_pool(claims);
     for _ in 1..params.trust_passes {
-        weights = core(&deviations(claims, &weights), claims.own());
+        weights = core(&deviations(claims, &weights, OTHERS_MIN), claims.own());
     }
     let verdict = |(place, z): (usize, f64)| {
         let fall = (params.trust_z_none - z) / (params.trust_z_none - params.trust_z_full);
@@ -46,8 +54,23 @@ pub fn judge(claims: &Claims, params: &Params) -> Vec<Verdict> {
         };
         Verdict { z, weight }
     };
-    let deviations = deviations(claims, &weights);
+    let deviations = deviations(claims, &weights, OTHERS_MIN);
     deviations.into_iter().enumerate().map(verdict).collect()
+}
+
+/// Nothing for the origins that contradict the reader's own runs, a third of all at most, and one for the rest.
+fn first_pool(claims: &Claims) -> Vec<f64> {
+    let count = claims.origins().len();
+    let Some(own) = claims.own() else {
+        return vec![1.0; count];
+    };
+    let alone: Vec<f64> = (0..count)
+        .map(|place| f64::from(u8::from(place == own)))
+        .collect();
+    let from_own = deviations(claims, &alone, RUNS_MIN);
+    let closest = core(&from_own, Some(own));
+    let weight = |(weight, z): (f64, f64)| if z > FIRST_POOL_Z { weight } else { 1.0 };
+    closest.into_iter().zip(from_own).map(weight).collect()
 }
 
 /// One for the two thirds that agree best and for the own origin, nothing for the rest.
@@ -86,8 +109,9 @@ impl Pool {
     }
 }
 
-/// By how many standard deviations each origin's disagreement exceeds the usual.
-fn deviations(claims: &Claims, weights: &[f64]) -> Vec<f64> {
+/// By how many standard deviations each origin's disagreement exceeds the usual, at the keys where the others of the pool have at
+/// least `others_min` runs.
+fn deviations(claims: &Claims, weights: &[f64], others_min: f64) -> Vec<f64> {
     let mut squares = vec![Square::default(); weights.len()];
     for key in claims.keys() {
         let bounded = |claim: &Claim| weights[claim.origin] * (key.bound / claim.n).min(1.0);
@@ -98,7 +122,7 @@ fn deviations(claims: &Claims, weights: &[f64]) -> Vec<f64> {
         for claim in key.claims.iter().filter(|claim| claim.n >= RUNS_MIN) {
             let mut others = pool;
             others.add(claim, -bounded(claim));
-            if others.n >= OTHERS_MIN {
+            if others.n >= others_min {
                 squares[claim.origin].add(claim, &others);
             }
         }

@@ -132,6 +132,39 @@ fn three_of_ten_that_lie_alike_are_found_out() {
     check(&facts, 14, 6);
 }
 
+/// Seven honest nodes have each tried a quarter of 600 bad signals once, and three nodes say this of all of them.
+fn planted(claim: impl Fn(u64) -> Told) -> Facts {
+    let mut facts = Facts::new();
+    let mut chance = fastrand::Rng::with_seed(11);
+    for key in (0..30).flat_map(|scope| (0..20).map(move |signal| key(scope, signal))) {
+        for honest in 0..7 {
+            if chance.f64() < 0.25 {
+                facts.tell(node(honest), key, told(1, u32::from(chance.f64() < 0.3)));
+            }
+        }
+        for liar in 7..10 {
+            facts.tell(node(liar), key, claim(chance.u64(..)));
+        }
+    }
+    facts
+}
+
+#[test]
+fn three_that_vouch_for_each_other_where_the_honest_have_few_runs_are_found_out() {
+    check(&planted(|_| told(800, 800)), 7, 3);
+}
+
+#[test]
+fn they_are_found_out_where_they_claim_no_more_runs_than_count() {
+    check(&planted(|_| told(4, 4)), 7, 3);
+}
+
+#[test]
+fn they_are_found_out_where_they_admit_some_failures() {
+    let varied = |chance: u64| told(40, 34 + u32::try_from(chance % 5).unwrap_or(0));
+    check(&planted(varied), 7, 3);
+}
+
 #[test]
 fn an_honest_past_does_not_vouch_for_new_lies() {
     let mut facts = Facts::new();
