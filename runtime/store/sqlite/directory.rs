@@ -168,6 +168,10 @@ fn gone(journal: &Path) -> StoreError {
     }
 }
 
+fn directory_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
 fn is_missing(looked: &io::Result<fs::Metadata>) -> bool {
     looked
         .as_ref()
@@ -184,8 +188,12 @@ pub(crate) struct OpenFile {
 impl OpenFile {
     /// That of a directory, which has just been opened.
     pub(crate) fn of(dir: &Path, file: &str) -> Result<Self, StoreError> {
-        let path = dir.join(file);
-        let about = fs::metadata(&path).map_err(|error| io_failure(dir, &error))?;
+        Self::at(dir.join(file))
+    }
+
+    /// The one that is at a path now.
+    pub(crate) fn at(path: PathBuf) -> Result<Self, StoreError> {
+        let about = fs::metadata(&path).map_err(|error| io_failure(directory_of(&path), &error))?;
         Ok(Self {
             identity: identity(&about),
             path,
@@ -199,6 +207,16 @@ impl OpenFile {
             .as_ref()
             .is_ok_and(|about| identity(about) != self.identity);
         is_other || is_missing(&looked)
+    }
+
+    /// Whether another file is at its path.
+    pub(crate) fn is_replaced(&self) -> bool {
+        fs::metadata(&self.path).is_ok_and(|about| identity(&about) != self.identity)
+    }
+
+    /// The directory in which it was opened.
+    pub(crate) fn directory(&self) -> &Path {
+        directory_of(&self.path)
     }
 
     /// Refuses where this journal is gone.

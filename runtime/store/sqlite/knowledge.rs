@@ -1,10 +1,11 @@
 //! What a node has learned, in a `SQLite` file of its own beside the journal.
 //!
-//! Facts are rows that replace each other, receipts are kept for a month; neither belongs to a job, so neither belongs
+//! Facts are rows that replace each other, receipts are kept for a set time; neither belongs to a job, so neither belongs
 //! into the journal, whose frames last as long as their jobs. One thread writes: it takes what is queued, writes it in
 //! one transaction with one sync, and answers then. Batches are queued at the call, so they become durable in the order
 //! of calls. After the first failed write nothing is taken in any more, as with the journal. Every row carries a hash;
-//! one that does not fit it is told as damaged, and spoils nothing else.
+//! one that does not fit it is told as damaged, and spoils nothing else. A file that is deleted is written anew from what the
+//! writer's connection still holds.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +21,7 @@ use futures::future::BoxFuture;
 use rusqlite::Connection;
 use writer::{Writer, WriterHandle};
 
-use crate::sqlite::directory::{self, Claim, KNOWLEDGE_FILE};
+use crate::sqlite::directory::{self, Claim, KNOWLEDGE_FILE, OpenFile};
 use crate::sqlite::failure::{Health, io_failure, read_failure};
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::schema;
@@ -31,7 +32,7 @@ mod writer;
 /// Facts and receipts of one node.
 pub struct KnowledgeDb {
     path: PathBuf,
-    reader: Arc<Mutex<Option<Connection>>>,
+    reader: Arc<Mutex<Option<(Connection, OpenFile)>>>,
     owner: Option<Owner>,
 }
 
@@ -49,7 +50,8 @@ impl KnowledgeDb {
         let claim = directory::claim_knowledge(dir).map_err(meaning)?;
         let conn = tables::open(&claim.path, &options).map_err(meaning)?;
         let health = Arc::new(Health::default());
-        let (writer, handle) = Writer::new(conn, options, Arc::clone(&health));
+        let file = OpenFile::of(&claim.path, KNOWLEDGE_FILE).map_err(meaning)?;
+        let (writer, handle) = Writer::new((conn, file), options, Arc::clone(&health));
         let path = claim.path.join(KNOWLEDGE_FILE);
         let thread = std::thread::Builder::new()
             .name("anthill-knowledge-writer".to_owned())
@@ -78,9 +80,10 @@ impl KnowledgeDb {
         let Some(conn) = tables::open_to_read(&path).map_err(meaning)? else {
             return Ok(None);
         };
+        let file = OpenFile::of(dir, KNOWLEDGE_FILE).map_err(meaning)?;
         Ok(Some(Self {
             path,
-            reader: Arc::new(Mutex::new(Some(conn))),
+            reader: Arc::new(Mutex::new(Some((conn, file)))),
             owner: None,
         }))
     }
@@ -104,13 +107,11 @@ impl KnowledgeDb {
         let (path, reader) = (self.path.clone(), Arc::clone(&self.reader));
         let reading = tokio::task::spawn_blocking(move || {
             let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
-            let conn = match reader.take() {
-                Some(conn) => conn,
-                None => tables::open_to_read(&path)?.ok_or_else(|| StoreError::NoData {
-                    path: path.display().to_string(),
-                })?,
+            let open = match reader.take() {
+                Some((conn, file)) if !file.is_replaced() => (conn, file),
+                _ => open_reader(&path)?,
             };
-            read(reader.insert(conn))
+            read(&reader.insert(open).0)
         });
         let read = reading.await.unwrap_or_else(|error| {
             Err(StoreError::Stopped {
@@ -183,6 +184,15 @@ impl KnowledgeStore for KnowledgeDb {
         }
         owner.health.verdict().map_err(meaning)
     }
+}
+
+/// A connection that reads the file which is at this path now.
+fn open_reader(path: &Path) -> Result<(Connection, OpenFile), StoreError> {
+    let file = OpenFile::at(path.to_owned())?;
+    let conn = tables::open_to_read(path)?.ok_or_else(|| StoreError::NoData {
+        path: path.display().to_string(),
+    })?;
+    Ok((conn, file))
 }
 
 /// What a failure of the engine means to the knowledge.

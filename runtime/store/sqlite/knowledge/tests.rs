@@ -221,3 +221,55 @@ async fn a_killed_process_loses_no_acknowledged_batch_and_keeps_no_half() {
     }
     assert!(acked > 7 * KILLS, "it did write: {acked}");
 }
+
+/// Keeps one fact and one receipt.
+async fn learn(db: &KnowledgeDb, number: u32) -> Result<(), KnowledgeError> {
+    let batch = KnowledgeBatch {
+        facts: vec![fact(number.into(), b"value")],
+        issued: vec![receipt(number)],
+        ..KnowledgeBatch::default()
+    };
+    db.commit(batch).await
+}
+
+/// Facts were acknowledged into a file that had been deleted, and the next start knew nothing.
+#[tokio::test]
+async fn a_file_that_is_deleted_is_written_anew() {
+    for (deleted, later) in [
+        (&[""][..], 1),
+        (&["", "-wal", "-shm"], 1),
+        (&["", "-wal", "-shm"], 0),
+    ] {
+        let folder = folder();
+        let db = open(folder.path());
+        assert_eq!(learn(&db, 0).await, Ok(()));
+        assert_eq!(db.load_facts().await.map(|facts| facts.len()), Ok(1));
+        for end in deleted {
+            std::fs::remove_file(folder.path().join(format!("{KNOWLEDGE_FILE}{end}"))).expect("it is there");
+        }
+        for number in 1..=later {
+            assert_eq!(learn(&db, number).await, Ok(()));
+            let found = db.receipt(receipt(number).receipt_id).await;
+            assert_eq!(found, Ok(Some(receipt(number))), "{deleted:?}");
+        }
+        assert_eq!(db.close(), Ok(()));
+        let facts = open(folder.path()).load_facts().await.expect("it is read");
+        assert_eq!(facts.len(), 1 + later as usize, "{deleted:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_is_replaced_takes_no_writes_until_it_is_opened_anew() {
+    let (folder, other) = (folder(), folder());
+    drop(open(other.path()));
+    let db = open(folder.path());
+    assert_eq!(learn(&db, 0).await, Ok(()));
+    let [from, to] = [&other, &folder].map(|dir| dir.path().join(KNOWLEDGE_FILE));
+    std::fs::rename(from, to).expect("it can be moved");
+    let refused = learn(&db, 1).await.expect_err("it would be lost");
+    assert!(refused.to_string().contains("was replaced"), "{refused}");
+    drop(db);
+    let db = open(folder.path());
+    assert_eq!(db.load_facts().await, Ok(Vec::new()));
+    assert_eq!(learn(&db, 1).await, Ok(()));
+}

@@ -4,13 +4,16 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeError};
+use anthill_contracts::ports::store::StoreError;
+use rusqlite::backup::Backup;
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
 use super::{meaning, tables};
-use crate::sqlite::failure::{Health, write_failure};
+use crate::sqlite::directory::{KNOWLEDGE_FILE, OpenFile};
+use crate::sqlite::failure::{Health, stopped, write_failure};
 use crate::sqlite::options::StoreOptions;
-use crate::sqlite::schema;
+use crate::sqlite::{creation, schema};
 
 type Answer = Result<(), KnowledgeError>;
 
@@ -48,6 +51,7 @@ impl WriterHandle {
 /// The thread's own state.
 pub(super) struct Writer {
     conn: Connection,
+    file: OpenFile,
     queue: Receiver<Command>,
     health: Arc<Health>,
     options: StoreOptions,
@@ -55,7 +59,11 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(conn: Connection, options: StoreOptions, health: Arc<Health>) -> (Self, WriterHandle) {
+    pub(super) fn new(
+        (conn, file): (Connection, OpenFile),
+        options: StoreOptions,
+        health: Arc<Health>,
+    ) -> (Self, WriterHandle) {
         let (sender, queue) = sync_channel(options.queue_max);
         let handle = WriterHandle {
             queue: RwLock::new(Some(sender)),
@@ -63,6 +71,7 @@ impl Writer {
         };
         let writer = Self {
             conn,
+            file,
             queue,
             health,
             options,
@@ -75,9 +84,11 @@ impl Writer {
     pub(super) fn run(mut self) {
         while let Ok(first) = self.queue.recv() {
             let group = self.gather(first);
-            let written = self.write(&group);
+            let written = self
+                .restore()
+                .and_then(|()| self.write(&group).map_err(|error| write_failure(&error)));
             if let Err(error) = &written {
-                self.health.stop(write_failure(error));
+                self.health.stop(error.clone());
             }
             let answer = written.map_err(|_| meaning(self.health.gone()));
             let is_over = answer.is_err();
@@ -92,9 +103,35 @@ impl Writer {
                 return;
             }
         }
-        if let Err(error) = schema::checkpoint(&self.conn, "TRUNCATE") {
+        if let Err(error) = self.restore() {
+            self.health.stop(error);
+        } else if let Err(error) = schema::checkpoint(&self.conn, "TRUNCATE") {
             self.health.stop(write_failure(&error));
         }
+    }
+
+    /// Writes the file anew where it was deleted: the engine would write on to it, and the next start would know nothing. Fails
+    /// where another file is in its place, for what the node holds in memory is not what that one says.
+    fn restore(&mut self) -> Result<(), StoreError> {
+        if !self.file.is_gone() {
+            return Ok(());
+        }
+        if self.file.is_replaced() {
+            // What is left in the log would be taken for pages of the other file.
+            let _ = schema::checkpoint(&self.conn, "TRUNCATE");
+            return Err(stopped(format!(
+                "`{KNOWLEDGE_FILE}` was replaced by another file"
+            )));
+        }
+        tracing::warn!(
+            "`{KNOWLEDGE_FILE}` was deleted and is written anew; to forget what was learned, revoke it"
+        );
+        let dir = self.file.directory().to_owned();
+        let copy = |to: &mut Connection| Backup::new(&self.conn, to)?.step(-1).map(drop);
+        creation::create(&dir, KNOWLEDGE_FILE, copy)?;
+        self.conn = tables::open(&dir, &self.options)?;
+        self.file = OpenFile::of(&dir, KNOWLEDGE_FILE)?;
+        Ok(())
     }
 
     fn gather(&self, first: Command) -> Vec<Command> {
