@@ -32,4 +32,5 @@ mod why;
 mod wire;
 
 pub use client::{Address, Client, cause_of, check_issuer, is_loopback, signing_keys};
+pub use rates::RequestRate;
 pub use server::{Certificate, CertificateError, Listener, Server, ServerArguments, ServerLimits, ServerTls};

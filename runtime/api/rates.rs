@@ -5,6 +5,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use governor::clock::Clock as _;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
@@ -15,15 +16,46 @@ const SAVED_SECONDS: NonZeroU32 = NonZeroU32::new(10).expect("it is not zero");
 /// After how many requests callers are forgotten that have fallen silent.
 const REQUESTS_UNTIL_FORGOTTEN: u64 = 10_000;
 
-/// Counts the requests of callers.
-pub(crate) struct Rates {
+/// Tells the most requests of one caller a second, as of now; those of ten seconds may come at once.
+pub type RequestRate = Arc<dyn Fn() -> usize + Send + Sync>;
+
+/// Counts the requests of callers against a limit that may change. After a change all callers begin anew.
+pub(crate) struct LiveRates {
+    per_second_max: RequestRate,
+    counted: Mutex<(usize, Arc<Rates>)>,
+}
+
+impl LiveRates {
+    /// Nothing is counted yet.
+    pub(crate) fn new(per_second_max: RequestRate) -> Self {
+        let most = per_second_max();
+        Self {
+            per_second_max,
+            counted: Mutex::new((most, Arc::new(Rates::new(most)))),
+        }
+    }
+
+    /// Counts a request. The error says for how many seconds its caller has to wait.
+    pub(crate) fn count(&self, caller: &String) -> Result<(), u64> {
+        let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
+        let most = (self.per_second_max)();
+        if counted.0 != most {
+            *counted = (most, Arc::new(Rates::new(most)));
+        }
+        let rates = Arc::clone(&counted.1);
+        drop(counted);
+        rates.count(caller)
+    }
+}
+
+/// Counts the requests of callers against one limit.
+struct Rates {
     callers: DefaultKeyedRateLimiter<String>,
     requests: AtomicU64,
 }
 
 impl Rates {
-    /// Nothing is counted yet.
-    pub(crate) fn new(per_second_max: usize) -> Self {
+    fn new(per_second_max: usize) -> Self {
         let most = u32::try_from(per_second_max).unwrap_or(u32::MAX);
         let most = NonZeroU32::new(most).unwrap_or(NonZeroU32::MIN);
         let saved = most.saturating_mul(SAVED_SECONDS);
@@ -33,8 +65,7 @@ impl Rates {
         }
     }
 
-    /// Counts a request. The error says for how many seconds its caller has to wait.
-    pub(crate) fn count(&self, caller: &String) -> Result<(), u64> {
+    fn count(&self, caller: &String) -> Result<(), u64> {
         if (self.requests.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(REQUESTS_UNTIL_FORGOTTEN) {
             self.callers.retain_recent();
         }

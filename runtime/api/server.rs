@@ -38,7 +38,7 @@ use tracing::warn;
 use crate::extract::{Session, header};
 use crate::metrics::MetricsPage;
 use crate::problem::{self, Problem};
-use crate::rates::Rates;
+use crate::rates::{LiveRates, RequestRate};
 use crate::repeats::Repeats;
 use crate::route::{self, Route};
 use crate::shares::Shares;
@@ -83,8 +83,6 @@ const SHOWN_CHARS_MAX: usize = 100;
 pub struct ServerLimits {
     /// Most connections at once, for each listener. For a further one the oldest is closed whose caller is not known.
     pub connections_max: usize,
-    /// Most requests of one caller a second; those of ten seconds may come at once.
-    pub requests_per_second_max: usize,
     /// Longest time until a connection is encrypted, until the head of a request has come, and between two requests.
     pub headers_time_max: Duration,
     /// Longest time until a request is answered; streams go on behind their answer. For uploads it is the longest time
@@ -96,7 +94,6 @@ impl Default for ServerLimits {
     fn default() -> Self {
         Self {
             connections_max: 512,
-            requests_per_second_max: 1000,
             headers_time_max: Duration::from_secs(10),
             request_time_max: Duration::from_mins(1),
         }
@@ -113,7 +110,9 @@ pub struct ServerArguments {
     pub answers: Arc<dyn GivenAnswers>,
     /// What callers for all tenants are told of the process.
     pub metrics: MetricsPage,
-    /// Its limits.
+    /// How many requests each caller may send.
+    pub request_rate: RequestRate,
+    /// Its other limits.
     pub limits: ServerLimits,
 }
 
@@ -197,7 +196,7 @@ fn service_over(arguments: &ServerArguments) -> Router {
         gate: Arc::clone(&arguments.gate),
         identities: Arc::clone(&arguments.identities),
         repeats: Repeats::new(Arc::clone(&arguments.answers)),
-        rates: Arc::new(Rates::new(arguments.limits.requests_per_second_max)),
+        rates: Arc::new(LiveRates::new(Arc::clone(&arguments.request_rate))),
         under_way: Arc::new(Shares::new(requests_of_tenant_max(&arguments.limits))),
         large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
         large_bodies_of_tenant: Arc::new(Shares::new(LARGE_BODIES_OF_TENANT_MAX)),
@@ -283,7 +282,7 @@ struct Authentication {
     identities: Arc<dyn Identities>,
     repeats: Repeats,
     /// How many requests each caller sends.
-    rates: Arc<Rates>,
+    rates: Arc<LiveRates>,
     /// How many requests each tenant has under way.
     under_way: Arc<Shares>,
     /// Room for long bodies, for all callers and for those of each tenant.

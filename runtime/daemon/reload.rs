@@ -214,7 +214,6 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
             listen: running.serve.listen.clone(),
             jobs_max: running.serve.jobs_max,
             connections_max: running.serve.connections_max,
-            requests_per_second_max: running.serve.requests_per_second_max,
             // A port speaks TLS from its beginning or not at all; which certificate it shows may change.
             tls: match (&running.serve.tls, &read.serve.tls) {
                 (Some(_), Some(files)) => Some(files.clone()),

@@ -288,6 +288,7 @@ async fn listen(
              `ulimit -n` raises that"
         ));
     }
+    let live = ground.live.clone();
     let arguments = ServerArguments {
         gate: Arc::new(ground.gate.clone()),
         identities: Arc::new(ground.identities.clone()),
@@ -296,9 +297,9 @@ async fn listen(
             Arc::clone(&ground.clock),
         )),
         metrics,
+        request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
             connections_max,
-            requests_per_second_max: config.serve.requests_per_second_max,
             ..ServerLimits::default()
         },
     };

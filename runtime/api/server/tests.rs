@@ -31,6 +31,7 @@ fn arguments(limits: ServerLimits) -> ServerArguments {
         identities: Arc::new(Roles),
         answers: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
+        request_rate: Arc::new(|| 1000),
         limits,
     }
 }
@@ -316,11 +317,10 @@ async fn a_tenant_leaves_connections_to_others() {
 
 #[tokio::test]
 async fn a_caller_that_asks_too_often_is_told_when_to_come_back() {
-    let limits = ServerLimits {
-        requests_per_second_max: 1,
-        ..ServerLimits::default()
-    };
-    let service = service_over(&arguments(limits));
+    let service = service_over(&ServerArguments {
+        request_rate: Arc::new(|| 1),
+        ..arguments(ServerLimits::default())
+    });
     let ask_as = |key: &str| ask(&service, request(("GET", &job_path()), key, Body::empty()));
     for _ in 0..10 {
         assert_eq!(ask_as("viewer").await.status, StatusCode::OK);

@@ -59,6 +59,22 @@ fn a_new_configuration_counts_without_a_restart() {
     assert!(refused.contains("the configuration stays as it was"), "{log}");
 }
 
+#[test]
+fn a_reload_slows_down_callers_that_ask_too_often() {
+    let served = Served::start("");
+    let is_refused = || {
+        let ask = |_| served.call(("GET", "/v1/jobs"), Some(&served.admin_key), None);
+        (0..100).map(ask).any(|reply| reply.status == 429)
+    };
+    assert!(!is_refused());
+    let first = served.place.read("anthill.toml");
+    let slower = first.replace("[serve]\n", "[serve]\nrequests_per_second_max = 1\n");
+    served.place.write("anthill.toml", slower);
+    let told = served.place.run(["reload", "--json"]).json();
+    assert_eq!(told["changed"], json!(["serve.requests_per_second_max"]));
+    assert!(is_refused());
+}
+
 /// Its first warning aborted it where nothing read its error stream any more, as behind `anthill serve 2>&1 | head`.
 #[test]
 fn a_daemon_outlives_the_reader_of_its_log() {

@@ -47,6 +47,7 @@ async fn answered(bytes: &[u8]) -> Vec<u8> {
         identities: Arc::new(Roles),
         answers: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
+        request_rate: Arc::new(|| 1000),
         limits: ServerLimits {
             headers_time_max: Duration::from_millis(100),
             ..ServerLimits::default()

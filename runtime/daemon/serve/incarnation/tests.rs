@@ -45,6 +45,7 @@ async fn a_daemon_ends_when_its_callers_or_its_node_are_lost() {
         identities: Arc::new(ground.identities.clone()),
         answers: Arc::new(KeptAnswers::new(Arc::clone(&ground.control) as _, clock)),
         metrics: Arc::new(String::new),
+        request_rate: Arc::new(|| 1000),
         limits: ServerLimits::default(),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
