@@ -65,9 +65,6 @@ const LOOKS_SHARE: u128 = 100;
 /// Ticks between two clearings of old receipts.
 const TICKS_PER_FORGETTING: u64 = 360;
 
-/// How long receipts are kept.
-const RECEIPT_AGE_MAX_MS: u64 = 30 * 24 * 60 * 60 * 1000;
-
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
 /// The protocol.
@@ -773,7 +770,7 @@ impl KnowledgeState {
             self.drop_rows();
         }
         if self.ticks.is_multiple_of(TICKS_PER_FORGETTING) {
-            let before = Timestamp(now.saturating_sub(RECEIPT_AGE_MAX_MS));
+            let before = Timestamp(now.saturating_sub(self.arguments.params.receipts_kept_ms));
             self.ledger.forget_before(before);
             self.drop_overdue();
         }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::kept::{self, Kept, RECEIPTS_MAX};
-use super::{ExchangeArguments, KnowledgeHandle, KnowledgeMessage, RECEIPT_AGE_MAX_MS};
+use super::{ExchangeArguments, KnowledgeHandle, KnowledgeMessage};
 
 /// A run that was shown something that is revoked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ pub struct Exposed {
 pub struct RevokeReport {
     /// The signals that are out of use now.
     pub revoked: Revoked,
-    /// Runs on this node that were shown one of them, in the last 30 days.
+    /// Runs on this node that were shown one of them, as far back as receipts are kept.
     pub exposed: Vec<Exposed>,
 }
 
@@ -119,13 +119,8 @@ const PERSON: &str = "person";
 impl KnowledgeHandle {
     /// What runs were shown of which this knowledge does not know how they ended, newest first, at most `receipts_max`,
     /// as far back as receipts are kept. What cannot be read is passed over.
-    pub async fn open_receipts(
-        &self,
-        now: Timestamp,
-        receipts_max: usize,
-    ) -> Result<Vec<Receipt>, KnowledgeError> {
-        let from = Timestamp(now.0.saturating_sub(RECEIPT_AGE_MAX_MS));
-        let rows = self.store.open_receipts(from, receipts_max).await?;
+    pub async fn open_receipts(&self, receipts_max: usize) -> Result<Vec<Receipt>, KnowledgeError> {
+        let rows = self.store.open_receipts(Timestamp(0), receipts_max).await?;
         Ok(rows.iter().filter_map(|row| kept::receipt_of(row).ok()).collect())
     }
 

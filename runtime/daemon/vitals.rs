@@ -14,7 +14,7 @@ use anthill_actors::knowledge::KnowledgeHandle;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::Health;
 use anthill_contracts::ports::store::{JobFilter, ReadModels as _};
@@ -234,10 +234,9 @@ impl Vitals {
             self.clone()
                 .ask(Part::Scheduler, move || std::future::ready(schedule(&turns))),
         );
-        let clock = Arc::clone(&self.clock);
         asking.spawn(self.clone().ask(Part::Knowledge, move || {
-            let (knowledge, now) = (knowledge.clone(), clock.now());
-            async move { recall(&knowledge, now).await }
+            let knowledge = knowledge.clone();
+            async move { recall(&knowledge).await }
         }));
         asking
     }
@@ -393,8 +392,8 @@ async fn read(store: &SqliteStore) -> Result<(), UserError> {
 }
 
 /// Reads a row of what was learned.
-async fn recall(knowledge: &KnowledgeHandle, now: Timestamp) -> Result<(), UserError> {
-    Ok(knowledge.open_receipts(now, 1).await.map(drop)?)
+async fn recall(knowledge: &KnowledgeHandle) -> Result<(), UserError> {
+    Ok(knowledge.open_receipts(1).await.map(drop)?)
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ async fn open_receipts(
     knowledge: &KnowledgeHandle,
     now: Timestamp,
 ) -> Result<Vec<(JobId, Vec<Receipt>)>, KnowledgeError> {
-    let receipts = knowledge.open_receipts(now, RECEIPTS_MAX).await?;
+    let receipts = knowledge.open_receipts(RECEIPTS_MAX).await?;
     Ok(by_job(receipts.into_iter().filter(|receipt| receipt.at < now)))
 }
 

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 /// Shortest half-life of evidence.
 const HALF_LIFE_MS_MIN: u64 = 60_000;
 
+/// Shortest time for which receipts are kept: a run whose receipt is gone teaches nothing, and jobs wait for people overnight.
+const RECEIPTS_KEPT_MS_MIN: u64 = 24 * 60 * 60 * 1000;
+
 /// What is learned and how it is used.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -23,6 +26,8 @@ pub struct KnowledgeConfig {
     pub slots_max: u32,
     /// Time after which evidence counts half. Since 0.1.
     pub half_life: Millis,
+    /// For how long it is kept what each run was shown. Since 0.1.
+    pub keep_receipts: Millis,
     /// Share of slots that little-shown signals get. Since 0.1.
     pub probation_share: f64,
     /// Share of chosen signals that are withheld, to measure what they do. Since 0.1.
@@ -47,6 +52,7 @@ impl Default for KnowledgeConfig {
             tokens_max: params.tokens_max,
             slots_max: params.slots_max,
             half_life: Millis(params.slow_half_life_ms),
+            keep_receipts: Millis(params.receipts_kept_ms),
             probation_share: params.probation_share,
             audit_share: params.audit_share,
             control_share: params.control_share,
@@ -73,6 +79,9 @@ impl KnowledgeConfig {
         if self.half_life.0 < HALF_LIFE_MS_MIN {
             return refused("`knowledge.half_life` is below a minute".to_owned());
         }
+        if self.keep_receipts.0 < RECEIPTS_KEPT_MS_MIN {
+            return refused("`knowledge.keep_receipts` is below a day".to_owned());
+        }
         for (name, share) in [
             ("probation_share", self.probation_share),
             ("audit_share", self.audit_share),
@@ -97,6 +106,7 @@ impl KnowledgeConfig {
             slots_max: self.slots_max,
             slow_half_life_ms: self.half_life.0,
             fast_half_life_ms: self.half_life.0 / (usual.slow_half_life_ms / usual.fast_half_life_ms),
+            receipts_kept_ms: self.keep_receipts.0,
             probation_share: self.probation_share,
             audit_share: self.audit_share,
             control_share: self.control_share,

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::ControlChange;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{JournalStore as _, StoreError};

@@ -29,3 +29,15 @@ fn a_run_may_be_shown_as_much_as_the_bounds_say_and_no_more() {
         assert!(refused.message.starts_with(key), "{refused}");
     }
 }
+
+#[test]
+fn receipts_are_kept_for_as_long_as_it_says_and_at_least_for_a_day() {
+    let keeping = |ms: u64| KnowledgeConfig {
+        keep_receipts: Millis(ms),
+        ..KnowledgeConfig::default()
+    };
+    let shortest = keeping(RECEIPTS_KEPT_MS_MIN);
+    assert_eq!(shortest.check(), Ok(()));
+    assert_eq!(shortest.params().receipts_kept_ms, RECEIPTS_KEPT_MS_MIN);
+    assert!(keeping(RECEIPTS_KEPT_MS_MIN - 1).check().is_err());
+}
