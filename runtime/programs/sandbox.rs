@@ -359,9 +359,14 @@ impl Sandbox {
         for (path, reach) in &self.ground {
             rules = rules.add_rule(PathBeneath::new(path.as_fd(), *reach))?;
         }
-        let more = outermost(may.read.iter().cloned()).into_iter();
-        let more: Vec<PathBuf> = more.flat_map(|place| around(place, &self.hidden)).collect();
+        let named = outermost(may.read.iter().cloned());
+        let more = named.iter().flat_map(|place| around(place.clone(), &self.hidden));
+        let more: Vec<PathBuf> = more.collect();
         let more = more.iter().map(|path| (path.as_path(), reading(path)));
+        // A folder that was named can be listed. A rule holds for all below its place, so names in the hidden folder are seen, too.
+        let is_above = |place: &&PathBuf| self.hidden.starts_with(place) && **place != self.hidden;
+        let listed = named.iter().filter(is_above);
+        let more = more.chain(listed.map(|place| (place.as_path(), Reach::from(AccessFs::ReadDir))));
         let above = places.bundle.ancestors().skip(1);
         let versions: Vec<PathBuf> = above
             .flat_map(|folder| VERSION_FILES.map(|name| folder.join(name)))

@@ -11,6 +11,7 @@
 //! process that has ended does not show whether it was an orphan, or one for whose exit code other code here waits.
 
 use std::fs;
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
@@ -119,7 +120,17 @@ impl Duty {
 
 /// The value of the mark that a process carries, where the operating system shows it.
 pub(crate) fn mark_of(process: i32) -> Option<String> {
-    let environment = fs::read(format!("/proc/{process}/environ")).ok()?;
+    let read = |of: PathBuf| {
+        fs::read(of.join("environ"))
+            .ok()
+            .filter(|bytes| !bytes.is_empty())
+    };
+    // Where its first thread has ended, only the others show it.
+    let of_threads = || {
+        let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?;
+        threads.flatten().find_map(|thread| read(thread.path()))
+    };
+    let environment = read(format!("/proc/{process}").into()).or_else(of_threads)?;
     let mut variables = environment.split(|byte| *byte == 0);
     let mark = variables.find_map(|variable| variable.strip_prefix(MARK.as_bytes())?.strip_prefix(b"="))?;
     String::from_utf8(mark.to_vec()).ok()

@@ -264,7 +264,8 @@ fn parse(stat: &str) -> Option<Process> {
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
         session: fields.get(3)?.parse().ok()?,
-        is_zombie: fields.first() == Some(&"Z"),
+        // Where only its first thread has ended, it shows the same state and runs on.
+        is_zombie: fields.first() == Some(&"Z") && number(17)? <= 1,
         began: number(19)?,
         threads: number(17)?,
         cpu_ticks: ticks?,

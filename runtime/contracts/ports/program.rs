@@ -229,6 +229,10 @@ impl Exit {
     pub fn words(&self) -> String {
         let how = match (&self.excess, self.code, self.signal) {
             (Some(excess), _, _) => format!("an end that was put to it, for it took {excess}"),
+            // That of a shell which has found a command and may not run it.
+            (None, Some(126), _) => {
+                "exit code 126 (to run a file that it has made, it needs `may.attributes`)".to_owned()
+            }
             (None, Some(code), _) => format!("exit code {code}"),
             (None, None, Some(signal)) => format!("signal {signal}"),
             (None, None, None) => "its output closed while it ran on".to_owned(),

@@ -436,6 +436,35 @@ async fn what_takes_too_much_is_ended_and_named() {
     }
 }
 
+/// Such a process looks like one that has ended, and shows no environment.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_orphan_whose_first_thread_has_ended_counts() {
+    if python().is_none() {
+        return;
+    }
+    let busy = "import ctypes, os, threading, time; os.setpgid(0, 0); end = time.time() + 20; \
+                work = lambda: any(time.time() > end for _ in iter(int, 1)); \
+                threading.Thread(target=work).start(); ctypes.CDLL(None).pthread_exit(None)";
+    let script = format!("(python3 -c '{busy}' &); sleep 20");
+    let (_, exit) = run(&program(&["sh", "-c", &script])).await;
+    let expected = "more than 1 s of processor time";
+    assert_eq!(exit.excess.as_deref(), Some(expected), "{exit:?}");
+}
+
+#[tokio::test]
+async fn a_file_that_it_has_made_runs_with_attributes_and_the_error_says_so() {
+    if !holds_all() {
+        return;
+    }
+    let script = "cd $TMPDIR; echo 'exit 0' > made; chmod +x made; ./made";
+    let mut making = program(&["sh", "-c", script]);
+    let (_, exit) = run(&making).await;
+    assert!(exit.words().contains("may.attributes"), "{exit:?}");
+    making.may.attributes = true;
+    assert_eq!(run(&making).await.1.code, Some(0));
+}
+
 /// A program with one busy thread ran on for another second, because its time was rounded down.
 #[tokio::test]
 async fn processor_time_ends_with_its_limit() {
@@ -559,6 +588,16 @@ async fn a_data_directory_is_closed_where_all_around_it_is_open() {
         };
         assert_eq!(exchange(&mut started, "", true).await, line("open"), "{read:?}");
     }
+    let script = format!("grep -rhs -e open -e s3cr3t {}/anthill", tools.path().display());
+    let mut searching = program(&["sh", "-c", &script]);
+    searching.may.read.push(tools.path().join("anthill"));
+    let process = host.start(&searching, &ProgramFiles::default(), &Vec::new());
+    let mut started = Started {
+        process: process.expect("it starts"),
+        folder: tempfile::tempdir().expect("a folder"),
+    };
+    assert_eq!(exchange(&mut started, "", true).await, line("open"));
+    assert!(matches!(exchange(&mut started, "", true).await, Heard::Ended(_)));
 }
 
 #[tokio::test]

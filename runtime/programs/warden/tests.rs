@@ -28,8 +28,14 @@ fn a_process_is_read_whatever_its_name() {
         ..process(71, 70, 70)
     };
     assert_eq!(parse(STAT), Some(expected));
-    let ended = parse(&STAT.replace(" S ", " Z "));
-    assert!(ended.is_some_and(|process| process.is_zombie));
+    let mut fields: Vec<&str> = STAT.split(' ').collect();
+    let state = fields.iter().rposition(|field| *field == "S").expect("it sleeps");
+    fields[state] = "Z";
+    for (threads, is_zombie) in [("3", false), ("1", true)] {
+        fields[state + 17] = threads;
+        let read = parse(&fields.join(" "));
+        assert_eq!(read.map(|process| process.is_zombie), Some(is_zombie));
+    }
     assert_eq!(parse("71 (cut"), None);
 }
 
