@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use rustix::fs::{AtFlags, statat};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -207,10 +208,8 @@ fn create_private(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => return Ok(()),
         made => made?,
     }
-    // The daemon's user could have put a link in its place, so it is looked at as it is open.
-    let (made, named) = (File::open(path)?, fs::symlink_metadata(path)?);
-    let about = made.metadata()?;
-    if about.is_dir() && (about.dev(), about.ino()) == (named.dev(), named.ino()) {
+    let made = File::open(path)?;
+    if made.metadata()?.is_dir() {
         hand_over(&made, path)?;
     }
     Ok(())
@@ -219,8 +218,18 @@ fn create_private(path: &Path) -> io::Result<()> {
 /// Gives what the superuser has just made to the owner of the folder above it: a daemon has a user of its own, and could not read what
 /// `sudo anthill node` leaves for it.
 fn hand_over(made: &File, path: &Path) -> io::Result<()> {
-    let above = fs::metadata(folder_of(path))?;
-    if made.metadata()?.uid() == 0 && above.uid() != 0 {
+    let folder = File::open(folder_of(path))?;
+    let (above, own) = (folder.metadata()?, rustix::fs::fstat(made)?);
+    if own.st_uid != 0 || above.uid() == 0 {
+        return Ok(());
+    }
+    // That user could have had the path lead elsewhere while it was made, so it has to lie in the very folder that is theirs.
+    let there = statat(
+        &folder,
+        path.file_name().unwrap_or_default(),
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?;
+    if (there.st_dev, there.st_ino) == (own.st_dev, own.st_ino) {
         fchown(made, Some(above.uid()), Some(above.gid()))?;
     }
     Ok(())
