@@ -21,7 +21,7 @@ use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, RequestKey};
 use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::extract::{FromRequest as _, Request};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::header::CONTENT_TYPE;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, StatusCode};
@@ -37,7 +37,8 @@ use crate::wire::IDEMPOTENCY_KEY;
 pub(crate) const KEY: (&str, &str) = (
     IDEMPOTENCY_KEY,
     "A name of the caller's choosing. Once a request has succeeded under it, the same one is answered alike for a day, or until a \
-     thousand others of its tenant have.",
+     thousand others of its tenant have. Where it is not known how the first one ended and a second one would do something else, that is \
+     answered 409.",
 );
 
 /// The `POST` requests whose answers are not kept, each with the reason.
@@ -53,7 +54,7 @@ pub(crate) const NOT_KEPT: [(&str, &str); 5] = [
 const AT_MOST_ONCE: [&str; 3] = ["/v1/keys", "/rollback", "/resume"];
 
 /// What is said of such a request whose end is not on record.
-const END_UNKNOWN: &str = "the daemon ended while it carried out the first request under this idempotency key: look whether that \
+const END_UNKNOWN: &str = "it is not on record how the first request under this idempotency key has ended: look whether that \
                            has taken effect, and if not, send it under another key";
 
 /// Comes with an answer that holds a secret, in the extensions of the response: what is said where its request is sent once more.
@@ -153,8 +154,8 @@ impl Claim {
     async fn carry_out(self, (request, asked): (Request, Digest), next: Next) -> Response {
         let path = request.uri().path();
         let is_marked = AT_MOST_ONCE.iter().any(|end| path.ends_with(end));
-        if is_marked {
-            self.write(asked, conflict(END_UNKNOWN)).await;
+        if is_marked && let (_, Err(problem)) = self.record(asked, conflict(END_UNKNOWN)).await {
+            return Problem(problem).into_response();
         }
         let response = next.run(request).await;
         if response.status().is_success() {
@@ -177,9 +178,19 @@ impl Claim {
 
     /// Writes an answer down, unless it is long, and hands it on.
     async fn write(&self, asked: Digest, response: Response) -> Response {
+        let (response, recorded) = self.record(asked, response).await;
+        if let Err(problem) = recorded {
+            // The request was carried out, and that is what its caller has to hear.
+            warn!(%problem, "an answer cannot be kept; its request would be carried out again");
+        }
+        response
+    }
+
+    /// The same, and what has come of writing it.
+    async fn record(&self, asked: Digest, response: Response) -> (Response, Result<(), UserError>) {
         let length = response.body().size_hint().exact();
         if length.is_none_or(|bytes| bytes > GivenAnswer::BODY_BYTES_MAX as u64) {
-            return response;
+            return (response, Ok(()));
         }
         let (parts, body) = response.into_parts();
         // A body of a known length is in memory already.
@@ -197,11 +208,8 @@ impl Claim {
             // Everything but exports is JSON.
             body: String::from_utf8_lossy(&body).into_owned(),
         };
-        if let Err(problem) = self.shared.given.keep(self.key.clone(), given).await {
-            // The request was carried out, and that is what its caller has to hear.
-            warn!(%problem, "an answer cannot be kept; its request would be carried out again");
-        }
-        Response::from_parts(parts, Body::from(body))
+        let recorded = self.shared.given.keep(self.key.clone(), given).await;
+        (Response::from_parts(parts, Body::from(body)), recorded)
     }
 }
 

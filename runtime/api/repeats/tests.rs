@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::identity::Role;
 use axum::Router;
-use axum::response::IntoResponse as _;
 use tokio::sync::Semaphore;
 use tokio::time;
 
@@ -67,6 +67,31 @@ impl Bed {
     fn count(&self) -> usize {
         self.count.load(Ordering::SeqCst)
     }
+}
+
+/// A record on a disk that is full.
+struct Full;
+
+impl GivenAnswers for Full {
+    fn find(&self, _: RequestKey) -> Answer<'_, Option<GivenAnswer>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    fn keep(&self, _: RequestKey, _: GivenAnswer) -> Answer<'_, ()> {
+        Box::pin(async { Err(UserError::new(&codes::DATA_NOT_WRITABLE, "the disk is full")) })
+    }
+
+    fn forget(&self, _: RequestKey) -> Answer<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_must_not_repeat_does_not_begin_unless_that_is_on_record() {
+    let mut bed = bed(StatusCode::OK, 3);
+    bed.repeats = Repeats::new(Arc::new(Full));
+    let refused = bed.send(("ci", "k"), "red").await;
+    assert_eq!((refused.status.is_success(), bed.count()), (false, 0));
 }
 
 #[tokio::test]
