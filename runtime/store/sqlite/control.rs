@@ -18,7 +18,6 @@ use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace,
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::StoreError;
 use futures::future::BoxFuture;
-use rusqlite::backup::Backup;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
 use crate::sqlite::directory::{self, CONTROL_FILE, OpenFile, open_failure};
@@ -219,7 +218,7 @@ impl Open {
         tracing::warn!(
             "`{CONTROL_FILE}` was deleted or replaced; it is written anew unless another one is there"
         );
-        let copy = |to: &mut Connection| Backup::new(&self.conn, to)?.step(-1).map(drop);
+        let copy = |to: &mut Connection| creation::copy(&self.conn, to);
         directory::share(dir, |dir| creation::create(dir, CONTROL_FILE, copy))?;
         *self = Self::at(dir)?;
         Ok(())

@@ -10,7 +10,8 @@ use std::io;
 use std::path::Path;
 
 use anthill_contracts::ports::store::StoreError;
-use rusqlite::Connection;
+use rusqlite::backup::{Backup, StepResult};
+use rusqlite::{Connection, ffi};
 
 use crate::sqlite::directory::{self, open_failure};
 use crate::sqlite::failure::io_failure;
@@ -43,6 +44,17 @@ pub(crate) fn create(
     fill(&draft, set_up).map_err(|error| open_failure(dir, &error))?;
     let synced = File::open(&draft).and_then(|written| written.sync_all());
     synced.and_then(|()| fs::rename(&draft, &path)).map_err(failed)
+}
+
+/// Copies all that a connection holds into a new database.
+pub(crate) fn copy(from: &Connection, to: &mut Connection) -> rusqlite::Result<()> {
+    match Backup::new(from, to)?.step(-1)? {
+        StepResult::Done => Ok(()),
+        _ => Err(rusqlite::Error::SqliteFailure(
+            ffi::Error::new(ffi::SQLITE_BUSY),
+            None,
+        )),
+    }
 }
 
 /// Writes what a new database holds, all of it into this file and nothing durably.

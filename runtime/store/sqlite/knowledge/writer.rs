@@ -5,7 +5,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeError};
 use anthill_contracts::ports::store::StoreError;
-use rusqlite::backup::Backup;
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
@@ -127,7 +126,7 @@ impl Writer {
             "`{KNOWLEDGE_FILE}` was deleted and is written anew; to forget what was learned, revoke it"
         );
         let dir = self.file.directory().to_owned();
-        let copy = |to: &mut Connection| Backup::new(&self.conn, to)?.step(-1).map(drop);
+        let copy = |to: &mut Connection| creation::copy(&self.conn, to);
         creation::create(&dir, KNOWLEDGE_FILE, copy)?;
         self.conn = tables::open(&dir, &self.options)?;
         self.file = OpenFile::of(&dir, KNOWLEDGE_FILE)?;
