@@ -37,6 +37,7 @@ async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest),
         rows_max: NEWEST_JOBS,
         ..JobFilter::default()
     };
+    let mut found = BTreeMap::new();
     for job in jobs.list(newest).await? {
         let first = jobs.frames(job.row.job_id, 1, 1).await?;
         let bundle = first
@@ -46,11 +47,19 @@ async fn job_on(jobs: &dyn JobReads, beginning: &str) -> Result<(JobId, Digest),
         if let Some(BundleRef::Kept { address, .. }) = bundle
             && address.to_string().starts_with(beginning)
         {
-            return Ok((job.row.job_id, *address));
+            found.entry(*address).or_insert(job.row.job_id);
         }
     }
-    let message = format!(
-        "invalid bundle `{beginning}`: expected the address of one on which a job ran, as `anthill bundle list` has it"
-    );
+    let message = match (found.pop_first(), found.len()) {
+        (Some((address, job_id)), 0) => return Ok((job_id, address)),
+        (Some(_), others) => format!(
+            "the addresses of {} bundles begin with `{beginning}`: give more of it",
+            others + 1
+        ),
+        (None, _) => format!(
+            "invalid bundle `{beginning}`: expected the address of one on which one of the last {NEWEST_JOBS} jobs ran, as \
+             `anthill bundle list` has it"
+        ),
+    };
     Err(UserError::new(&codes::BUNDLE_INVALID, message))
 }
