@@ -426,7 +426,12 @@ async fn what_takes_too_much_is_ended_and_named() {
         ),
     ];
     for (script, expected) in table {
-        let (_, exit) = run(&program(&["sh", "-c", script])).await;
+        let mut taking = program(&["sh", "-c", script]);
+        if !expected.contains("processor time") {
+            // On a slow machine, taking too much of anything else takes a second as well.
+            taking.may.cpu_seconds = 15;
+        }
+        let (_, exit) = run(&taking).await;
         // Who is not the superuser is stopped by the operating system at the last process.
         let is_stopped = exit.complaint.contains("fork") && expected.contains("processes");
         assert!(
