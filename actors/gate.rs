@@ -30,6 +30,7 @@ use holds::Holds;
 use levels::Levels;
 use models::AllowedModels;
 use requests::{Call, Waits};
+use tokio::sync::watch;
 use turns::{Turn, TurnLimits, TurnWait, Turns};
 use under_way::{Activity, Noted, Request, UnderWay};
 
@@ -43,7 +44,7 @@ pub mod turns;
 pub mod under_way;
 
 /// For which part of the work something begins.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct Origin {
     /// The tenant.
     pub tenant: TenantId,
@@ -55,9 +56,9 @@ pub struct Origin {
     pub role: Option<String>,
     /// How urgent the job is: 1 comes first, 5 last.
     pub priority: u8,
-    /// Whether budget was set aside for its next step before it began. Agents at work may wait for what that step leaves, so
-    /// it must not wait for their places.
-    pub is_awaited: bool,
+    /// Where budget was set aside for its next step before it began: whether agents of its job wait for budget. They may wait
+    /// for what that step leaves, so while they do it must not wait for their places.
+    pub awaited: Option<watch::Receiver<bool>>,
 }
 
 /// What is called.

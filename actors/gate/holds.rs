@@ -117,7 +117,7 @@ impl Holds {
             bundle: job.bundle.clone(),
             role: None,
             priority: 0,
-            is_awaited: false,
+            awaited: None,
         };
         // A role or a call is meant by its scope alone, and only the job knows that it has come to it.
         let met = match job.obstacle.as_deref() {

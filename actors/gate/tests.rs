@@ -36,7 +36,7 @@ fn origin() -> Origin {
         bundle: None,
         role: None,
         priority: 3,
-        is_awaited: false,
+        awaited: None,
     }
 }
 

@@ -190,15 +190,21 @@ impl Turns {
         self.agents.set_limits(limits.of_agents());
     }
 
-    /// Waits until an agent may begin.
+    /// Waits until an agent may begin: until its turn has come, or others [wait for it](Origin::awaited).
     pub async fn agent(&self, origin: &Origin) -> Turn {
         let bundle = origin.bundle.clone().map(Scope::Bundle);
         let role = origin.role.clone().map(Scope::Role);
         let claim = claim(origin, bundle.into_iter().chain(role).collect());
-        if origin.is_awaited {
-            return self.agents.turn_at_once(claim);
+        let Some(mut awaited) = origin.awaited.clone() else {
+            return self.agents.turn(claim, origin.job_id).await;
+        };
+        tokio::select! {
+            biased;
+            turn = self.agents.turn(claim.clone(), origin.job_id) => turn,
+            true = async { awaited.wait_for(|is_awaited| *is_awaited).await.is_ok() } => {
+                self.agents.turn_at_once(claim)
+            }
         }
-        self.agents.turn(claim, origin.job_id).await
     }
 
     /// Waits until a call may begin. Where its callee is not limited, that is at once.

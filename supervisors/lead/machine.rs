@@ -271,6 +271,11 @@ impl<B: Bugs> Lead<B> {
         self.record.outbox.in_flight.is_empty() && self.record.outbox.events.is_empty()
     }
 
+    /// Whether agents wait for what steps of others leave of the budget.
+    pub fn waits_for_budget(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
     /// Whether the job has ended or paused, durably.
     pub fn has_ended(&self) -> bool {
         self.state == LeadState::Ended && self.is_settled()

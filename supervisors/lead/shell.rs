@@ -37,6 +37,7 @@ use appender::Appender;
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use registry::AgentRegistry;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
@@ -158,6 +159,8 @@ pub(crate) struct LeadShell {
     /// The living blackboard, or the one that has just ended.
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
+    /// Whether agents wait for budget; see [`Origin::awaited`].
+    budget_waits: watch::Sender<bool>,
     epoch: u64,
     span: Span,
     tasks: JoinSet<()>,
@@ -303,6 +306,7 @@ impl LeadShell {
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
+            budget_waits: watch::Sender::new(false),
             epoch: lease.epoch,
             span,
             tasks,
@@ -359,6 +363,9 @@ impl LeadShell {
         let mut steps = Vec::new();
         let cx = self.cx();
         self.machine.step(cx, input, &mut steps);
+        let waits = self.machine.waits_for_budget();
+        self.budget_waits
+            .send_if_modified(|waited| std::mem::replace(waited, waits) != waits);
         for step in steps {
             self.perform(step).await?;
         }
@@ -427,6 +434,7 @@ impl LeadShell {
     async fn start_agent(&mut self, plan: AgentPlan) -> Result<(), ActorProcessingErr> {
         let (key, job_id) = (plan.key, self.arguments.job_id);
         let next_step = StepId::derive(key.task_id, plan.next_seq);
+        let has_budget = self.machine.job().ledger.holds(next_step);
         let origin = Arc::new(Origin {
             tenant: plan.spec.tenant.clone(),
             job_id,
@@ -438,7 +446,7 @@ impl LeadShell {
                 .map(str::to_owned),
             role: plan.task.role().map(str::to_owned),
             priority: plan.spec.work.priority,
-            is_awaited: self.machine.job().ledger.holds(next_step),
+            awaited: has_budget.then(|| self.budget_waits.subscribe()),
         });
         let craft: Arc<dyn Behavior> = match plan.task {
             AgentTask::Plan(task) => Arc::new(*task),

@@ -20,7 +20,7 @@ fn reader() -> Origin {
         bundle: Some("brief".to_owned()),
         role: Some("reader".to_owned()),
         priority: 3,
-        is_awaited: false,
+        awaited: None,
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::SystemClock;
 use futures::FutureExt as _;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -19,7 +20,7 @@ fn origin(tenant: &str) -> Origin {
         bundle: None,
         role: Some("reader".to_owned()),
         priority: 3,
-        is_awaited: false,
+        awaited: None,
     }
 }
 
@@ -67,17 +68,52 @@ async fn an_agent_for_which_others_wait_has_its_turn_at_once() {
         .agent(&origin("loud"))
         .now_or_never()
         .expect("a place is free");
+    let (budget_waits, awaited) = watch::channel(false);
     let awaited = Origin {
-        is_awaited: true,
+        awaited: Some(awaited),
         ..origin("loud")
     };
-    let second = turns.agent(&awaited).now_or_never().expect("it waits for none");
+    let mut second = Box::pin(turns.agent(&awaited));
+    assert!(second.as_mut().now_or_never().is_none(), "none waits for it yet");
+    budget_waits.send_replace(true);
+    let second = second.now_or_never().expect("it waits for none");
     let quiet = origin("quiet");
     let mut third = Box::pin(turns.agent(&quiet));
     drop(first);
     assert!(third.as_mut().now_or_never().is_none(), "it counts all the same");
     drop(second);
     assert!(third.now_or_never().is_some());
+}
+
+/// Jobs that went on after a restart began all their agents at once, twice as many as there were places.
+#[tokio::test]
+async fn budget_that_is_set_aside_gets_no_agent_past_a_limit() {
+    let one = TenantTurns {
+        weight: 1,
+        agents_max: Some(1),
+    };
+    let of_tenant = TurnLimits {
+        tenants: BTreeMap::from([(origin("loud").tenant, one)]),
+        ..limits(8, &[])
+    };
+    for limits in [limits(1, &[]), limits(8, &[("role:reader", 1)]), of_tenant] {
+        let turns = turns(limits);
+        let (lead, awaited) = watch::channel(false);
+        let resumed = Origin {
+            awaited: Some(awaited),
+            ..origin("loud")
+        };
+        let first = turns.agent(&resumed).now_or_never().expect("a place is free");
+        let mut second = Box::pin(turns.agent(&resumed));
+        assert!(second.as_mut().now_or_never().is_none());
+        drop(lead);
+        assert!(
+            second.as_mut().now_or_never().is_none(),
+            "nor does the end of its lead"
+        );
+        drop(first);
+        assert!(second.now_or_never().is_some());
+    }
 }
 
 /// No configuration has a limit of 0; it does what a queue would that has forgotten its places.

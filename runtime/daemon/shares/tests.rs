@@ -83,7 +83,7 @@ impl Way {
             bundle: None,
             role: None,
             priority: 3,
-            is_awaited: false,
+            awaited: None,
         });
         let request = Arc::new(ModelRequest {
             model: model.clone(),

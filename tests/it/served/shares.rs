@@ -50,6 +50,18 @@ fn done(served: &Served) -> [u64; 2] {
     })
 }
 
+/// How many agents of a tenant are at work, once it has this many together with those that wait for their turn.
+#[track_caller]
+fn agents_among(served: &Served, all: u64) -> u64 {
+    wait_for("all agents", || {
+        let tenants = served.place.run(["tenant", "list", "--json"]).json();
+        let rows = tenants["tenants"].as_array().expect("a list").iter();
+        let mut counts =
+            rows.map(|row| ["agents", "waiting"].map(|key| row[key].as_u64().expect("a number")));
+        counts.find_map(|[at_work, waiting]| (at_work + waiting == all).then_some(at_work))
+    })
+}
+
 #[test]
 fn a_tenant_with_little_to_do_does_not_wait_for_one_with_much() {
     let served = served("agents_max = 4\n", EVEN);
@@ -93,15 +105,34 @@ fn a_tenant_whose_work_hangs_keeps_no_other_from_going_on() {
         assert_eq!(reply.status, 200, "{}", reply.text());
     }
     let served = served.again();
-    wait_for("all places to be taken", || {
-        let tenants = served.place.run(["tenant", "list", "--json"]).json();
-        let mut rows = tenants["tenants"].as_array().expect("a list").iter();
-        rows.any(|row| row["agents"] == 16).then_some(())
-    });
+    assert_eq!(agents_among(&served, 32), 16);
     served.place.run(["resume", "tenant:quiet"]).ok();
     wait_for("the end of the quiet job", || {
         (done(&served) == [0, 4]).then_some(())
     });
+}
+
+/// After the restart the first agent has the only place, and the other three hold the budget that it needs.
+#[test]
+fn agents_for_whose_budget_another_waits_need_no_place() {
+    let config = "agents_max = 4\n[serve.at_once]\n\"provider:scripted\" = 1\n";
+    let served = served(config, "[[rules]]\nlatency = \"10m\"\n");
+    let mut job = job("tight", 4);
+    job["budget"] = json!({ "tokens_out": 9_000 });
+    let key = served.key("loud", "developer", "loud");
+    let reply = served.call(("POST", "/v1/jobs"), Some(&key), Some(&job));
+    let job_id = reply.json()["job_id"].as_str().expect("an id").to_owned();
+    let script = wait_for("one request and three that wait for the provider", || {
+        let events = served.place.run(["job", "events", &job_id]).ok();
+        let counts = ["budget_reserved", "step_asked"].map(|kind| events.matches(kind).count());
+        (counts == [4, 1]).then(|| served.place.write("script.toml", EVEN))
+    });
+    let served = served.after_kill_and(|| {
+        let file = script.with_file_name("anthill.toml");
+        let config = std::fs::read_to_string(&file).expect("it is there");
+        std::fs::write(file, config.replace("agents_max = 4", "agents_max = 1")).expect("it is written");
+    });
+    wait_for("the end of the job", || (done(&served)[0] == 5).then_some(()));
 }
 
 #[test]
