@@ -154,53 +154,79 @@ impl Sense {
     }
 }
 
+/// A signal with what is compared of its text. That is read once: texts of one pattern meet hundreds of others in their bands.
+#[derive(Debug)]
+struct Reading {
+    signal: Arc<Signal>,
+    sense: Sense,
+    shingles: Vec<u32>,
+}
+
+impl Reading {
+    /// Nothing for an action.
+    fn of(signal: &Arc<Signal>) -> Option<Self> {
+        let SignalBody::Text { text } = &signal.body else {
+            return None;
+        };
+        let canonical = canonical_text(text);
+        Some(Self {
+            signal: Arc::clone(signal),
+            sense: Sense::of(text, &canonical),
+            shingles: shingles(&canonical),
+        })
+    }
+
+    /// Whether two signals say the same by the rule above, compared exactly.
+    fn says_the_same(&self, other: &Self) -> bool {
+        let (a, b) = (&self.signal, &other.signal);
+        self.sense == other.sense
+            && (&a.scope, a.polarity, &a.trigger.require) == (&b.scope, b.polarity, &b.trigger.require)
+            && jaccard(&self.shingles, &other.shingles) >= JACCARD_MIN
+    }
+}
+
 /// Finds near-duplicates among the texts that it has been given.
 #[derive(Debug, Default)]
 pub struct NearDuplicates {
-    held: HashMap<SignalId, (Arc<Signal>, Sketch)>,
-    bands: HashMap<(u8, u64), Vec<SignalId>>,
+    held: HashMap<SignalId, Arc<Reading>>,
+    bands: HashMap<(u8, u64), Vec<Arc<Reading>>>,
 }
 
 impl NearDuplicates {
     /// Takes a signal in and answers the aliases that it gives rise to, in order of ids. A signal that is held already
     /// and an action give none.
     pub fn insert(&mut self, signal: &Arc<Signal>) -> Vec<Alias> {
-        let SignalBody::Text { text } = &signal.body else {
-            return Vec::new();
-        };
         if self.held.contains_key(&signal.id) {
             return Vec::new();
         }
-        let shingles = shingles(&canonical_text(text));
-        let sketch = sketch(&shingles);
+        let Some(reading) = Reading::of(signal).map(Arc::new) else {
+            return Vec::new();
+        };
         let mut near: BTreeSet<SignalId> = BTreeSet::new();
-        for band in bands(&sketch) {
+        for band in bands(&sketch(&reading.shingles)) {
             let members = self.bands.entry(band).or_default();
             if members.len() < BAND_MAX {
-                near.extend(members.iter());
-                members.push(signal.id);
+                let same = members.iter().filter(|other| reading.says_the_same(other));
+                near.extend(same.map(|other| other.signal.id));
+                members.push(Arc::clone(&reading));
             }
         }
-        let aliases = near
-            .into_iter()
-            .filter(|other| says_the_same(signal, &self.held[other].0))
-            .map(|other| Alias {
-                stands: signal.id.min(other),
-                follows: signal.id.max(other),
-            })
-            .collect();
-        self.held.insert(signal.id, (Arc::clone(signal), sketch));
-        aliases
+        self.held.insert(signal.id, reading);
+        let alias = |other: SignalId| Alias {
+            stands: signal.id.min(other),
+            follows: signal.id.max(other),
+        };
+        near.into_iter().map(alias).collect()
     }
 
     /// Forgets a signal.
     pub fn remove(&mut self, id: SignalId) {
-        let Some((_, sketch)) = self.held.remove(&id) else {
+        let Some(reading) = self.held.remove(&id) else {
             return;
         };
-        for band in bands(&sketch) {
+        for band in bands(&sketch(&reading.shingles)) {
             if let Some(members) = self.bands.get_mut(&band) {
-                members.retain(|member| *member != id);
+                members.retain(|member| member.signal.id != id);
                 if members.is_empty() {
                     self.bands.remove(&band);
                 }
@@ -217,19 +243,6 @@ impl NearDuplicates {
     pub fn is_empty(&self) -> bool {
         self.held.is_empty()
     }
-}
-
-/// Whether two signals say the same by the rule above, compared exactly.
-pub fn says_the_same(a: &Signal, b: &Signal) -> bool {
-    let (SignalBody::Text { text: text_a }, SignalBody::Text { text: text_b }) = (&a.body, &b.body) else {
-        return false;
-    };
-    if a.scope != b.scope || a.polarity != b.polarity || a.trigger.require != b.trigger.require {
-        return false;
-    }
-    let (canonical_a, canonical_b) = (canonical_text(text_a), canonical_text(text_b));
-    Sense::of(text_a, &canonical_a) == Sense::of(text_b, &canonical_b)
-        && jaccard(&shingles(&canonical_a), &shingles(&canonical_b)) >= JACCARD_MIN
 }
 
 /// Share of elements that two sorted sets have in common; 0 for two empty ones.
