@@ -16,7 +16,7 @@ use super::redact;
 use super::replica::Replica;
 
 /// Fewest runs, Q16.16, of which a count leaves its tenant.
-const RUNS_TO_LEAVE: u32 = 5 << 16;
+pub const RUNS_TO_LEAVE: u32 = 5 << 16;
 
 /// The outcomes, Q16.16, that a signal's runs inside of its tenant add up to before it goes to the nodes of others: three
 /// successes.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_cluster::Class;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
 use anthill_signals::facts::fact::{CellKey, Fact, ScopeId, Target};
+use anthill_signals::facts::visibility::RUNS_TO_LEAVE;
 
 use super::Fleet;
 use super::climate::TENANTS;
@@ -29,6 +30,9 @@ impl Fleet {
                     }
                     // They name signals, and say nothing of them.
                     Fact::Alias { .. } => false,
+                    // A liar passes them on to any node, which cannot tell from a count whether its signal was shared. No signal
+                    // comes with it, and in fleets without a liar it never comes.
+                    Fact::Cell { cell, .. } if self.climate.has_liar && cell.slow.n >= RUNS_TO_LEAVE => false,
                     _ => !served.contains(&fact.origin().tenant),
                 };
                 let is_private = self.promises.owner(&fact).is_some_and(|owner| owner != place);

@@ -46,9 +46,9 @@ impl Totals {
 
     fn add(&mut self, other: &Self) {
         let seeds = self.seeds + other.seeds;
+        let longest = self.settled_ms_max.max(other.settled_ms_max);
         self.take(&other.sums);
-        self.seeds = seeds;
-        self.settled_ms_max = self.settled_ms_max.max(other.settled_ms_max);
+        (self.seeds, self.settled_ms_max) = (seeds, longest);
     }
 
     fn print(&self, took: Duration) {
