@@ -116,6 +116,12 @@ impl JobTrace {
         self.span([b"step", step_id.as_bytes(), &[]])
     }
 
+    /// The span of a request for which a job got no answer, after `before` others. It is not that of its step, which may be taken
+    /// again.
+    pub fn unanswered(self, job_id: JobId, before: u32) -> TraceParent {
+        self.span([b"unanswered", job_id.as_bytes(), &before.to_le_bytes()])
+    }
+
     fn span(self, parts: [&[u8]; 3]) -> TraceParent {
         TraceParent {
             trace_id: self.0,

@@ -4,8 +4,8 @@
 //! a model or the call of a tool, from its reservation to its record. Names and attributes are those of the semantic conventions
 //! for generative AI, where they have one. Tokens and cost are the journal's, summed at each level.
 //!
-//! A question that no model has answered has no span of its own: the journal gives back what was reserved for it, as it does where
-//! the question was never sent. Why stands at its task, and the provider's metrics count it.
+//! A request that went out and got no answer is a failed span `chat`, from its first try until its reservation is given back. The
+//! journal names no model for it, and why it failed stands at its task.
 //!
 //! The way rejected was to measure spans while things happen: a crash would lose them, and they could tell another story than
 //! the journal.
@@ -53,6 +53,10 @@ pub(super) struct JobSpans {
     tasks: HashMap<TaskId, OpenTask>,
     /// Since when steps are under way.
     reserved: HashMap<StepId, Timestamp>,
+    /// Since when their models have the requests of steps.
+    asked: HashMap<StepId, Timestamp>,
+    /// How many requests have got no answer.
+    unanswered: u32,
 }
 
 /// A task that has begun.
@@ -90,6 +94,8 @@ impl JobSpans {
             pauses: Vec::new(),
             tasks: HashMap::new(),
             reserved: HashMap::new(),
+            asked: HashMap::new(),
+            unanswered: 0,
         }
     }
 
@@ -114,6 +120,7 @@ impl JobSpans {
         let because = |reason: &ReasonCode| Some((*reason, ""));
         match event {
             JobEvent::StepRecorded { task_id, step } => Some(self.step((*task_id, step), at)),
+            JobEvent::BudgetReleased { task_id, step_id } => self.request_in_vain((*task_id, *step_id), at),
             JobEvent::TaskSucceeded { task_id, reused, .. } => {
                 let how = if reused.is_some() { "reused" } else { "succeeded" };
                 self.task(*task_id, (how, None), at)
@@ -163,8 +170,14 @@ impl JobSpans {
             }
             JobEvent::BudgetReserved { step_id, .. } => drop(self.reserved.insert(*step_id, at)),
             JobEvent::BudgetReleased { step_id, .. } => drop(self.reserved.remove(step_id)),
+            JobEvent::StepAsked { step_id, .. } => drop(self.asked.insert(*step_id, at)),
             // The step is taken anew, and its span tells of that.
-            JobEvent::StepLost { task_id, cost, .. } => {
+            JobEvent::StepLost {
+                task_id,
+                step_id,
+                cost,
+            } => {
+                self.asked.remove(step_id);
                 let lost = Event {
                     time_unix_nano: nanoseconds(at),
                     name: "lost".to_owned(),
@@ -229,6 +242,7 @@ impl JobSpans {
 
     /// A step that was recorded now.
     fn step(&mut self, (task_id, step): (TaskId, &StepRecord), at: Timestamp) -> Finished {
+        self.asked.remove(&step.step_id);
         let reserved = self.reserved.remove(&step.step_id).unwrap_or(at);
         // What an earlier lead has reserved was not under way while there was none.
         let times = (reserved.max(self.led_since), at);
@@ -278,6 +292,21 @@ impl JobSpans {
         };
         let bodies = self.content.then_some((step.request, step.answer));
         Finished { span, bodies }
+    }
+
+    /// The request of a step that is given up now; nothing where none went out.
+    fn request_in_vain(&mut self, (task_id, step_id): (TaskId, StepId), at: Timestamp) -> Option<Finished> {
+        let asked = self.asked.remove(&step_id)?;
+        let own = self.trace.unanswered(self.job.job_id, self.unanswered);
+        self.unanswered += 1;
+        let span = Span {
+            name: "chat".to_owned(),
+            kind: SpanKind::Client.into(),
+            attributes: vec![text(OPERATION, "chat"), text(ERROR, "no_answer")],
+            status: Some(failed(String::new())),
+            ..begun(own, Some(self.span_of(task_id)), (asked, at))
+        };
+        Some(Finished { span, bodies: None })
     }
 
     /// A task that ends now; nothing where it has ended before.

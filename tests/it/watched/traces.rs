@@ -271,6 +271,25 @@ fn a_job_that_outlives_its_daemon_stays_one_trace() {
 }
 
 #[test]
+fn a_request_that_its_provider_refuses_is_a_failed_span_below_its_task() {
+    let collector = Collector::start();
+    let model = ModelServer::start(|_| Response::status(400, "application/json", "{}"));
+    let served = Served::start(&(collector.config(false) + &model.config(Protocol::Openai, "")));
+    write_job(&served.place);
+    served.place.run(["run", "job.toml", "--quiet"]);
+    let (request, task) = wait_for("the span of the request", || {
+        let spans = collector.spans();
+        let request = spans.values().find(|span| span.name == "chat")?;
+        let task = spans
+            .values()
+            .find(|span| span.span_id == request.parent_span_id)?;
+        Some((request.clone(), task.name.clone()))
+    });
+    assert!(request.status.is_some(), "{request:?}");
+    assert_eq!(task, "invoke_agent speaker");
+}
+
+#[test]
 fn a_collector_that_we_did_not_write_reads_the_trace_and_passes_it_on() {
     let (behind, model) = (Collector::start(), ModelServer::start(|call| call.says("done")));
     let Some(collector) = trace_collector(&behind.0.url()) else {

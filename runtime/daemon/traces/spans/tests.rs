@@ -1,5 +1,6 @@
 //! Journals that are written by hand, and the spans that they tell.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::{NodeId, ToolCallId};
@@ -178,6 +179,35 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
     let root = spans.last().expect("it has ended");
     assert_eq!(root.parent_span_id, ASKED_BY.span_id.to_be_bytes());
     assert_eq!(int_of(&spans[2], "anthill.attempts"), 2);
+}
+
+#[test]
+fn each_request_without_an_answer_is_a_failed_span_and_one_that_never_went_out_is_none() {
+    let (task_id, step_id) = (task_id(), StepId::derive(task_id(), 0));
+    let asked = || JobEvent::StepAsked { task_id, step_id };
+    let released = || JobEvent::BudgetReleased { task_id, step_id };
+    let frames = vec![
+        (1, submitted()),
+        (2, vec![started(1), reserved(0), asked()]),
+        (3, vec![released(), started(2), reserved(0)]),
+        (4, vec![released(), started(3), reserved(0)]),
+        (5, vec![asked()]),
+        (6, vec![released(), started(4), reserved(0), asked()]),
+        (7, vec![recorded(0, asked_model()), released()]),
+    ];
+    let spans = spans(false, frames);
+    let told = spans.iter().map(|span| {
+        let times = [span.start_time_unix_nano, span.end_time_unix_nano].map(|time| time / 1_000_000);
+        (span.name.as_str(), times, span.status.is_some())
+    });
+    let expected = [
+        ("chat", [2, 3], true),
+        ("chat", [5, 6], true),
+        ("chat large", [6, 7], false),
+    ];
+    assert_eq!(told.collect::<Vec<_>>(), expected);
+    let ids: HashSet<_> = spans.iter().map(|span| &span.span_id).collect();
+    assert_eq!(ids.len(), 3);
 }
 
 /// Where a call is made, only the journal's ids are known.
