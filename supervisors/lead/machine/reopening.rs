@@ -102,6 +102,27 @@ impl Reopening<'_> {
         self.record.forget_lessons(task_id);
     }
 
+    /// Begins the tasks of a map anew that have failed with its dependencies, now that these have succeeded. A task whose item is
+    /// listed again keeps its work, but these have done none.
+    pub(super) fn retry_dependent(&mut self, index: usize) {
+        let job = &self.record.job;
+        let has_failed = |task_id: &&TaskId| {
+            let task = job.tasks.get(task_id);
+            task.is_some_and(|task| {
+                task.status == TaskStatus::Failed && task.reason == Some(ReasonCode::DependencyFailed)
+            })
+        };
+        let failed: Vec<TaskId> = job.nodes[index]
+            .tasks
+            .iter()
+            .filter(has_failed)
+            .copied()
+            .collect();
+        for task_id in failed {
+            self.reopen(task_id, None);
+        }
+    }
+
     pub(super) fn set_aside(&mut self, paths: Vec<String>) {
         let paths: BTreeSet<String> = paths.into_iter().collect();
         let read: Vec<(TaskId, String)> = self

@@ -725,6 +725,7 @@ impl<B: Bugs> Lead<B> {
                 items,
             });
         }
+        self.reopening().retry_dependent(index);
         self.nodes.insert(index, NodePhase::Launched);
         self.queue_tasks(index);
         true
