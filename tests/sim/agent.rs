@@ -270,6 +270,8 @@ pub(crate) struct Agent {
     pub(crate) key: AgentKey,
     /// Whose.
     pub(crate) lead: LeadNo,
+    /// How often its task had begun anew when it was started. A successor of its lead may have begun it anew since.
+    pub(crate) opening: u32,
     /// Where it runs.
     pub(crate) node: usize,
     /// What it works with.

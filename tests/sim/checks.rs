@@ -97,8 +97,6 @@ pub(crate) struct Truth {
     pub(crate) attempts: Attempts,
     /// What people were asked, and what they have answered.
     pub(crate) questions: Questions,
-    /// How often tasks have begun anew.
-    pub(crate) openings: BTreeMap<TaskId, u32>,
     hashes: Vec<Digest>,
     owner: u64,
     lead_epoch: u64,
@@ -122,7 +120,6 @@ impl Truth {
             receipts: Receipts::default(),
             attempts: Attempts::default(),
             questions: Questions::default(),
-            openings: BTreeMap::new(),
             hashes: Vec::new(),
             owner: 0,
             lead_epoch: 0,
@@ -360,7 +357,6 @@ impl Truth {
         )?;
         self.holds_nothing_for(task_id, "begins anew")?;
         self.ended.remove(&task_id);
-        *self.openings.entry(task_id).or_default() += 1;
         Ok(())
     }
 

@@ -54,6 +54,7 @@ impl Sim {
         let agent = Agent {
             key,
             lead,
+            opening: task.base().times,
             node: shell.node,
             mind,
             under_way: None,
@@ -292,7 +293,7 @@ impl Sim {
         } else {
             key
         };
-        let task_id = agent.key.task_id;
+        let (task_id, opening) = (agent.key.task_id, agent.opening);
         let delay_ms = self.net_ms();
         let event = if call.tool == POST_ARTIFACT {
             Event::ToolEnded {
@@ -303,7 +304,7 @@ impl Sim {
         } else {
             let arrival = Arrival {
                 task_id,
-                opening: self.truth.openings.get(&task_id).copied().unwrap_or_default(),
+                opening,
                 step_id,
                 key,
             };

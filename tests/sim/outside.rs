@@ -11,8 +11,8 @@ use crate::checks::Breach;
 pub(crate) struct Arrival {
     /// The task.
     pub(crate) task_id: TaskId,
-    /// How often the task had begun anew when the call was made: then it may work on other inputs, and asks for another
-    /// effect.
+    /// How often the task had begun anew when its agent was started: then it may work on other inputs, and asks for
+    /// another effect.
     pub(crate) opening: u32,
     /// The step.
     pub(crate) step_id: StepId,
