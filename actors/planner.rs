@@ -28,7 +28,7 @@ mod spec;
 mod subplans;
 mod validate;
 
-pub use estimate::{Costing, NodeCost};
+pub use estimate::Costing;
 pub use spec::{asking, validate_spec};
 pub use subplans::{another_round, collapse, expand, free_name};
 pub use validate::{PlanFlaw, validate};

@@ -1,6 +1,7 @@
 //! The tree node, tenant, lead: who supervises whom, and how a job comes to its end.
 
 pub mod colony;
+pub mod forecast;
 pub mod lead;
 pub mod metrics;
 pub mod node;

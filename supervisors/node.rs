@@ -26,6 +26,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, NodeId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::Clock;
@@ -46,8 +47,8 @@ use runs::{NotBegun, Run, Runs};
 use tracing::info;
 
 use crate::lead::shell::{ControlRequest, LeadArguments, LeadServices, NoSources, NodePorts};
-use crate::tenant;
 use crate::watch::{JobEnd, JobProgress, JobWatch};
+use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
 
@@ -267,6 +268,18 @@ impl Node {
             Some(problem) => Err(problem),
             None => Ok(run),
         }
+    }
+
+    /// Says what a job would do here and what it may cost, and does none of it.
+    pub(crate) async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
+        let (spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
+        planner::validate_spec(&spec, &bundle.roles)?;
+        let sources = self.open(&spec, Listing::Spared).await?;
+        let models = Arc::clone(&self.arguments.models);
+        let working = tokio::task::spawn_blocking(move || {
+            forecast::of(&spec, &bundle.roles, &sources.list()?, &*models)
+        });
+        working.await.map_err(|error| defect(error.to_string()))?
     }
 
     /// Cancels a job, running or not. Returns when that is durable.

@@ -7,10 +7,10 @@ use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::forecast::NodeCost;
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode, ROUNDS_USUAL};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::model::Price;
-use serde::Serialize;
 
 /// Bytes of a token, as most tokenizers count prose and code.
 const BYTES_PER_TOKEN: u64 = 4;
@@ -26,26 +26,6 @@ const ELEMENTS: u64 = 10;
 
 /// How often a role with tools usually asks before it answers.
 const QUESTIONS_WITH_TOOLS: u64 = 4;
-
-/// What the tasks of one node may cost.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct NodeCost {
-    /// The node.
-    pub node: String,
-    /// What it does.
-    pub kind: NodeKind,
-    /// Who works on it.
-    pub role: Option<String>,
-    /// How many tasks it has.
-    pub tasks: u64,
-    /// Whether that is a guess, because the list is made on the way.
-    pub tasks_guessed: bool,
-    /// What they usually cost; a step is a question to a model.
-    pub usual: Amount,
-    /// The most that they can cost, unless documents change meanwhile; nothing where only the job's budget is a bound,
-    /// because a program asks what it likes, or because it is not known how long the list is.
-    pub most: Option<Amount>,
-}
 
 /// What a job is about, as far as its cost depends on it.
 #[derive(Clone, Copy)]

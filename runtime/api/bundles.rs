@@ -1,8 +1,10 @@
 //! Bundles over HTTP: a tenant pushes its own, and moves their names from version to version.
 
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::colony::BundleRow;
 use anthill_contracts::ports::identity::Role;
 use axum::Json;
+use serde_json::{Map, Value};
 
 use crate::extract::{InBody, InBytes, InPath, InQuery, Session};
 use crate::pages::part_of;
@@ -34,6 +36,13 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .takes_bytes(OCTETS, BUNDLE_BYTES_MAX)
         .answers::<BundleRow>(),
+        Route::get(
+            "/v1/bundles/{name}",
+            Role::Developer,
+            "Show the roles, tools and plans of a bundle, in the version that new jobs run on",
+            show,
+        )
+        .answers::<Map<String, Value>>(),
         Route::post(
             "/v1/bundles/{name}/promote",
             Role::Developer,
@@ -68,6 +77,10 @@ fn place_of(row: &BundleRow) -> String {
     let number = row.version.map_or(0, |version| version.number);
     // The comma is below each character of a name, so that `a` comes before `a-b`.
     format!("{},{},{:016x}", u8::from(number > 0), row.name, !number)
+}
+
+async fn show(session: Session, InPath(at): InPath<BundlePath>) -> Answer<Bundle> {
+    Ok(Json(session.colony.bundles.show(at.name).await?))
 }
 
 async fn push(session: Session, InBytes(archive): InBytes) -> Answer<BundleRow> {

@@ -6,6 +6,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
@@ -126,7 +127,7 @@ fn reading() -> [Route; 9] {
     ]
 }
 
-fn changing() -> [Route; 6] {
+fn changing() -> [Route; 7] {
     let developer = Role::Developer;
     [
         Route::post("/v1/jobs", developer, "Submit a job", submit)
@@ -140,6 +141,14 @@ fn changing() -> [Route; 6] {
             )
             .takes::<JobSpec>()
             .answers::<Submitted>(),
+        Route::post(
+            "/v1/forecasts",
+            developer,
+            "Say what a job would do and what it may cost, and do none of it",
+            forecast,
+        )
+        .takes::<JobSpec>()
+        .answers::<Forecast>(),
         Route::post(
             "/v1/jobs/{job_id}/cancel",
             developer,
@@ -296,6 +305,11 @@ async fn submit(
     let submission = Submission { spec, key };
     let job_id = session.colony.control.submit(submission).await?;
     Ok(Json(Submitted { job_id }))
+}
+
+async fn forecast(session: Session, InBody(spec): InBody<JobSpec>) -> Result<Json<Forecast>, Problem> {
+    check_sender(&spec, &session.caller)?;
+    Ok(Json(session.colony.control.forecast(spec).await?))
 }
 
 /// Refuses a job that says something else of its sender than the request does. `default` stands for no tenant: clients send it for a

@@ -17,6 +17,7 @@ mod jobs;
 mod keys;
 mod knowledge;
 pub mod metrics;
+mod nodes;
 mod operations;
 mod pages;
 mod problem;

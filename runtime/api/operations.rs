@@ -4,7 +4,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::fleet::FleetNode;
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::operations::{
     Collection, CollectionRequest, Degradation, DegradeRequest, Health, Hold, HoldRequest, Reloaded, Scope,
@@ -66,14 +65,6 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .query::<ListQuery>()
         .answers::<Page<TenantRow>>(),
-        Route::get(
-            "/v1/nodes",
-            Role::Viewer,
-            "List the nodes of the fleet; operators of all tenants are told how they are reached",
-            nodes,
-        )
-        .query::<ListQuery>()
-        .answers::<Page<FleetNode>>(),
         Route::get("/v1/health", Role::Viewer, "Say how the daemon is", health).answers::<Health>(),
         Route::get(
             "/v1/metrics",
@@ -142,11 +133,6 @@ async fn degrade(session: Session, InBody(request): InBody<DegradeRequest>) -> A
 async fn tenants(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<TenantRow>> {
     let rows = session.colony.tenants.tenants().await?;
     part_of(rows, &query, |row| row.tenant.to_string())
-}
-
-async fn nodes(session: Session, InQuery(query): InQuery<ListQuery>) -> Answer<Page<FleetNode>> {
-    let rows = session.colony.fleet.nodes().await?;
-    part_of(rows, &query, |known| format!("{},{}", known.name, known.node))
 }
 
 async fn health(session: Session) -> Answer<Health> {

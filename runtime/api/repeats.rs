@@ -42,16 +42,17 @@ pub(crate) const KEY: (&str, &str) = (
 );
 
 /// The `POST` requests whose answers are not kept, each with the reason.
-pub(crate) const NOT_KEPT: [(&str, &str); 5] = [
+pub(crate) const NOT_KEPT: [(&str, &str); 6] = [
     ("/v1/bundles", "the same bundle is the same version"),
+    ("/v1/forecasts", "it changes nothing"),
     ("/v1/knowledge/export", "it changes nothing"),
     ("/v1/knowledge/import", "what is known already changes nothing"),
     ("/v1/knowledge/query", "it changes nothing"),
     ("/v1/uploads", "the same documents have the same name"),
 ];
 
-/// How the paths of requests end that do something else the second time: a second key, one more version back, work that is done anew.
-const AT_MOST_ONCE: [&str; 3] = ["/v1/keys", "/rollback", "/resume"];
+/// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is done anew.
+const AT_MOST_ONCE: [&str; 4] = ["/v1/keys", "/v1/join-tokens", "/rollback", "/resume"];
 
 /// What is said of such a request whose end is not on record.
 const END_UNKNOWN: &str = "it is not on record how the first request under this idempotency key has ended: look whether that \

@@ -42,7 +42,7 @@ use crate::rates::{LiveRates, RequestRate};
 use crate::repeats::Repeats;
 use crate::route::{self, Route};
 use crate::shares::Shares;
-use crate::{artifacts, audit, bundles, jobs, keys, knowledge, metrics, operations, uploads, why};
+use crate::{artifacts, audit, bundles, jobs, keys, knowledge, metrics, nodes, operations, uploads, why};
 
 mod connections;
 mod lingering;
@@ -175,6 +175,7 @@ fn table() -> Vec<Route> {
         uploads::routes(),
         bundles::routes(),
         operations::routes(),
+        nodes::routes(),
         audit::routes(),
         vec![itself.answers::<Map<String, Value>>()],
     ]

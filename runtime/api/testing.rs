@@ -12,10 +12,13 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TaskId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::{Kind, Reason, Why};
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
@@ -27,7 +30,7 @@ use anthill_contracts::ports::colony::{
     Answer, BundleControl, BundleRow, Colony, ColonyGate, JobControl, JobReads, JobUpdates, JobView,
     KnowledgeControl, KnowledgeReads, Resumption, Submission, Upload, Uploads,
 };
-use anthill_contracts::ports::fleet::{FleetNode, FleetView};
+use anthill_contracts::ports::fleet::{FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode};
 use anthill_contracts::ports::identity::{
     Caller, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey, Role,
 };
@@ -261,6 +264,10 @@ impl JobControl for OneJob {
         Box::pin(ready(Ok(self.row.job_id)))
     }
 
+    fn forecast(&self, _: JobSpec) -> Answer<'_, Forecast> {
+        nothing()
+    }
+
     fn resume(&self, job_id: JobId, _: Resumption) -> Answer<'_, ()> {
         self.of(job_id, || ())
     }
@@ -358,8 +365,16 @@ impl TenantReads for Nothing {
     }
 }
 
-impl FleetView for Nothing {
+impl FleetControl for Nothing {
     fn nodes(&self) -> Answer<'_, Vec<FleetNode>> {
+        nothing()
+    }
+
+    fn create_token(&self, _: JoinTokenRequest) -> Answer<'_, JoinToken> {
+        nothing()
+    }
+
+    fn revoke(&self, _: String) -> Answer<'_, RevokedNode> {
         nothing()
     }
 }
@@ -394,6 +409,10 @@ impl Uploads for Nothing {
 
 impl BundleControl for Nothing {
     fn list(&self) -> Answer<'_, Vec<BundleRow>> {
+        nothing()
+    }
+
+    fn show(&self, _: String) -> Answer<'_, Bundle> {
         nothing()
     }
 

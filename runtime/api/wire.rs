@@ -157,6 +157,14 @@ pub(crate) struct KeyPath {
     pub(crate) id: String,
 }
 
+/// Which node is meant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NodeChoice {
+    /// Its name, or the first digits of its number.
+    pub(crate) node: String,
+}
+
 /// A bundle.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct BundlePath {

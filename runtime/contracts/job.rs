@@ -7,6 +7,7 @@ pub mod comparison;
 pub mod coverage;
 pub mod document;
 pub mod event;
+pub mod forecast;
 pub mod level;
 pub mod listed;
 pub mod obstacle;

@@ -17,6 +17,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox as _};
@@ -139,6 +140,18 @@ pub fn open(path: &Path) -> Result<Roles, UserError> {
     let roles = Roles::new(Arc::new(bundle));
     let roles = roles.map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
     Ok(roles.with_files(files).with_node_tools(node_tools()))
+}
+
+/// The same for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
+pub(crate) fn open_for(caller: &Caller, (name, path): (&str, &Path)) -> Result<Roles, UserError> {
+    open(path).map_err(|problem| {
+        if caller.is_owner {
+            return problem;
+        }
+        tracing::warn!(%problem, "a listed bundle cannot be used");
+        let message = format!("the bundle `{name}` cannot be used now; the daemon's log says why");
+        UserError::new(problem.code, message)
+    })
 }
 
 /// Refuses a bundle with the first of its flaws.

@@ -28,20 +28,15 @@ pub const SERVER: &str = "--server";
 const WITHOUT_OPTIONS: [&str; 3] = ["help", "explain", "schema"];
 
 /// Further commands that ask no daemon: they look at files of this machine, or work on a node of their own.
-const WITHOUT_SERVER: [&str; 15] = [
+const WITHOUT_SERVER: [&str; 10] = [
     "bench",
     "bundle check",
-    "bundle show",
     "completions",
     "doctor",
-    "eval compare",
     "eval run",
     "init",
     "node ca",
     "node join",
-    "node join-token",
-    "node revoke",
-    "plan",
     "role",
     "serve",
 ];

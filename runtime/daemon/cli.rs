@@ -543,9 +543,9 @@ pub enum BundleCommand {
     List,
     /// Show the roles and plans of a bundle
     Show {
-        /// Its folder [default: the bundle that comes with the program]
-        #[arg(value_name = "DIR")]
-        dir: Option<PathBuf>,
+        /// Its folder, or the name under which the daemon has it [default: the bundle that comes with the program]
+        #[arg(value_name = "DIR|NAME")]
+        bundle: Option<PathBuf>,
     },
     /// What new jobs of a daemon run on.
     #[command(flatten)]

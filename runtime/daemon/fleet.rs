@@ -21,14 +21,16 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::{
-    FleetNode, FleetQuestions, FleetView, LinkState, PeerAnswer, PeerCard, PeerEvents, PeerQuestion,
-    ProviderNews,
+    FleetControl, FleetNode, FleetQuestions, JoinToken, JoinTokenRequest, LinkState, PeerAnswer, PeerCard,
+    PeerEvents, PeerQuestion, ProviderNews, RevokedNode,
 };
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::transport::Transport;
 use anthill_models::Registry;
 use futures::future::BoxFuture;
+use members::Members;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -36,6 +38,8 @@ use tokio::time::{self, Interval, MissedTickBehavior};
 
 use crate::config::FleetConfig;
 use crate::console;
+
+pub(crate) mod members;
 
 /// How often the folder of the fleet is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -61,6 +65,8 @@ pub(crate) struct FleetParts {
     pub(crate) models: Arc<Registry>,
     /// The tenants that have keys.
     pub(crate) tenants: watch::Receiver<BTreeSet<TenantId>>,
+    /// Where it stands who has let nodes in, or revoked them.
+    pub(crate) trail: Arc<dyn ControlStore>,
     /// The clocks.
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -115,11 +121,10 @@ impl FleetService {
     }
 
     /// The fleet as a caller may see it.
-    pub(crate) fn of(&self, caller: &Caller) -> Arc<dyn FleetView> {
+    pub(crate) fn of(&self, caller: &Caller) -> Arc<dyn FleetControl> {
         Arc::new(CallersFleet {
             fleet: self.clone(),
-            is_told_all: caller.tenant.is_none() && caller.role >= Role::Operator,
-            tenant: caller.tenant.clone(),
+            caller: caller.clone(),
         })
     }
 
@@ -503,24 +508,39 @@ impl FleetQuestions for FleetService {
 /// The fleet for one caller.
 struct CallersFleet {
     fleet: FleetService,
-    is_told_all: bool,
-    /// The only tenant of which it may hear.
-    tenant: Option<TenantId>,
+    caller: Caller,
 }
 
-impl FleetView for CallersFleet {
+impl CallersFleet {
+    async fn members(&self) -> Result<Members<'_>, UserError> {
+        let FleetParts { folder, clock, .. } = &self.fleet.0.parts;
+        Members::open(folder.clone(), &self.caller, Arc::clone(clock)).await
+    }
+}
+
+impl FleetControl for CallersFleet {
     fn nodes(&self) -> BoxFuture<'_, Result<Vec<FleetNode>, UserError>> {
         Box::pin(async move {
             let mut nodes = self.fleet.nodes().await?;
-            if !self.is_told_all {
+            if self.caller.tenant.is_some() || self.caller.role < Role::Operator {
                 nodes.iter_mut().for_each(leave_out_ways);
             }
-            if let Some(own) = &self.tenant {
+            if let Some(own) = &self.caller.tenant {
                 let named = nodes.iter_mut().filter_map(|node| node.tenants.as_mut());
                 named.for_each(|tenants| tenants.retain(|tenant| tenant == own));
             }
             Ok(nodes)
         })
+    }
+
+    fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>> {
+        let trail = &*self.fleet.0.parts.trail;
+        Box::pin(async move { self.members().await?.create_token(request, trail).await })
+    }
+
+    fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>> {
+        let trail = &*self.fleet.0.parts.trail;
+        Box::pin(async move { self.members().await?.revoke(&node, trail).await })
     }
 }
 

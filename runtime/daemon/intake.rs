@@ -33,7 +33,6 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
-use tracing::warn;
 
 use crate::config::LiveConfig;
 use crate::{bundles, console, words};
@@ -199,7 +198,7 @@ impl Intake {
         }
         let roles = match (&spec.bundle, named) {
             (Some(BundleRef::Folder(folder)), Some(BundleRef::Folder(name))) => {
-                Some(bundles::open(folder).map_err(|problem| cannot_work(caller, name, problem))?)
+                Some(bundles::open_for(caller, (&shown(name), folder))?)
             }
             _ => None,
         };
@@ -231,19 +230,6 @@ impl Intake {
             format!("invalid model `{name}`: expected a script that the daemon's configuration lists");
         Err(UserError::new(&codes::MODEL_UNKNOWN, message))
     }
-}
-
-/// What is said of a bundle that cannot be read. What is wrong with the operator's files is told to the owner alone.
-fn cannot_work(caller: &Caller, name: &Path, problem: UserError) -> UserError {
-    if caller.is_owner {
-        return problem;
-    }
-    warn!(%problem, "a listed bundle cannot be used");
-    let message = format!(
-        "the bundle `{}` cannot be used now; the daemon's log says why",
-        shown(name)
-    );
-    UserError::new(problem.code, message)
 }
 
 fn check_inputs(spec: &JobSpec) -> Result<(), UserError> {

@@ -133,7 +133,7 @@ fn without_a_command_there_is_the_help() {
 #[test]
 fn a_daemon_is_named_only_where_it_is_asked() {
     let place = workplace();
-    for command in [["completions", "bash"], ["schema", "job"], ["bundle", "show"]] {
+    for command in [["completions", "bash"], ["schema", "job"], ["init", "todo"]] {
         let told = place.run(command.iter().chain(&["--server", "http://127.0.0.1:1"]));
         let told = told.refused(2, "AH0114");
         assert!(told.contains("takes no `--server`"), "{told}");

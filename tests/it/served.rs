@@ -5,6 +5,7 @@ pub(crate) mod budgets;
 mod bundles;
 pub(crate) mod collection;
 mod commands;
+mod elsewhere;
 pub(crate) mod fleet;
 mod holds;
 mod intake;

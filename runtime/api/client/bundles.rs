@@ -4,6 +4,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow};
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
@@ -17,6 +18,13 @@ pub(super) struct Bundles(pub(super) Exchange);
 impl BundleControl for Bundles {
     fn list(&self) -> Answer<'_, Vec<BundleRow>> {
         Box::pin(self.0.all::<BundleRow>("/v1/bundles"))
+    }
+
+    fn show(&self, name: String) -> Answer<'_, Bundle> {
+        Box::pin(async move {
+            let request = self.0.request(Method::GET, &path_of(&name)?);
+            self.0.answer::<Bundle>(request).await
+        })
     }
 
     fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow> {
@@ -51,7 +59,7 @@ impl BundleControl for Bundles {
     }
 }
 
-/// Where a bundle is changed. Its name becomes a part of a path, where a dot or a slash would lead elsewhere.
+/// Where a bundle is read and changed. Its name becomes a part of a path, where a dot or a slash would lead elsewhere.
 fn path_of(name: &str) -> Result<String, UserError> {
     if is_name(name) {
         return Ok(format!("/v1/bundles/{name}"));

@@ -10,8 +10,10 @@ use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::JobEnd;
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{
@@ -221,6 +223,13 @@ impl JobControl for Jobs {
                     (answer, _) => return Ok(answer?.job_id),
                 }
             }
+        })
+    }
+
+    fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast> {
+        Box::pin(async move {
+            let request = self.0.post("/v1/forecasts", &spec)?;
+            self.0.answer::<Forecast>(request).await
         })
     }
 

@@ -2,7 +2,7 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::{Answer, PAGE_ROWS_MAX};
-use anthill_contracts::ports::fleet::{FleetNode, FleetView};
+use anthill_contracts::ports::fleet::{FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode};
 use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Degradation, DegradeRequest, Health, Hold, HoldControl,
     HoldRequest, Reloaded, Scope, TenantReads, TenantRow, Upkeep,
@@ -10,7 +10,7 @@ use anthill_contracts::ports::operations::{
 use reqwest::Method;
 
 use super::exchange::Exchange;
-use crate::wire::{AuditQuery, Keeping, Page, ScopeQuery};
+use crate::wire::{AuditQuery, Keeping, NodeChoice, Page, ScopeQuery};
 
 /// The daemon as its operators may use it.
 pub(super) struct Operations(pub(super) Exchange);
@@ -54,9 +54,23 @@ impl TenantReads for Operations {
     }
 }
 
-impl FleetView for Operations {
+impl FleetControl for Operations {
     fn nodes(&self) -> Answer<'_, Vec<FleetNode>> {
         Box::pin(self.0.all::<FleetNode>("/v1/nodes"))
+    }
+
+    fn create_token(&self, request: JoinTokenRequest) -> Answer<'_, JoinToken> {
+        Box::pin(async move {
+            let request = self.0.post("/v1/join-tokens", &request)?;
+            self.0.answer::<JoinToken>(request).await
+        })
+    }
+
+    fn revoke(&self, node: String) -> Answer<'_, RevokedNode> {
+        Box::pin(async move {
+            let request = self.0.post("/v1/nodes/revoke", &NodeChoice { node })?;
+            self.0.answer::<RevokedNode>(request).await
+        })
     }
 }
 

@@ -18,8 +18,10 @@ use crate::digest::{Blob, Digest};
 use crate::fault::UserError;
 use crate::id::{JobId, SignalId, TaskId, TenantId};
 use crate::job::budget::Limits;
+use crate::job::bundle::Bundle;
 use crate::job::comparison::Comparison;
 use crate::job::event::Frame;
+use crate::job::forecast::Forecast;
 use crate::job::plan::Plan;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
@@ -29,7 +31,7 @@ use crate::knowledge::report::{
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
 use crate::ports::clock::Timestamp;
-use crate::ports::fleet::FleetView;
+use crate::ports::fleet::FleetControl;
 use crate::ports::identity::{Caller, KeyControl};
 use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
 use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
@@ -67,7 +69,7 @@ pub struct Colony {
     /// What keeps a daemon in order.
     pub upkeep: Arc<dyn Upkeep>,
     /// The other daemons that share what they learn.
-    pub fleet: Arc<dyn FleetView>,
+    pub fleet: Arc<dyn FleetControl>,
 }
 
 /// The only way to a colony in this process.
@@ -179,6 +181,9 @@ pub trait JobControl: Send + Sync {
     /// Accepts a job, and answers when it is durable.
     fn submit(&self, submission: Submission) -> Answer<'_, JobId>;
 
+    /// Says what a job would do and what it may cost, and does none of it. What the caller may not submit is refused.
+    fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast>;
+
     /// Goes on with a job that has paused or lost its process. Answers when its lead has begun.
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()>;
 
@@ -270,6 +275,9 @@ pub struct BundleVersion {
 pub trait BundleControl: Send + Sync {
     /// The bundles that the operator has listed, and every version that the tenant has pushed, the newest first.
     fn list(&self) -> Answer<'_, Vec<BundleRow>>;
+
+    /// The bundle on which a new job runs that has this name for it.
+    fn show(&self, name: String) -> Answer<'_, Bundle>;
 
     /// Takes in a tar archive of a bundle's folder. One with programs, or with secrets of the daemon's machine, is refused.
     /// The first version under a name is in use at once, a later one when it is promoted. Answers when that is durable.

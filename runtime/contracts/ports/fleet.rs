@@ -188,8 +188,50 @@ pub struct FleetNode {
     pub tenants: Option<BTreeSet<TenantId>>,
 }
 
-/// The fleet, as an operator asks for it.
-pub trait FleetView: Send + Sync {
+/// A token to make, with which one node can join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct JoinTokenRequest {
+    /// How long it holds.
+    pub valid: Millis,
+    /// A node that has lost its key and is to come back: its name, or the first digits of its number.
+    #[serde(default)]
+    pub node: Option<String>,
+    /// The tenants for which the node may work; none for all, or for those that it has already.
+    #[serde(default)]
+    pub tenants: BTreeSet<TenantId>,
+    /// Groups of these tenants: the node gets what others share with them.
+    #[serde(default)]
+    pub groups: BTreeSet<u32>,
+}
+
+/// A token that was just made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JoinToken {
+    /// Its text. It is told this once.
+    pub token: String,
+    /// When it ends, in milliseconds since 1970.
+    pub expires_at: Timestamp,
+}
+
+/// A node that was revoked.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevokedNode {
+    /// Its number in hexadecimal digits.
+    pub node: String,
+    /// What its operator has called it.
+    pub name: String,
+}
+
+/// The fleet, as its operators look at it and change it. Changes are for callers of all tenants, on the node that keeps the fleet's
+/// authority, and are answered when they are durable.
+pub trait FleetControl: Send + Sync {
     /// Every node that is known, by name. [`codes::FLEET_NONE`](crate::codes::FLEET_NONE) where this node has no fleet.
     fn nodes(&self) -> BoxFuture<'_, Result<Vec<FleetNode>, UserError>>;
+
+    /// Makes a token with which one node can join.
+    fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>>;
+
+    /// Revokes for good the node that has this name, or else a number that begins so.
+    fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>>;
 }

@@ -170,8 +170,7 @@ impl PushedBundles {
 
     /// Where the bundle lies for which a name of a tenant stands.
     pub fn find(&self, tenant: &TenantId, name: &str) -> Option<PathBuf> {
-        let address = self.0.in_use(&row_of(tenant, name))?;
-        Some(self.0.bodies.place(tenant, address))
+        self.0.place(tenant, name)
     }
 
     /// The bundles whose records cannot be read, each behind its tenant and a slash.
@@ -207,6 +206,12 @@ impl PushedBundles {
 }
 
 impl Shared {
+    /// Where the version lies that is in use.
+    fn place(&self, tenant: &TenantId, name: &str) -> Option<PathBuf> {
+        let address = self.in_use(&row_of(tenant, name))?;
+        Some(self.bodies.place(tenant, address))
+    }
+
     fn known(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -409,6 +414,22 @@ impl BundleControl for BundleDesk {
                 })
             });
             Ok(listed.chain(pushed).collect())
+        })
+    }
+
+    fn show(&self, name: String) -> Answer<'_, Bundle> {
+        Box::pin(async move {
+            let listed = self.shared.serve.now().bundles.get(&name).cloned();
+            let place = listed.or_else(|| self.shared.place(&self.tenant, &name));
+            let place = place.ok_or_else(|| {
+                UserError::new(&codes::BUNDLE_NOT_FOUND, format!("there is no bundle `{name}`"))
+            })?;
+            let caller = self.caller.clone();
+            let reading = tokio::task::spawn_blocking(move || super::open_for(&caller, (&name, &place)));
+            let roles = reading
+                .await
+                .map_err(|error| UserError::new(&codes::DEFECT, error))??;
+            Ok(Bundle::clone(roles.bundle()))
         })
     }
 

@@ -3,15 +3,11 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::control::ControlStore as _;
-use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::ControlDb;
 use serde_json::json;
 
 use crate::cli::{Common, prefix};
-use crate::config::Config;
 use crate::console::{Console, Failure};
 use crate::{boot, connect, words};
 
@@ -53,14 +49,6 @@ pub(super) fn list(
     }
     console.line(words::rows(&table))?;
     Ok(0)
-}
-
-/// Puts on record what the person who runs this command is about to do with a data directory, without its daemon.
-pub(super) async fn record(config: &Config, command: &str, object: &str) -> Result<(), UserError> {
-    let (owner, now) = (Caller::owner(), boot::clock().now());
-    let entry = AuditEntry::new((&owner, now), command, object, AuditEntry::ASKED);
-    ControlDb::open(&config.data.dir)?.record(entry, None).await?;
-    Ok(())
 }
 
 /// Walks one chain or all of them; a flaw is an error.

@@ -6,6 +6,7 @@ use std::path::Path;
 use anthill_bundle::folder::{Flaw, Reading};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleSpec, Run, role_of_tool};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::BundleRow;
@@ -74,8 +75,7 @@ const FIRST: &[(&str, &str)] = &[
 pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         BundleCommand::Check { dir } => check(&dir, &common.call(), console),
-        BundleCommand::Show { dir: Some(dir) } => show(bundles::open(&dir)?.bundle(), console),
-        BundleCommand::Show { dir: None } => show(bundles::own().bundle(), console),
+        BundleCommand::Show { bundle } => show(&meant(common, bundle.as_deref())?, console),
         BundleCommand::List => list(common, console),
         BundleCommand::Version(command) => change(common, command, console),
         BundleCommand::Remove { name } => remove(common, &name, console),
@@ -125,6 +125,34 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
         console.line(format!("`{}` can be used: {roles}, {plans}{tools}", bundle.name))?;
     }
     Ok(0)
+}
+
+/// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.
+fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
+    let Some(named) = named else {
+        if common.asks_server {
+            let message = "name a bundle of the daemon: `anthill bundle list` has them";
+            return Err(UserError::new(&codes::USAGE, message).into());
+        }
+        return Ok(Bundle::clone(bundles::own().bundle()));
+    };
+    let name = named.to_string_lossy();
+    if common.asks_server || (!named.exists() && is_name(&name)) {
+        let setting = common.begin(None)?;
+        let of_daemon = boot::block_on(async {
+            let colony = if common.asks_server {
+                Some(connect::daemon(&setting, None).await?)
+            } else {
+                connect::server(&setting, None).await?
+            };
+            let Some(colony) = colony else { return Ok(None) };
+            Ok(Some(colony.bundles.show(name.into_owned()).await?))
+        })?;
+        if let Some(bundle) = of_daemon {
+            return Ok(bundle);
+        }
+    }
+    Ok(Bundle::clone(bundles::open(named)?.bundle()))
 }
 
 /// A bundle as programs are shown it.

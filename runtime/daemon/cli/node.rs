@@ -1,25 +1,27 @@
 //! `anthill node`: which nodes belong to a fleet.
 //!
 //! The commands work on the folder `fleet` of the data directory, and a running daemon notices what they change there. So no
-//! key passes a socket, and a node can be prepared before its daemon runs. How nodes are reached, the daemon alone knows.
+//! key passes a socket, and a node can be prepared before its daemon runs. How nodes are reached, the daemon alone knows. Tokens
+//! are made and nodes revoked by the daemon that `--server` names, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use anthill_cluster::{Credentials, FOLDER, Rights, join, keep_listen};
-use anthill_contracts::codes;
+use anthill_cluster::{Credentials, FOLDER, join, keep_listen};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::fleet::{FleetNode, LinkState};
+use anthill_contracts::ports::fleet::{FleetNode, JoinTokenRequest, LinkState, RevokedNode};
+use anthill_contracts::ports::identity::Caller;
+use anthill_store::ControlDb;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use crate::cli::{Common, audit, key};
+use crate::cli::{Common, key};
 use crate::config::{Config, reachable};
 use crate::console::{self, Console, Failure};
+use crate::fleet::members::{Members, find};
 use crate::setting::Setting;
 use crate::{boot, connect, fleet, offline, words};
 
@@ -114,17 +116,16 @@ fn node_name(text: &str) -> Result<String, String> {
 /// Carries out one of the commands.
 pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
-    let config = &setting.config;
     boot::block_on(async {
         match command {
             NodeCommand::Ca(AuthorityCommand::Init { place }) => begin(&setting, place, console).await,
-            NodeCommand::JoinToken(asked) => make_token(config, asked, (common.quiet, console)).await,
+            NodeCommand::JoinToken(asked) => make_token(&setting, asked, (common.quiet, console)).await,
             NodeCommand::Join {
                 address,
                 token,
                 place,
             } => enter(&setting, (&address, &token), (place, console)).await,
-            NodeCommand::Revoke { node } => revoke(config, &node, console).await,
+            NodeCommand::Revoke { node } => revoke(&setting, node, console).await,
             NodeCommand::List => list(&rows(&setting).await?, console),
         }
     })
@@ -220,28 +221,34 @@ fn tell(
 }
 
 async fn make_token(
-    config: &Config,
+    setting: &Setting,
     asked: TokenArguments,
     (is_quiet, console): (bool, &mut Console),
 ) -> Result<u8, Failure> {
-    let credentials = open(config)?;
-    let returning = asked.node.as_ref().map(|node| find(&credentials.nodes(), node));
-    let returning = returning.transpose()?.map(|(number, _)| number);
-    let ends = Timestamp(boot::clock().now().0.saturating_add(asked.valid.0));
-    let rights = Rights {
+    let request = JoinTokenRequest {
+        valid: asked.valid,
+        node: asked.node,
         tenants: asked.tenants.into_iter().collect(),
         groups: asked.groups.into_iter().collect(),
     };
-    let joining = asked.node.as_deref().unwrap_or("a new node");
-    audit::record(config, "node join-token", joining).await?;
-    let token = credentials.create_token(ends, returning, rights)?;
+    let made = if setting.server.is_some() {
+        connect::daemon(setting, None)
+            .await?
+            .fleet
+            .create_token(request)
+            .await?
+    } else {
+        let owner = Caller::owner();
+        let (members, trail) = members_here(&setting.config, &owner).await?;
+        members.create_token(request, &trail).await?
+    };
     if console.is_json() {
-        console.document(&json!({ "token": token, "expires_at": ends }))?;
+        console.document(&made)?;
         return Ok(0);
     }
-    console.line(&token)?;
+    console.line(&made.token)?;
     if !is_quiet {
-        let ends = words::moment(ends);
+        let ends = words::moment(made.expires_at);
         console::notice(&format!(
             "one node can join with it until {ends}: `anthill node join ADDRESS TOKEN`"
         ));
@@ -249,18 +256,20 @@ async fn make_token(
     Ok(0)
 }
 
-async fn revoke(config: &Config, node: &str, console: &mut Console) -> Result<u8, Failure> {
-    let credentials = open(config)?;
-    let (node, name) = find(&credentials.nodes(), node)?;
-    let number = format!("{node:016x}");
-    audit::record(config, "node revoke", &format!("{number} ({name})")).await?;
-    credentials.revoke_node(node)?;
+async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Result<u8, Failure> {
+    let RevokedNode { node: number, name } = if setting.server.is_some() {
+        connect::daemon(setting, None).await?.fleet.revoke(node).await?
+    } else {
+        let owner = Caller::owner();
+        let (members, trail) = members_here(&setting.config, &owner).await?;
+        members.revoke(&node, &trail).await?
+    };
     if console.is_json() {
         console.document(&json!({ "node": number, "name": name, "status": "revoked" }))?;
     } else {
         console.line(format!("node {name} ({number}) is revoked"))?;
     }
-    if !boot::is_held(&config.data.dir) {
+    if setting.server.is_none() && !boot::is_held(&setting.config.data.dir) {
         console::notice(
             "no daemon runs here: the other nodes keep their links to it until `anthill serve` tells them",
         );
@@ -268,34 +277,16 @@ async fn revoke(config: &Config, node: &str, console: &mut Console) -> Result<u8
     Ok(0)
 }
 
+/// The members as the data directory has them, and where changes are put on record.
+async fn members_here<'a>(config: &Config, owner: &'a Caller) -> Result<(Members<'a>, ControlDb), UserError> {
+    let members = Members::open(config.data.dir.join(FOLDER), owner, boot::clock()).await?;
+    Ok((members, ControlDb::open(&config.data.dir)?))
+}
+
 /// What this node shows to its fleet.
 fn open(config: &Config) -> Result<Credentials, UserError> {
     let credentials = Credentials::open(&config.data.dir.join(FOLDER), boot::clock())?;
     credentials.ok_or_else(fleet::no_fleet)
-}
-
-/// Number and name of the node that has this name, or else a number that begins so. One that was revoked is meant where no other
-/// one fits: its name may belong to another node by now.
-fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserError> {
-    let rank = |one: &FleetNode| {
-        let is_named = one.name == wanted;
-        let is_meant = is_named || one.node.starts_with(wanted);
-        is_meant.then(|| (!is_named, one.state == LinkState::Revoked))
-    };
-    let best = nodes.iter().filter_map(rank).min();
-    let fitting = nodes.iter().filter(|one| best.is_some() && rank(one) == best);
-    let fitting = fitting.filter_map(|one| Some((fleet::number(one)?, one.name.clone())));
-    match &fitting.collect::<Vec<_>>()[..] {
-        [node] => Ok(node.clone()),
-        [] => Err(UserError::new(
-            &codes::NODE_NOT_FOUND,
-            format!("there is no node `{wanted}`"),
-        )),
-        [(one, _), (other, _), ..] => Err(UserError::new(
-            &codes::ID_AMBIGUOUS,
-            format!("`{wanted}` may mean {one:016x} or {other:016x}"),
-        )),
-    }
 }
 
 /// The number of a node that is named like this, as requests have it.

@@ -5,7 +5,7 @@ use std::fs;
 use anthill_actors::knowledge::KnowledgeArguments;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_kit::recorded::Recorded;
-use anthill_store::MemoryKnowledge;
+use anthill_store::{ControlDb, MemoryKnowledge};
 
 use super::*;
 use crate::boot;
@@ -16,7 +16,9 @@ fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
     let (config, clock) = (Config::default(), boot::clock());
     let arguments = KnowledgeArguments::new(Arc::new(MemoryKnowledge::default()), Arc::clone(&clock), 1);
     let (_, tenants) = watch::channel(BTreeSet::new());
+    let trail = ControlDb::open(folder.parent().expect("a data directory"));
     FleetService::new(FleetParts {
+        trail: Arc::new(trail.expect("it opens")),
         folder,
         config: fleet,
         knowledge: KnowledgeHandle::unbound(&arguments),

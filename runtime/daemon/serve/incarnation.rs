@@ -289,6 +289,7 @@ fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode)) -> FleetService {
         knowledge: own.node.knowledge().clone(),
         models: Arc::clone(&own.models),
         tenants: ground.keys.tenants(),
+        trail: Arc::clone(&ground.control) as _,
         clock: Arc::clone(&own.clock),
     })
 }

@@ -6,6 +6,7 @@ use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
@@ -86,6 +87,14 @@ impl JobControl for Control {
             });
             submitting.await
         })
+    }
+
+    fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast> {
+        let acting = Arc::clone(&self.acting);
+        Box::pin(
+            self.tasks
+                .carry_out(async move { Ok((acting.forecast(spec).await?, std::future::ready(()))) }),
+        )
     }
 
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()> {
@@ -275,6 +284,14 @@ impl Acting {
         let submitted = self.shared.node.submit_as(job_id, spec).await;
         let run = submitted.map_err(|problem| self.without_places(problem))?;
         Ok((job_id, Some((run, room))))
+    }
+
+    /// Takes the room of a job meanwhile: to list its documents is as much work as to begin it.
+    async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
+        let tenant = self.caller.tenant.as_ref().unwrap_or(&spec.tenant);
+        let _room = self.shared.room(&self.caller, tenant)?;
+        let forecast = self.shared.node.forecast(self.admit(spec).await?).await;
+        forecast.map_err(|problem| self.without_places(problem))
     }
 
     async fn admit(&self, spec: JobSpec) -> Result<JobSpec, UserError> {

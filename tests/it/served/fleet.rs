@@ -109,14 +109,19 @@ pub(crate) fn join(one: &Served, two: &Served) -> [String; 2] {
     join_for(one, two, &[])
 }
 
-/// The same, with flags that say for whom the second one may work.
-fn join_for(one: &Served, two: &Served, tenants: &[&str]) -> [String; 2] {
+/// A daemon that runs already begins a fleet. Answers where it takes links.
+pub(super) fn begin(one: &Served) -> String {
     let begin = ["node", "ca", "init", "--name", "one"];
     one.place.run(begin.iter().chain(&ANY_PORT)).ok();
-    let address = wait_for("the links of the first node", || {
+    wait_for("the links of the first node", || {
         let address = node(one, "one")?["address"].as_str()?.to_owned();
         (!address.is_empty()).then_some(address)
-    });
+    })
+}
+
+/// The same as [`join`], with flags that say for whom the second one may work.
+fn join_for(one: &Served, two: &Served, tenants: &[&str]) -> [String; 2] {
+    let address = begin(one);
     let token = enter(one, &address, (&two.place, "two"), tenants);
     wait_for_state(one, "two", "up");
     wait_for_state(two, "one", "up");

@@ -1,0 +1,79 @@
+//! What a job would do and what it may cost. A node says that of its own models and prices, and a command without a node of those
+//! that are configured; nothing is written by either.
+
+use anthill_actors::planner::{self, Costing};
+use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::ModelName;
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::spec::{JobSpec, Shape};
+use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::sources::Listing;
+
+use crate::lead::machine::Listed;
+
+/// The forecast for a job that finds these documents. Refuses unknown models, and a plan that its lead would refuse.
+pub fn of(
+    spec: &JobSpec,
+    roles: &Roles,
+    listing: &Listing,
+    models: &dyn Models,
+) -> Result<Forecast, UserError> {
+    let listed = Listed::of(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))?;
+    let asking = planner::asking(spec, roles);
+    let asked = spec.models(asking.iter().map(|role| &role.spec)).into_iter();
+    let mut unpriced = Vec::new();
+    for model in asked.chain(&spec.review.model) {
+        let provider = models.provider(model)?;
+        if provider.price(model).is_none() && !unpriced.contains(model) {
+            unpriced.push(model.clone());
+        }
+    }
+    let mut forecast = Forecast {
+        name: spec.name.clone(),
+        author: spec.model.to_string(),
+        plan: None,
+        or: Vec::new(),
+        documents: listed.documents,
+        parts: listed.items.len(),
+        nodes: Vec::new(),
+        usual: Amount::ZERO,
+        most: None,
+        unpriced,
+        budget: spec.budget,
+    };
+    let Some((plan, author)) = planner::plan_of(spec, roles, (listed.documents, None)) else {
+        return Ok(forecast);
+    };
+    let refused = planner::validate(&plan, spec, (roles, listed.documents));
+    if let Some(flaw) = refused.first() {
+        return Err(UserError::new(&codes::SPEC_VALUE, format!("the plan: {flaw}")));
+    }
+    let plan = planner::expand(&plan, roles.bundle()).0;
+    let price = |model: &ModelName| models.provider(model).ok()?.price(model);
+    let costing = Costing {
+        spec,
+        roles,
+        listed: &listed.items,
+        price: &price,
+    };
+    forecast.nodes = costing.nodes(&plan);
+    let nodes = &forecast.nodes;
+    forecast.usual = nodes.iter().fold(Amount::ZERO, |sum, node| sum.plus(node.usual));
+    forecast.most = nodes
+        .iter()
+        .try_fold(Amount::ZERO, |sum, node| Some(sum.plus(node.most?)));
+    if spec.shape == Shape::Auto && spec.knowledge.used {
+        let others = roles
+            .bundle()
+            .plans
+            .iter()
+            .filter(|(name, _)| !author.ends_with(name.as_str()) && !roles.bundle().is_part(name));
+        forecast.or = others.map(|(name, _)| name.clone()).collect();
+    }
+    forecast.author = author;
+    forecast.plan = Some(plan);
+    Ok(forecast)
+}
