@@ -1,7 +1,7 @@
 //! The daemon's HTTP interface: one table of routes, from which both the server and its `OpenAPI` document are made, and the
 //! typed client that speaks to it.
 //!
-//! The crate sees the ports of `contracts` and nothing behind them: no store, no actor, no file of a data directory. A
+//! The crate sees the ports of `contracts` and nothing behind them: no store, no agent, no file of a data directory. A
 //! request is answered by the [`Colony`](anthill_contracts::ports::colony::Colony) that was opened for its caller, so a
 //! handler cannot reach what is another tenant's. Types that cross the wire are those of `contracts`; they describe
 //! themselves by `schemars`, whose dialect is that of `OpenAPI` 3.1. The way rejected was `utoipa`: each of a hundred types

@@ -16,8 +16,10 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::answers::GivenAnswers;
+use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{ColonyGate, TENANT_HEADER, speaking_for};
 use anthill_contracts::ports::identity::{Caller, Credential, Identities, Role};
+use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
@@ -30,8 +32,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
 use hyper::body::{Frame, SizeHint};
 use hyper_util::service::TowerToHyperService;
 use serde_json::{Map, Value};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::task::JoinSet;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time;
 use tracing::warn;
 
@@ -114,21 +115,24 @@ pub struct ServerArguments {
     pub request_rate: RequestRate,
     /// Its other limits.
     pub limits: ServerLimits,
+    /// By which its supervisor counts restarts.
+    pub clock: Arc<dyn Clock>,
 }
 
 /// A running server. It ends when it is dropped, and with it every request that is under way.
 pub struct Server {
     stopping: watch::Sender<bool>,
-    accepting: JoinSet<()>,
+    /// Has a task for each listener.
+    edge: TaskSupervisor,
 }
 
 impl Server {
-    /// Answers callers from now on. Called within a runtime.
-    pub fn start(listeners: Vec<Listener>, arguments: &ServerArguments) -> Self {
+    /// Answers callers from now on. A listener whose task panics loses its connections, and goes on at the same address.
+    pub async fn start(listeners: Vec<Listener>, arguments: &ServerArguments) -> Result<Self, UserError> {
         let (stopping, stopped) = watch::channel(false);
         let limits = arguments.limits;
         let service = TowerToHyperService::new(service_over(arguments));
-        let mut accepting = JoinSet::new();
+        let mut edge = Tasks::new("edge", Arc::clone(&arguments.clock));
         for listener in listeners {
             let connections = Connections {
                 service: service.clone(),
@@ -136,25 +140,32 @@ impl Server {
                 stopped: stopped.clone(),
                 room_wanted: Arc::default(),
             };
-            accepting.spawn(connections.accept_all(listener));
+            let name = listener.name();
+            let listener = Arc::new(Mutex::new(Some(listener)));
+            edge = edge.with(name, connections, move |connections| {
+                connections.accept_all(Arc::clone(&listener))
+            });
         }
-        Self { stopping, accepting }
+        let edge = edge
+            .start()
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        Ok(Self { stopping, edge })
     }
 
-    /// Waits until a listener is served no longer. As long as the server is not stopped, only a defect ends that.
-    pub async fn listens_no_longer(&mut self) {
-        self.accepting.join_next().await;
+    /// Waits until the listeners are served no longer. As long as the server is not stopped, that takes one defect after the other.
+    pub async fn listens_no_longer(&self) {
+        self.edge.ended().await;
     }
 
     /// Takes no connection any more, lets requests end for so long, and then cuts off the rest.
-    pub async fn stop(mut self, patience: Duration) {
+    pub async fn stop(self, patience: Duration) {
         // Without a listener there is nothing to tell.
         let _ = self.stopping.send(true);
-        let ended = async { while self.accepting.join_next().await.is_some() {} };
-        if time::timeout(patience, ended).await.is_err() {
+        if time::timeout(patience, self.edge.ended()).await.is_err() {
             warn!(?patience, "requests did not end in time and are cut off");
         }
-        self.accepting.shutdown().await;
+        self.edge.stop().await;
     }
 }
 

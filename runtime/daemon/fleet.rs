@@ -83,6 +83,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     linked: Option<Linked>,
+    /// What the folder has said; the knowledge signs with it.
+    known: Option<Credentials>,
     /// Why there are no links, as it was told; nothing where there are some, or no fleet.
     problem: Option<UserError>,
     is_ended: bool,
@@ -131,10 +133,13 @@ impl FleetService {
     /// Has links whenever the node belongs to a fleet, until they end for good.
     pub(crate) async fn follow(self) {
         let mut rounds = every(LOOK_EVERY);
-        let mut known = None;
+        // An earlier life of this task may have read a revocation and not told its links.
+        self.unlink().await;
+        let mut known = self.0.state().known.clone();
         while !self.0.state().is_ended {
             rounds.tick().await;
             let problem = self.look(&mut known).await.err();
+            self.0.state().known.clone_from(&known);
             let told = mem::replace(&mut self.0.state().problem, problem.clone());
             if let Some(problem) = problem.filter(|problem| told.as_ref() != Some(problem)) {
                 tracing::warn!(%problem, "the node is not linked with its fleet");

@@ -171,7 +171,7 @@ impl Daemon {
     /// Works until a signal asks for its end, or until it cannot go on for the reason that is answered.
     async fn work(&mut self, signals: &mut Signals) -> Result<(), UserError> {
         let mut reloads = JoinSet::new();
-        let parts = (&mut self.incarnation, &mut self.server);
+        let parts = (&mut self.incarnation, &self.server);
         let mut lost = Box::pin(lost_part(&self.ground, parts));
         loop {
             tokio::select! {
@@ -219,11 +219,11 @@ impl Daemon {
 
 /// Waits until the daemon has lost a part that it cannot begin anew in this process, and answers why. Without one it would go on, and
 /// do nothing for its callers.
-async fn lost_part(ground: &Ground, (present, server): (&mut Option<Incarnation>, &mut Server)) -> UserError {
+async fn lost_part(ground: &Ground, (present, server): (&mut Option<Incarnation>, &Server)) -> UserError {
     tokio::select! {
         problem = recovery::keep_open(ground, present) => problem,
         () = server.listens_no_longer() => {
-            let message = "callers are let in no longer, because a part of the daemon panicked; the log says where";
+            let message = "callers are let in no longer, because a listener has panicked again and again; the log says where";
             UserError::new(&codes::DEFECT, message)
         }
     }
@@ -302,9 +302,10 @@ async fn listen(
             connections_max,
             ..ServerLimits::default()
         },
+        clock: Arc::clone(&ground.clock),
     };
     Ok(Listening {
-        server: Server::start(listeners, &arguments),
+        server: Server::start(listeners, &arguments).await?,
         socket,
         http,
         admin_key,

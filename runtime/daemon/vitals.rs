@@ -18,6 +18,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::Health;
 use anthill_contracts::ports::store::{JobFilter, ReadModels as _};
+use anthill_otp::tasks::Tasks;
 use anthill_store::SqliteStore;
 use anthill_supervisors::node::Node;
 use tokio::task::JoinSet;
@@ -93,6 +94,22 @@ pub(crate) struct Probed {
     pub(crate) control: Arc<dyn ControlStore>,
     /// Who lets agents begin.
     pub(crate) turns: Arc<Turns>,
+}
+
+impl Probed {
+    async fn work(&self, part: Part, clock: &dyn Clock) -> Result<(), UserError> {
+        match part {
+            Part::Disk => {
+                // The journal has a thread of its own, which may hang alone.
+                self.store.writes().await?;
+                write(&*self.control, clock).await
+            }
+            Part::Journal => read(&self.store).await,
+            Part::Projector => project(&self.store).await,
+            Part::Scheduler => schedule(&self.turns),
+            Part::Knowledge => recall(self.node.knowledge()).await,
+        }
+    }
 }
 
 /// A part without which the daemon is of no use.
@@ -199,46 +216,23 @@ impl Vitals {
         watching
     }
 
-    /// Begins to have each part of a node work, instead of those of an earlier one. It ends when the answer is dropped.
-    pub(crate) fn probe(&self, probed: Probed) -> JoinSet<()> {
-        let Probed {
-            node,
-            store,
-            control,
-            turns,
-        } = probed;
+    /// Adds a task for each part of a node that has it work, instead of those of an earlier node.
+    pub(crate) fn probe(&self, probed: Probed, mut tasks: Tasks) -> Tasks {
         self.begin(&Part::ALL);
-        let knowledge = node.knowledge().clone();
-        self.signs().node = Some(node);
-        let mut asking = JoinSet::new();
-        let clock = Arc::clone(&self.clock);
-        let journal = Arc::clone(&store);
-        asking.spawn(self.clone().ask(Part::Disk, move || {
-            let (control, clock, store) = (Arc::clone(&control), Arc::clone(&clock), Arc::clone(&journal));
-            async move {
-                // The journal has a thread of its own, which may hang alone.
-                store.writes().await?;
-                write(&*control, &*clock).await
-            }
-        }));
-        let journal = Arc::clone(&store);
-        asking.spawn(self.clone().ask(Part::Journal, move || {
-            let store = Arc::clone(&journal);
-            async move { read(&store).await }
-        }));
-        asking.spawn(self.clone().ask(Part::Projector, move || {
-            let store = Arc::clone(&store);
-            async move { project(&store).await }
-        }));
-        asking.spawn(
-            self.clone()
-                .ask(Part::Scheduler, move || std::future::ready(schedule(&turns))),
-        );
-        asking.spawn(self.clone().ask(Part::Knowledge, move || {
-            let knowledge = knowledge.clone();
-            async move { recall(&knowledge).await }
-        }));
-        asking
+        self.signs().node = Some(probed.node.clone());
+        let probed = Arc::new(probed);
+        for part in Part::ALL {
+            let with = (self.clone(), Arc::clone(&probed));
+            tasks = tasks.with(
+                &format!("probe of {part:?}"),
+                with,
+                move |(vitals, probed)| async move {
+                    let clock = Arc::clone(&vitals.clock);
+                    vitals.ask(part, || probed.work(part, &*clock)).await;
+                },
+            );
+        }
+        tasks
     }
 
     /// How the process is, for those who look after it.

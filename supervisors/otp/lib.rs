@@ -6,4 +6,5 @@ pub mod mailbox;
 pub mod metrics;
 pub mod names;
 pub mod strategy;
+pub mod tasks;
 pub mod tree;

@@ -14,4 +14,5 @@ pub mod recorded;
 pub mod running;
 pub mod stretched;
 pub mod terminal;
+pub mod tripwire;
 pub mod wait;

@@ -25,7 +25,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time;
 use tracing::{debug, warn};
@@ -117,7 +117,7 @@ impl Peer {
 
 impl Listener {
     /// The word of metrics.
-    const fn name(&self) -> &'static str {
+    pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Tcp(_) | Self::Tls(..) => "http",
             Self::Unix(_) => "socket",
@@ -203,8 +203,11 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// Accepts connections until the server stops, and then waits for those that are open.
-    pub(super) async fn accept_all(mut self, listener: Listener) {
+    /// Accepts connections until the server stops, and then waits for those that are open. The listener stays in its place
+    /// meanwhile, where the next life of this task finds it.
+    pub(super) async fn accept_all(mut self, place: Arc<Mutex<Option<Listener>>>) {
+        let mut place = place.lock().await;
+        let Some(listener) = &*place else { return };
         let name = listener.name();
         let count = |open: &OpenConnections| {
             ::metrics::gauge!(metrics::CONNECTIONS, "listener" => name).set(open.tasks.len() as f64);
@@ -233,7 +236,7 @@ impl Connections {
                 _ = self.stopped.changed() => break,
             }
         }
-        drop(listener);
+        *place = None;
         while open.tasks.join_next().await.is_some() {
             count(&open);
         }

@@ -16,6 +16,8 @@ use serde_json::json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
+use anthill_contracts::ports::clock::SystemClock;
+
 use super::*;
 use crate::repeats::{KEY, NOT_KEPT};
 use crate::testing::{Answered, FULL_DISK, Gate, Kept, OneJob, Roles, ask, request};
@@ -33,6 +35,7 @@ fn arguments(limits: ServerLimits) -> ServerArguments {
         metrics: Arc::new(String::new),
         request_rate: Arc::new(|| 1000),
         limits,
+        clock: Arc::new(SystemClock::new()),
     }
 }
 
@@ -404,8 +407,8 @@ async fn an_upload_may_take_long_and_may_not_stand_still() {
 async fn started(limits: ServerLimits) -> (Server, SocketAddr) {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let server = Server::start(vec![Listener::Tcp(listener)], &arguments(limits));
-    (server, address)
+    let server = Server::start(vec![Listener::Tcp(listener)], &arguments(limits)).await;
+    (server.expect("it starts"), address)
 }
 
 /// Sends some bytes, and reads what comes back to the end of the connection.
@@ -533,10 +536,12 @@ async fn a_client_that_sends_too_much_hears_why() {
 }
 
 /// A server that listens at this path.
-fn started_at(path: &Path) -> Server {
+async fn started_at(path: &Path) -> Server {
     let listener = UnixListener::bind(path).expect("a socket can be made");
     let limits = ServerLimits::default();
     Server::start(vec![Listener::Unix(listener)], &arguments(limits))
+        .await
+        .expect("it starts")
 }
 
 /// What a server answers at its socket.
@@ -551,7 +556,7 @@ async fn told_to_owner(socket: &Path, path: &str) -> String {
 async fn the_owner_alone_is_told_what_the_disk_says() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
-    let _server = started_at(&path);
+    let _server = started_at(&path).await;
     let answer = told_to_owner(&path, "/v1/tenants").await;
     assert!(answer.starts_with("HTTP/1.1 507 "), "{answer}");
     assert!(answer.contains(FULL_DISK), "{answer}");
@@ -568,7 +573,7 @@ async fn the_owner_alone_is_told_what_the_disk_says() {
 async fn a_caller_on_a_socket_is_known_by_its_user() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = folder.path().join("socket");
-    let server = started_at(&path);
+    let server = started_at(&path).await;
     let answer = told_to_owner(&path, &job_path()).await;
     assert!(answer.contains("\"submitter\":\"user "), "{answer}");
     server.stop(Duration::ZERO).await;

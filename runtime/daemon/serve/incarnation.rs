@@ -3,11 +3,23 @@
 //! A store takes no writes any more after one has failed, and every actor on it may know more than the disk does. So a daemon
 //! that goes on after a full disk ends all of this and begins it anew, as a new process would; what callers are connected to
 //! is the ground that stays. The way rejected was to open the stores alone, below a node that goes on.
+//!
+//! That is `rest_for_one`, and yet no supervisor does it: one would stop the failed store at once and count each try, where this
+//! one has to answer reads until a person has made room, however long that takes.
+//!
+//! ```text
+//! daemon
+//! |- incarnation: stores, then all that follows
+//! |  |- node (one_for_one): executor, knowledge, tenants
+//! |  `- services (one_for_one): probes, collector, fleet, census, levels
+//! `- edge (one_for_one): socket, http
+//! ```
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::Bundle;
@@ -15,13 +27,13 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::store::Store;
+use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use anthill_store::{ControlDb, UploadFolder};
 use anthill_supervisors::colony::holds::{HoldService, HoldServiceArguments};
 use anthill_supervisors::colony::jobs::{JobService, JobServiceArguments};
 use anthill_supervisors::colony::knowledge::{KnowledgeService, KnowledgeServiceArguments};
 use anthill_supervisors::colony::tenants::TenantService;
 use rustix::process::geteuid;
-use tokio::task::JoinSet;
 
 use crate::bundles::pushed::PushedBundles;
 use crate::certificate::DaemonCertificate;
@@ -125,7 +137,7 @@ pub(super) struct Incarnation {
     /// How many jobs of earlier ones go on.
     pub(super) open_jobs: usize,
     /// What is done beside the callers' work.
-    _upkeep: JoinSet<()>,
+    services: TaskSupervisor,
 }
 
 impl Incarnation {
@@ -215,23 +227,17 @@ impl Incarnation {
                 models: Arc::clone(&own.models),
             },
         });
-        let mut upkeep = ground.vitals.probe(Probed {
-            node: own.node.clone(),
-            store: Arc::clone(&own.store),
-            control: Arc::clone(&ground.control) as _,
-            turns: Arc::clone(&shares.turns),
-        });
-        upkeep.spawn(collector.run());
-        upkeep.spawn(fleet.clone().follow());
-        upkeep.spawn(tenants.watch(ground.keys.tenants(), Arc::clone(&own.clock)));
-        let rule = degrade::regulate(ground.live.clone(), Arc::clone(shares), Arc::clone(&own.clock));
-        upkeep.spawn(rule);
+        let services = services(ground, parts, (collector, fleet.clone(), tenants));
+        let services = services
+            .start()
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))?;
         Ok(Self {
             own: own.clone(),
             jobs: jobs.clone(),
             fleet,
             open_jobs,
-            _upkeep: upkeep,
+            services,
         })
     }
 
@@ -240,9 +246,9 @@ impl Incarnation {
         self.own.failure()
     }
 
-    /// Whether its node is gone, which has given up after too many failures of its parts.
+    /// Whether the supervisor of its node or of its services has given up, after too many failures of their parts.
     pub(super) fn has_ended(&self) -> bool {
-        self.own.node.has_ended()
+        self.own.node.has_ended() || self.services.has_ended()
     }
 
     /// Bytes of its databases, as `data.journal_bytes_max` counts them.
@@ -261,6 +267,34 @@ impl Incarnation {
         self.fleet.end().await;
         self.own.close().await
     }
+}
+
+/// What is done again and again beside the callers' work.
+fn services(
+    ground: &Ground,
+    RuledParts { own, shares, .. }: &RuledParts,
+    (collector, fleet, tenants): (Arc<Collector>, FleetService, TenantService),
+) -> Tasks {
+    let probed = Probed {
+        node: own.node.clone(),
+        store: Arc::clone(&own.store),
+        control: Arc::clone(&ground.control) as _,
+        turns: Arc::clone(&shares.turns),
+    };
+    let clock = || Arc::clone(&own.clock);
+    let census = (tenants, ground.keys.tenants(), clock());
+    let rule = (ground.live.clone(), Arc::clone(shares), clock());
+    ground
+        .vitals
+        .probe(probed, Tasks::new("services", clock()))
+        .with("collector", collector, Collector::run)
+        .with("fleet", fleet, FleetService::follow)
+        .with("census", census, |(tenants, keys, clock)| {
+            tenants.watch(keys, clock)
+        })
+        .with("levels", rule, |(serve, shares, clock)| {
+            degrade::regulate(serve, shares, clock)
+        })
 }
 
 /// The jobs of a node, for callers.

@@ -1,5 +1,6 @@
 //! Which certificates are taken, and what clients find at an address that is encrypted.
 
+use anthill_contracts::ports::clock::SystemClock;
 use anthill_kit::certificates::Authority;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -43,6 +44,7 @@ async fn answered(bytes: &[u8]) -> Vec<u8> {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
     let address = listener.local_addr().expect("an address");
     let arguments = ServerArguments {
+        clock: Arc::new(SystemClock::new()),
         gate: Arc::new(Gate),
         identities: Arc::new(Roles),
         answers: Arc::new(Kept::default()),
@@ -53,7 +55,9 @@ async fn answered(bytes: &[u8]) -> Vec<u8> {
             ..ServerLimits::default()
         },
     };
-    let _server = Server::start(vec![Listener::Tls(listener, tls)], &arguments);
+    let _server = Server::start(vec![Listener::Tls(listener, tls)], &arguments)
+        .await
+        .expect("it starts");
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     stream.write_all(bytes).await.expect("it is sent");
     let mut answer = Vec::new();

@@ -1,8 +1,14 @@
-//! A daemon that can do nothing more for its callers does not go on as if it could.
+//! Parts of a daemon that fail: it goes on where it can, and not as if it could.
 
+use std::net::SocketAddr;
+
+use anthill_api::metrics::CONNECTIONS;
 use anthill_api::{Listener, Server, ServerArguments, ServerLimits};
+use anthill_kit::tripwire::Tripwire;
+use anthill_supervisors::metrics::OPEN_JOBS;
 use indicatif::MultiProgress;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time;
 
 use super::*;
@@ -15,9 +21,8 @@ use crate::{boot, telemetry};
 /// Longest wait until the loss is noticed.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-fn setting(data_dir: PathBuf) -> Setting {
-    let mut config = Config::default();
-    config.data.dir = data_dir;
+fn setting() -> Setting {
+    let config = Config::default();
     let bars = MultiProgress::new();
     Setting {
         log: telemetry::start_log(&config.telemetry, &bars).expect("no other test begins to log"),
@@ -30,36 +35,90 @@ fn setting(data_dir: PathBuf) -> Setting {
     }
 }
 
-/// It went on, said that it was ready, and no service manager had a reason to start it anew.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_daemon_ends_when_its_callers_or_its_node_are_lost() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let clock = boot::clock();
-    let (setting, vitals) = (setting(folder.path().to_owned()), Vitals::new(Arc::clone(&clock)));
-    let opening = Ground::open(&setting, Arc::clone(&clock), vitals);
-    let ground = opening.await.expect("it opens");
-    let began = Box::pin(Incarnation::begin(&ground)).await;
-    let mut present = Some(began.expect("it begins"));
-    let arguments = ServerArguments {
-        gate: Arc::new(ground.gate.clone()),
-        identities: Arc::new(ground.identities.clone()),
-        answers: Arc::new(KeptAnswers::new(Arc::clone(&ground.control) as _, clock)),
-        metrics: Arc::new(String::new),
-        request_rate: Arc::new(|| 1000),
-        limits: ServerLimits::default(),
-    };
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    for (listeners, expected) in [
-        (Vec::new(), "callers are let in no longer"),
-        (vec![Listener::Tcp(listener)], "the node has given up"),
-    ] {
-        let mut server = Server::start(listeners, &arguments);
-        let losing = Box::pin(lost_part(&ground, (&mut present, &mut server)));
+/// A daemon without its signals and its console.
+struct Rig {
+    ground: Ground,
+    present: Option<Incarnation>,
+    server: Server,
+    address: SocketAddr,
+}
+
+impl Rig {
+    async fn start(setting: &Setting) -> Self {
+        let clock = boot::clock();
+        let opening = Ground::open(setting, Arc::clone(&clock), Vitals::new(Arc::clone(&clock)));
+        let ground = opening.await.expect("it opens");
+        let began = Box::pin(Incarnation::begin(&ground)).await;
+        let arguments = ServerArguments {
+            gate: Arc::new(ground.gate.clone()),
+            identities: Arc::new(ground.identities.clone()),
+            answers: Arc::new(KeptAnswers::new(
+                Arc::clone(&ground.control) as _,
+                Arc::clone(&clock),
+            )),
+            metrics: Arc::new(String::new),
+            request_rate: Arc::new(|| 1000),
+            limits: ServerLimits::default(),
+            clock,
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("an address");
+        let server = Server::start(vec![Listener::Tcp(listener)], &arguments).await;
+        Self {
+            ground,
+            present: Some(began.expect("it begins")),
+            server: server.expect("it starts"),
+            address,
+        }
+    }
+
+    /// The first line of the answer to a caller without a key.
+    async fn answer(&self) -> String {
+        let mut stream = TcpStream::connect(self.address).await.expect("it listens");
+        let request = b"GET /v1/jobs HTTP/1.1\r\nHost: here\r\n\r\n";
+        stream.write_all(request).await.expect("it is sent");
+        let line = BufReader::new(stream).lines().next_line().await;
+        line.expect("it is answered").unwrap_or_default()
+    }
+
+    async fn check_ends(mut self, expected: &str) {
+        let losing = Box::pin(lost_part(&self.ground, (&mut self.present, &self.server)));
         let lost = time::timeout(PATIENCE, losing).await;
         let lost = lost.unwrap_or_else(|_| panic!("it goes on, though {expected}"));
         assert!(lost.message.starts_with(expected), "{lost}");
-        if let Some(incarnation) = &present {
-            incarnation.own.node.stop().await;
-        }
     }
+}
+
+/// A service that had panicked was gone until the next start, and a daemon whose node was gone said that it was ready. It is one test,
+/// because a process begins to log once.
+#[tokio::test]
+async fn parts_that_panic_are_begun_anew_and_the_daemon_ends_when_that_does_not_help() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut setting = setting();
+    let mut start = async |name: String| {
+        setting.config.data.dir = folder.path().join(name);
+        Box::pin(Rig::start(&setting)).await
+    };
+    for (gauge, expected) in [
+        (CONNECTIONS, "callers are let in no longer"),
+        (OPEN_JOBS, "the node has given up"),
+    ] {
+        let wire = Tripwire::at(gauge, 2);
+        let rig = start(format!("{gauge} twice")).await;
+        let passed = async {
+            while !wire.is_passed() {
+                time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        time::timeout(PATIENCE, passed).await.expect("it is begun anew");
+        assert_eq!(rig.answer().await, "HTTP/1.1 401 Unauthorized");
+        assert!(rig.present.as_ref().is_some_and(|present| !present.has_ended()));
+        drop((rig, wire));
+
+        let _wire = Tripwire::at(gauge, u32::MAX);
+        start(format!("{gauge} always")).await.check_ends(expected).await;
+    }
+    let rig = start("without a node".to_owned()).await;
+    rig.present.as_ref().expect("it has begun").own.node.stop().await;
+    rig.check_ends("the node has given up").await;
 }

@@ -1,0 +1,69 @@
+//! Tasks that panic, return, or go on for ever.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::SystemClock;
+use tokio::time::{sleep, timeout};
+
+use super::*;
+
+/// How often a task was begun.
+type Lives = Arc<AtomicU32>;
+
+/// A task that panics this often and then goes on for ever, beside one that never does.
+async fn started(panics: u32) -> (TaskSupervisor, [Lives; 2]) {
+    let lives = [Lives::default(), Lives::default()];
+    let live = |panics: u32| {
+        move |lives: Lives| async move {
+            assert!(
+                lives.fetch_add(1, Ordering::SeqCst) >= panics,
+                "it is told to panic"
+            );
+            pending::<()>().await;
+        }
+    };
+    let tasks = Tasks::new("test", Arc::new(SystemClock::new()))
+        .with("sound", Arc::clone(&lives[0]), live(0))
+        .with("broken", Arc::clone(&lives[1]), live(panics));
+    let supervisor = tasks.start().await.expect("they start");
+    sleep(Duration::from_secs(1)).await;
+    (supervisor, lives)
+}
+
+fn counts(lives: &[Lives; 2]) -> [u32; 2] {
+    lives.each_ref().map(|lives| lives.load(Ordering::SeqCst))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_panics_is_begun_anew_and_its_sibling_goes_on() {
+    let (supervisor, lives) = started(3).await;
+    assert_eq!((counts(&lives), supervisor.has_ended()), ([1, 4], false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_supervisor_gives_up_over_a_task_that_panics_again_and_again() {
+    let (supervisor, lives) = started(u32::MAX).await;
+    assert_eq!((counts(&lives), supervisor.has_ended()), ([1, 4], true));
+    supervisor.ended().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_end_with_their_owner() {
+    let (supervisor, lives) = started(0).await;
+    drop(supervisor);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(lives.each_ref().map(Arc::strong_count), [1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_supervisor_ends_with_the_last_task_that_returns() {
+    let tasks = Tasks::new("test", Arc::new(SystemClock::new()))
+        .with("quick", Duration::ZERO, sleep)
+        .with("slow", Duration::from_secs(10), sleep);
+    let supervisor = tasks.start().await.expect("they start");
+    let within = |seconds| timeout(Duration::from_secs(seconds), supervisor.ended());
+    assert!(within(9).await.is_err());
+    assert!(within(2).await.is_ok());
+}
