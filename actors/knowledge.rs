@@ -43,8 +43,10 @@ mod handle;
 mod kept;
 mod ledger;
 mod meaning;
+mod pages;
 mod peers;
 mod question;
+mod receipts;
 mod recent;
 mod verbs;
 
@@ -54,6 +56,7 @@ pub use arguments::KnowledgeArguments;
 pub use exchange::ExchangeArguments;
 pub use handle::KnowledgeHandle;
 pub use kept::{claim_node_number, node_number};
+pub use receipts::collect_receipts;
 pub use verbs::{Exposed, KnowledgeReport, RevokeReport, exposed};
 
 /// How often it looks after what time changes.
@@ -435,7 +438,9 @@ impl KnowledgeState {
         let id = conclusion.receipt.receipt_id;
         let Some((receipt, is_concluded)) = self.recent.receipts.get_mut(&id) else {
             return Err(KnowledgeError::Refused {
-                detail: format!("no {id} was issued here in the last 30 days"),
+                detail: format!(
+                    "no {id} is kept here: it was issued elsewhere, is too old, or has gone with its job"
+                ),
             });
         };
         if std::mem::replace(is_concluded, true) {

@@ -1,7 +1,7 @@
 //! How the knowledge lies in its store: facts as rows, one more for each that another node has signed, one for the node
 //! itself, one for each guard that has blocked and one for each embedding, receipts and their ends as bytes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, SignalId, TenantId};
@@ -21,8 +21,7 @@ use anthill_signals::facts::replica::{Proof, Versions};
 use anthill_signals::facts::short::FullNumbers;
 use serde::{Deserialize, Serialize};
 
-/// Most receipts that are looked through at a time.
-pub(super) const RECEIPTS_MAX: usize = 1_000_000;
+use super::pages::Pages;
 
 /// Key of the row of the node itself; no key of a fact begins so.
 const NODE_KEY: &[u8] = &[0xff, b'n'];
@@ -132,7 +131,7 @@ pub(super) struct Kept {
     /// Whether an older program wrote some facts under other keys; they are to be written again then.
     pub(super) is_moved: bool,
     /// Keys of the rows that hold facts, and of those that are to go.
-    pub(super) keys: std::collections::BTreeSet<Vec<u8>>,
+    pub(super) keys: BTreeSet<Vec<u8>>,
     /// Embeddings of signals, by the keys of their rows.
     pub(super) vectors: BTreeMap<Vec<u8>, Vec<i8>>,
     /// What is held for jobs.
@@ -162,11 +161,11 @@ impl Kept {
     pub(super) async fn load(store: &dyn KnowledgeStore) -> Result<Self, KnowledgeError> {
         let mut kept = Self::read(&store.load_facts().await?);
         if kept.is_old {
-            let receipts = store.receipts_since(Timestamp(0), RECEIPTS_MAX).await?;
-            let tenants = receipts
-                .iter()
-                .filter_map(|row| Some(receipt_of(row).ok()?.tenant));
-            kept.complete(&tenants.chain([TenantId::default()]).collect());
+            let (mut pages, mut tenants) = (Pages::of(store), BTreeSet::from([TenantId::default()]));
+            while let Some(page) = pages.next().await? {
+                tenants.extend(page.iter().filter_map(|row| Some(receipt_of(row).ok()?.tenant)));
+            }
+            kept.complete(&tenants.into_iter().collect());
         }
         Ok(kept)
     }

@@ -69,6 +69,7 @@ impl Ledger {
             issued: std::mem::take(&mut self.issued),
             concluded: std::mem::take(&mut self.concluded),
             forget_before: self.forget_before.take(),
+            forgotten: Vec::new(),
         };
         Some((batch, std::mem::take(&mut self.waiters)))
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
@@ -59,7 +59,7 @@ pub(super) fn base(builtins: Vec<Builtin>) -> KnowledgeBase {
 }
 
 /// An actor of its own over a store.
-async fn start(store: Arc<dyn KnowledgeStore>) -> (KnowledgeHandle, ActorCell) {
+pub(super) async fn start(store: Arc<dyn KnowledgeStore>) -> (KnowledgeHandle, ActorCell) {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let arguments = KnowledgeArguments {
         builtins: ["lead", "centrality", "frequency"].map(builtin).into(),
@@ -462,8 +462,6 @@ struct Filling {
     is_full: AtomicBool,
     /// Whether it takes for ever to write.
     is_stuck: AtomicBool,
-    /// How many receipts it was asked for last.
-    rows_max: AtomicUsize,
 }
 
 impl KnowledgeStore for Filling {
@@ -488,7 +486,6 @@ impl KnowledgeStore for Filling {
         from: Timestamp,
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>> {
-        self.rows_max.store(rows_max, Ordering::SeqCst);
         self.rows.receipts_since(from, rows_max)
     }
 
@@ -529,13 +526,6 @@ async fn nothing_is_acknowledged_that_could_not_be_kept() {
         .conclude(conclusion(&receipt))
         .await
         .expect("a new life takes it in");
-}
-
-#[tokio::test]
-async fn no_more_receipts_are_looked_through_than_the_bound_allows() {
-    let store = Filling::default();
-    assert_eq!(exposed(&store, &[]).await, Ok(Vec::new()));
-    assert_eq!(store.rows_max.load(Ordering::SeqCst), kept::RECEIPTS_MAX);
 }
 
 #[tokio::test]

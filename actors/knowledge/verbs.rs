@@ -21,7 +21,8 @@ use anthill_signals::facts::fact::Why;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::kept::{self, Kept, RECEIPTS_MAX};
+use super::kept::{self, Kept};
+use super::pages::Pages;
 use super::{ExchangeArguments, KnowledgeHandle, KnowledgeMessage};
 
 /// A run that was shown something that is revoked.
@@ -90,24 +91,26 @@ pub async fn exposed(
     signals: &[SignalId],
 ) -> Result<Vec<Exposed>, KnowledgeError> {
     let wanted: BTreeSet<SignalId> = signals.iter().copied().collect();
-    let rows = store.receipts_since(Timestamp(0), RECEIPTS_MAX).await?;
+    let mut pages = Pages::of(store);
     let mut exposed = Vec::new();
-    for row in &rows {
-        let receipt: Receipt = kept::receipt_of(row)?;
-        let shown: Vec<SignalId> = receipt
-            .exposures
-            .iter()
-            .filter(|exposure| exposure.kept && wanted.contains(&exposure.signal))
-            .map(|exposure| exposure.signal)
-            .collect();
-        if !shown.is_empty() {
-            exposed.push(Exposed {
-                receipt_id: receipt.receipt_id,
-                job_id: receipt.job_id,
-                task_id: receipt.task_id,
-                signals: shown,
-                at: receipt.at,
-            });
+    while let Some(rows) = pages.next().await? {
+        for row in &rows {
+            let receipt: Receipt = kept::receipt_of(row)?;
+            let shown: Vec<SignalId> = receipt
+                .exposures
+                .iter()
+                .filter(|exposure| exposure.kept && wanted.contains(&exposure.signal))
+                .map(|exposure| exposure.signal)
+                .collect();
+            if !shown.is_empty() {
+                exposed.push(Exposed {
+                    receipt_id: receipt.receipt_id,
+                    job_id: receipt.job_id,
+                    task_id: receipt.task_id,
+                    signals: shown,
+                    at: receipt.at,
+                });
+            }
         }
     }
     Ok(exposed)
@@ -174,7 +177,7 @@ impl KnowledgeHandle {
         let row = row.ok_or_else(|| KnowledgeError::Refused {
             detail: format!(
                 "nothing is kept of what {task_id} was shown: it asked no model, its job uses no knowledge, or it is \
-                 more than 30 days old"
+                 older than `knowledge.keep_receipts`"
             ),
         })?;
         let receipt = Receipt {

@@ -1,17 +1,18 @@
-//! What need not be kept for ever: ended jobs, bodies that no other job names, documents that were sent, files that were laid
+//! What need not be kept for ever: ended jobs with their receipts, bodies that no other job names, documents that were sent, files that were laid
 //! out for programs, the keys under which jobs were submitted, and who has changed what.
 //!
 //! A job goes by its age, unless a person keeps it, and the oldest of a tenant go before where that one takes too much room on
 //! the disk. A limit on the bytes of all was rejected: it would remove the results of one tenant for the noise of another. What
 //! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_actors::gate::Gate;
 use anthill_actors::gate::disk::Disk;
+use anthill_actors::knowledge::collect_receipts;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
@@ -20,6 +21,7 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
 use anthill_contracts::ports::store::{
     BlobStore as _, JobFilter, JobStatus, JournalStore as _, ReadModels as _, StoreError,
@@ -61,6 +63,8 @@ const WRITTEN: u64 = 1;
 pub(crate) struct CollectorArguments {
     /// Journals and bodies.
     pub(crate) store: Arc<SqliteStore>,
+    /// Where the receipts of their runs are.
+    pub(crate) knowledge: Arc<dyn KnowledgeStore>,
     /// Where is written down what a person keeps, and who has changed what.
     pub(crate) control: Arc<ControlDb>,
     /// Documents that callers have sent.
@@ -257,12 +261,34 @@ impl Collector {
         let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
         (collection.program_folders, collection.uploads) = (laid_out.0, uploads);
         let freed = if dry_run {
-            store.would_free(gone).await?
+            store.would_free(gone.clone()).await?
         } else {
             store.sweep().await?
         };
-        (collection.bodies, collection.bytes) = (freed.bodies, freed.bytes + bytes + laid_out.1);
+        let receipts = self
+            .collect_receipts(&gone.into_iter().collect(), dry_run)
+            .await?;
+        (collection.bodies, collection.receipts) = (freed.bodies, receipts.0);
+        collection.bytes = freed.bytes + bytes + laid_out.1 + receipts.1;
         Ok(collection)
+    }
+
+    /// Removes the receipts of the jobs that go now, and of those that have gone before. Answers how many they are, and their bytes.
+    async fn collect_receipts(
+        &self,
+        going: &BTreeSet<JobId>,
+        dry_run: bool,
+    ) -> Result<(u64, u64), UserError> {
+        let CollectorArguments { store, knowledge, .. } = &self.arguments;
+        // The journal is asked, for the tables may not know a new job yet. One that cannot be read keeps its receipts.
+        let is_gone = |job_id| async move {
+            going.contains(&job_id)
+                || store
+                    .frames(job_id, 1, 1)
+                    .await
+                    .is_ok_and(|frames| frames.is_empty())
+        };
+        Ok(collect_receipts(&**knowledge, is_gone, dry_run).await?)
     }
 
     /// Keeps a job whatever its age, or lets go of it again.
@@ -504,6 +530,7 @@ pub(crate) async fn offline<T>(
         let shares = Shares::new(config, Arc::clone(&own.store) as _, Arc::clone(&own.clock));
         let collector = Collector::new(CollectorArguments {
             store: Arc::clone(&own.store),
+            knowledge: Arc::clone(&own.knowledge) as _,
             control,
             uploads,
             bundles,

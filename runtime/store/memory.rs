@@ -49,6 +49,9 @@ impl Rows {
                 row.conclusion.get_or_insert(conclusion);
             }
         }
+        for receipt_id in &batch.forgotten {
+            self.receipts.remove(receipt_id);
+        }
         if let Some(before) = batch.forget_before {
             self.receipts.retain(|_, row| row.at >= before);
         }

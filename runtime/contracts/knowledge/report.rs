@@ -501,8 +501,8 @@ pub struct Reach {
 pub struct ReachElsewhere {
     /// How many nodes have answered.
     pub nodes: u64,
-    /// Their runs that were shown one of the signals in the last 30 days; more than 4096 signals are asked about in parts, and
-    /// a run counts for each part of which it was shown one.
+    /// Their runs that were shown one of the signals as far back as they keep receipts; more than 4096 signals are asked about
+    /// in parts, and a run counts for each part of which it was shown one.
     pub runs: u64,
     /// Jobs of these runs.
     pub jobs: u64,

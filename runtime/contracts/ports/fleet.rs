@@ -100,7 +100,7 @@ impl PeerQuestion {
 pub enum PeerAnswer {
     /// To [`PeerQuestion::Exposed`].
     Exposed {
-        /// Runs that were shown one of them in the last 30 days.
+        /// Runs that were shown one of them, as far back as the node keeps receipts.
         runs: u64,
         /// Jobs of these runs.
         jobs: u64,

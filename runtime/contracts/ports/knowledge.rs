@@ -58,6 +58,8 @@ pub struct KnowledgeBatch {
     pub concluded: Vec<(ReceiptId, Vec<u8>)>,
     /// Receipts issued before this are dropped.
     pub forget_before: Option<Timestamp>,
+    /// Receipts that are dropped whatever their age; one that is not there is passed over.
+    pub forgotten: Vec<ReceiptId>,
 }
 
 /// One receipt as it is kept.

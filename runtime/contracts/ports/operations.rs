@@ -374,6 +374,9 @@ pub struct Collection {
     /// Folders in which files of bundles were laid out for programs, and that none has used since the last removal.
     #[serde(default)]
     pub program_folders: u64,
+    /// Receipts of what runs were shown, whose jobs are gone.
+    #[serde(default)]
+    pub receipts: u64,
     /// Bytes of all that.
     pub bytes: u64,
     /// Jobs that would go as well and stay, because a person keeps them.

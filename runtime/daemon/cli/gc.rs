@@ -46,9 +46,10 @@ pub(super) fn gc(common: &Common, dry_run: bool, console: &mut Console) -> Resul
 
 fn told(gone: &Collection) -> String {
     format!(
-        "{}, {}, {} and {}: {}",
+        "{}, {}, {}, {} and {}: {}",
         words::counted(gone.jobs, "job"),
         words::counted(gone.bodies, "body").replace("bodys", "bodies"),
+        words::counted(gone.receipts, "receipt"),
         words::counted(gone.uploads, "upload"),
         words::counted(gone.program_folders, "program folder"),
         words::bytes(gone.bytes)

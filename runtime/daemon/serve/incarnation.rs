@@ -184,6 +184,7 @@ impl Incarnation {
         let holds = holds.await?;
         let collector = Arc::new(Collector::new(CollectorArguments {
             store: Arc::clone(&own.store),
+            knowledge: Arc::clone(&own.knowledge) as _,
             control: Arc::clone(&ground.control),
             uploads: Arc::clone(&ground.uploads),
             bundles: ground.bundles.clone(),

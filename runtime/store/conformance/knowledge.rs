@@ -102,7 +102,7 @@ pub async fn a_receipt_is_issued_once_and_ends_once(subject: Subject) {
     assert_eq!(store.receipt(receipt(2).receipt_id).await.expect("a read"), None);
 }
 
-/// Receipts are listed from a time on, those without an end the newest first, and forgotten by their age.
+/// Receipts are listed from a time on, those without an end the newest first, and forgotten by their age or by their ids.
 pub async fn receipts_are_found_by_their_time(subject: Subject) {
     let Subject { store, reopen } = subject;
     let batch = KnowledgeBatch {
@@ -137,6 +137,13 @@ pub async fn receipts_are_found_by_their_time(subject: Subject) {
     let store = reopen(store);
     let since = store.receipts_since(Timestamp(0), 9).await.expect("a read");
     assert_eq!(ids(since), of(&[3, 4]));
+    let forget = KnowledgeBatch {
+        forgotten: of(&[4, 9]),
+        ..KnowledgeBatch::default()
+    };
+    commit(&store, forget).await;
+    let since = reopen(store).receipts_since(Timestamp(0), 9).await;
+    assert_eq!(ids(since.expect("a read")), of(&[3]));
 }
 
 /// Batches that are under way together become durable in the order in which they were given, whichever caller waits first.

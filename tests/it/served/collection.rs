@@ -5,10 +5,11 @@ use std::sync::Arc;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::ports::clock::SystemClock;
+use anthill_contracts::ports::clock::{SystemClock, Timestamp};
+use anthill_contracts::ports::knowledge::KnowledgeStore as _;
 use anthill_kit::cli::Workplace;
 use anthill_kit::jobs::append_frames;
-use anthill_store::{SqliteStore, StoreOptions};
+use anthill_store::{KnowledgeDb, SqliteStore, StoreOptions};
 use serde_json::{Value, json};
 
 use super::commands::{documents, listed};
@@ -76,8 +77,49 @@ fn old_jobs_go_and_what_a_person_keeps_stays() {
     let alone = place.run(["gc", "--config", "anthill.toml"]).ok();
     assert_eq!(
         alone,
-        "removed 0 jobs, 0 bodies, 0 uploads and 0 program folders: 0 bytes\n"
+        "removed 0 jobs, 0 bodies, 0 receipts, 0 uploads and 0 program folders: 0 bytes\n"
     );
+}
+
+/// Receipts stayed for a month whatever their tenant's limits were, and could fill the file that all tenants learn in.
+#[test]
+fn receipts_go_with_their_jobs_by_the_limits_of_their_tenant() {
+    let served = Served::start("[serve.folders]\ndocs = \"docs\"\n");
+    documents(&served.place);
+    let place = &served.place;
+    let [_, _, kept, _] = ["brief", "small", "small", "patient"].map(|tenant| {
+        let job = json!({ "name": "sea", "tenant": tenant, "goal": "What moves the sea?", "inputs": [{ "path": "docs" }] });
+        let job = served.call(("POST", "/v1/jobs"), Some(&served.admin_key), Some(&job)).json();
+        let job_id = job["job_id"].as_str().expect("an id").to_owned();
+        // The stream of its events ends with it.
+        served.call(("GET", &format!("/v1/jobs/{job_id}/events")), Some(&served.admin_key), None);
+        job_id
+    });
+    place.run(["job", "keep", &kept]).ok();
+    let receipts = || {
+        let knowledge = KnowledgeDb::open_read_only(&place.path(".anthill")).expect("it opens");
+        let knowledge = knowledge.expect("something was learned");
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let rows = runtime.block_on(knowledge.receipts_since(Timestamp(0), 1000));
+        rows.expect("they are read").len() as u64
+    };
+    for limit in [
+        "[serve.tenants.brief]\nkeep = \"1ms\"\n",
+        "[serve.tenants.small]\njobs_bytes_max = 1\n",
+    ] {
+        place.write("anthill.toml", place.read("anthill.toml") + limit);
+        place.run(["reload"]).ok();
+        let (before, expected) = (receipts(), place.run(["gc", "--json", "--dry-run"]).json());
+        assert_eq!((&expected["jobs"], receipts()), (&json!(1), before), "{expected}");
+        assert_eq!(
+            place.run(["gc", "--json"]).json()["receipts"],
+            expected["receipts"]
+        );
+        assert!(receipts() < before, "{limit}: {expected}");
+        assert_eq!(expected["receipts"], before - receipts());
+    }
+    assert!(receipts() > 0, "those of the two jobs that stay");
+    assert_eq!(place.run(["gc", "--json"]).json()["receipts"], 0);
 }
 
 /// A result of 40 000 bytes that is like no other one and cannot be compressed.

@@ -17,6 +17,9 @@ use crate::sqlite::{creation, schema};
 /// Version of the tables.
 pub(super) const FORMAT: u32 = 1;
 
+/// About how much the removal of a receipt adds to the write-ahead log: a page of the index by ids.
+const REMOVAL_BYTES: usize = 4096;
+
 const TABLES: &str = "
     -- `hash` is a hash over key and value.
     CREATE TABLE facts (
@@ -103,6 +106,10 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         let hash = end_hash(*receipt_id, conclusion);
         conclude.execute(params![receipt_id.as_bytes(), conclusion, hash])?;
     }
+    for receipt_id in &batch.forgotten {
+        let mut forget = tx.prepare_cached("DELETE FROM receipts WHERE receipt_id = ?1")?;
+        forget.execute(params![receipt_id.as_bytes()])?;
+    }
     if let Some(before) = batch.forget_before {
         tx.execute("DELETE FROM receipts WHERE at < ?1", params![signed(before)])?;
     }
@@ -117,7 +124,12 @@ pub(super) fn bytes(batch: &KnowledgeBatch) -> u64 {
         .map(|row| row.key.len() + row.value.as_ref().map_or(0, Vec::len));
     let issued = batch.issued.iter().map(|row| row.receipt.len());
     let concluded = batch.concluded.iter().map(|(_, conclusion)| conclusion.len());
-    facts.chain(issued).chain(concluded).sum::<usize>() as u64
+    let forgotten = batch.forgotten.iter().map(|_| REMOVAL_BYTES);
+    facts
+        .chain(issued)
+        .chain(concluded)
+        .chain(forgotten)
+        .sum::<usize>() as u64
 }
 
 /// Every fact, in order of keys. One whose hash does not fit comes without its value.

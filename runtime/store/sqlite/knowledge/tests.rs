@@ -188,7 +188,7 @@ async fn writer_that_is_killed() {
             facts: vec![fact(number, b"fact")],
             concluded: vec![(row.receipt_id, b"end".to_vec())],
             issued: vec![row],
-            forget_before: None,
+            ..KnowledgeBatch::default()
         };
         db.commit(batch).await.expect("it is durable");
         acknowledge(&(number + 1));

@@ -1,0 +1,71 @@
+//! More receipts than a page holds, issued one after the other or within one millisecond.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use anthill_contracts::id::{ReceiptId, SignalId, TaskId};
+use anthill_contracts::knowledge::signal::Receipt;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::knowledge::Knowledge as _;
+use anthill_store::MemoryKnowledge;
+
+use super::*;
+use crate::knowledge::exposed;
+use crate::knowledge::kept::receipt_row;
+use crate::knowledge::tests::{ask, start};
+
+/// Two pages and a half.
+const RECEIPTS: u32 = 2500;
+
+/// A store whose receipts belong to two jobs in turn, this many to a millisecond, and a signal that all of them name.
+async fn filled(per_ms: u32) -> (MemoryKnowledge, SignalId) {
+    let (handle, _running) = start(Arc::new(MemoryKnowledge::default())).await;
+    // Some runs are shown nothing.
+    let mut runs = 0..;
+    let (sample, signal) = loop {
+        let asked = ask(runs.next().expect("there is no last number"));
+        let sample = handle.recall(asked).await.expect("a receipt");
+        let shown = sample.exposures.iter().find(|exposure| exposure.kept);
+        if let Some(signal) = shown.map(|exposure| exposure.signal) {
+            break (sample, signal);
+        }
+    };
+    let row = |number: u32| {
+        let job_id = JobId::new(1, u128::from(number % 2));
+        receipt_row(&Receipt {
+            receipt_id: ReceiptId::derive(TaskId::derive(job_id, "read", Some(number)), "worker"),
+            job_id,
+            at: Timestamp(u64::from(number / per_ms)),
+            ..sample.clone()
+        })
+    };
+    let batch = KnowledgeBatch {
+        issued: (0..RECEIPTS).map(row).collect(),
+        ..KnowledgeBatch::default()
+    };
+    let store = MemoryKnowledge::default();
+    store.commit(batch).await.expect("it is kept");
+    (store, signal)
+}
+
+#[tokio::test]
+async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() {
+    for per_ms in [1, 7, RECEIPTS] {
+        let (store, signal) = filled(per_ms).await;
+        let jobs = async || {
+            let runs = exposed(&store, &[signal]).await.expect("they are read");
+            runs.iter().map(|run| run.job_id).collect::<Vec<_>>()
+        };
+        let is_gone = |job_id| ready(job_id == JobId::new(1, 0));
+        let expected = collect_receipts(&store, is_gone, true)
+            .await
+            .expect("they are read");
+        assert_eq!(
+            (expected.0, jobs().await.len()),
+            (1250, 2500),
+            "{per_ms} a millisecond"
+        );
+        assert_eq!(collect_receipts(&store, is_gone, false).await, Ok(expected));
+        assert_eq!(jobs().await, vec![JobId::new(1, 1); 1250]);
+    }
+}
