@@ -180,6 +180,7 @@ impl Reloader {
         self.live.set(next.serve.clone());
         parts.identities.change();
         parts.shares.change(&next);
+        parts.jobs.set_jobs_max(next.serve.jobs_max);
         parts.jobs.go_on_with_held();
         let mut reloaded = Reloaded {
             changed: differing(&ruled.config, &next),
@@ -212,7 +213,6 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
         knowledge: running.knowledge.clone(),
         serve: ServeConfig {
             listen: running.serve.listen.clone(),
-            jobs_max: running.serve.jobs_max,
             connections_max: running.serve.connections_max,
             // A port speaks TLS from its beginning or not at all; which certificate it shows may change.
             tls: match (&running.serve.tls, &read.serve.tls) {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anthill_actors::metrics::refused_action;
@@ -92,7 +92,7 @@ struct Shared {
     starts: Starts,
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
-    jobs_max: usize,
+    jobs_max: AtomicUsize,
     /// One for each job that may run; closed when the service drains.
     permits: Arc<Semaphore>,
     /// One for each job that may run because the daemon goes on with it by itself: half as many.
@@ -149,10 +149,16 @@ impl Room {
     }
 }
 
+/// How many permits there are where this many jobs may run: for all of them, for those that go on by themselves, and spare ones.
+fn permits_of(jobs_max: usize) -> [usize; 3] {
+    let all = jobs_max.clamp(1, Semaphore::MAX_PERMITS);
+    [all, (all / 2).max(1), all / 8]
+}
+
 impl JobService {
     /// A service over a node that has started.
     pub fn new(arguments: JobServiceArguments) -> Self {
-        let jobs_max = arguments.jobs_max.clamp(1, Semaphore::MAX_PERMITS);
+        let [jobs_max, own, spare] = permits_of(arguments.jobs_max);
         let shared = Shared {
             node: arguments.node,
             store: arguments.store,
@@ -162,10 +168,10 @@ impl JobService {
             admission: arguments.admission,
             timetable: Timetable::new(arguments.clock.now()),
             clock: arguments.clock,
-            jobs_max,
+            jobs_max: AtomicUsize::new(jobs_max),
             permits: Arc::new(Semaphore::new(jobs_max)),
-            own_permits: Arc::new(Semaphore::new((jobs_max / 2).max(1))),
-            spare_permits: Arc::new(Semaphore::new(jobs_max / 8)),
+            own_permits: Arc::new(Semaphore::new(own)),
+            spare_permits: Arc::new(Semaphore::new(spare)),
             places: Arc::default(),
             turns: Turns::default(),
             waiting: Waiting::default(),
@@ -175,6 +181,29 @@ impl JobService {
         Self {
             shared: Arc::new(shared),
             tasks: Tasks::default(),
+        }
+    }
+
+    /// Lets this many jobs run at once from now on. Where more do, they go on, and their places go when they end.
+    pub fn set_jobs_max(&self, jobs_max: usize) {
+        let shared = &self.shared;
+        let wanted = permits_of(jobs_max);
+        let before = permits_of(shared.jobs_max.swap(wanted[0], Ordering::SeqCst));
+        let all = [&shared.permits, &shared.own_permits, &shared.spare_permits];
+        for ((permits, before), wanted) in all.into_iter().zip(before).zip(wanted) {
+            permits.add_permits(wanted.saturating_sub(before));
+            let surplus = before.saturating_sub(wanted);
+            let held = u32::try_from(surplus - permits.forget_permits(surplus)).unwrap_or(u32::MAX);
+            if held == 0 {
+                continue;
+            }
+            // A semaphore serves those who wait first, also with permits that a later change adds.
+            let taking = Arc::clone(permits).acquire_many_owned(held);
+            self.tasks.spawn(async move {
+                if let Ok(taken) = taking.await {
+                    taken.forget();
+                }
+            });
         }
     }
 
@@ -342,7 +371,10 @@ impl Shared {
             let message = match refused {
                 TryAcquireError::Closed => "the node stops, and no job begins any more".to_owned(),
                 TryAcquireError::NoPermits => {
-                    format!("{} jobs run, and no more may run at once", self.jobs_max)
+                    format!(
+                        "{} jobs run, and no more may run at once",
+                        self.jobs_max.load(Ordering::SeqCst)
+                    )
                 }
             };
             UserError::new(&codes::SERVER_BUSY, message)

@@ -55,18 +55,19 @@ fn a_running_daemon_takes_over_what_it_can_change() {
             read.models.scripts.insert(name(), path.clone());
             read.serve.folders.insert(name(), path);
             read.serve.jobs_max = 7;
+            read.serve.connections_max = 7;
             read.data.journal_bytes_max = Some(7);
             read.data.dir = PathBuf::from("elsewhere");
             read.knowledge.slots_max = 7;
         },
         [
-            &["models.providers", "serve.folders"],
+            &["models.providers", "serve.folders", "serve.jobs_max"],
             &[
                 "data.dir",
                 "data.journal_bytes_max",
                 "knowledge.slots_max",
                 "models.scripts",
-                "serve.jobs_max",
+                "serve.connections_max",
             ],
         ],
     );

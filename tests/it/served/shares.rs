@@ -112,6 +112,37 @@ fn a_tenant_whose_work_hangs_keeps_no_other_from_going_on() {
     });
 }
 
+#[test]
+fn the_number_of_jobs_at_once_changes_without_a_restart() {
+    let served = served("jobs_max = 2\n", "[[rules]]\nlatency = \"10m\"\n");
+    let (place, mut running, mut jobs_max) = (&served.place, Vec::new(), 2);
+    // Raised; lowered below what runs; raised again while places are still to go; lowered while there is room.
+    for (next, cancelled, expected) in [(2, 0, 2), (5, 0, 5), (1, 2, 3), (4, 0, 4), (4, 4, 4), (2, 4, 2)] {
+        let [old, new] = [jobs_max, next].map(|most| format!("jobs_max = {most}"));
+        place.write("anthill.toml", place.read("anthill.toml").replace(&old, &new));
+        assert_eq!(place.run(["reload", "--json"]).json()["needs_restart"], json!([]));
+        jobs_max = next;
+        for job_id in running.drain(..cancelled).collect::<Vec<String>>() {
+            place.run(["job", "cancel", &job_id]).ok();
+        }
+        let submit = || {
+            served.call(
+                ("POST", "/v1/jobs"),
+                Some(&served.admin_key),
+                Some(&job("slow", 1)),
+            )
+        };
+        // The place of a job is free a moment after its end was told.
+        wait_for("the jobs that have room", || {
+            if running.len() < expected {
+                running.extend(submit().json()["job_id"].as_str().map(str::to_owned));
+            }
+            (running.len() == expected).then_some(())
+        });
+        assert_eq!(submit().status, 503, "{expected} jobs under a limit of {next}");
+    }
+}
+
 /// After the restart the first agent has the only place, and the other three hold the budget that it needs.
 #[test]
 fn agents_for_whose_budget_another_waits_need_no_place() {
