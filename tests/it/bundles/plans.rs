@@ -125,28 +125,28 @@ fn a_wrong_part_is_done_anew_with_all_that_rests_on_it_and_nothing_else() {
 /// They stayed failed where their items were listed again as they had been, and the job failed for a reason that was gone.
 #[test]
 fn tasks_of_a_map_that_failed_with_their_dependency_begin_when_that_succeeds() {
-    let place = workplace();
-    trip(&place);
-    let fail = |why: &str| format!(r#"echo '{{"fail":{{"message":"{why}"}}}}'; read -r rest"#);
-    let router = format!(
-        r#"case $task in
-*"it is back"*) ;;
-*"it is gone"*) {}; exit ;;
+    let (gone, back) = (("it is gone", "no map"), ("it is back", "no bed"));
+    for changes in [&[gone, back][..], &[gone, gone, back], &[gone, back, gone, back]] {
+        let place = workplace();
+        trip(&place);
+        let fail = |why: &str| format!(r#"echo '{{"fail":{{"message":"{why}"}}}}'; read -r rest"#);
+        // What was said last counts.
+        let router = format!(
+            r#"case ${{task##*it is }} in
+gone*) {}; exit ;;
 esac
 echo '{{"finish":{{"stops":[{{"name":"Rome"}}],"far":false}}}}'"#,
-        fail("no map")
-    );
-    role(&place, "router", ("none", "json"), &router);
-    role(&place, "host", ("item", "text"), &fail("no bed"));
-    let anew = |because| place.run(["job", "invalidate", "trip", "route", "--because", because]);
-    let runs = [
-        place.run(["run", "job.toml"]),
-        anew("it is gone"),
-        anew("it is back"),
-    ];
-    for (run, reason) in runs.into_iter().zip(["no bed", "no map", "no bed"]) {
-        let told = run.refused(1, "AH0501");
-        assert!(told.contains(reason), "{told}");
+            fail("no map")
+        );
+        role(&place, "router", ("none", "json"), &router);
+        role(&place, "host", ("item", "text"), &fail("no bed"));
+        let told = place.run(["run", "job.toml"]).refused(1, "AH0501");
+        assert!(told.contains("no bed"), "{told}");
+        for (because, reason) in changes {
+            let anew = place.run(["job", "invalidate", "trip", "route", "--because", because]);
+            let told = anew.refused(1, "AH0501");
+            assert!(told.contains(reason), "{changes:?}: {told}");
+        }
     }
 }
 

@@ -136,8 +136,9 @@ fn an_overload_is_told_to_those_who_make_it_and_costs_others_little() {
     });
 
     // Other tests share the machine but in a long run. So the quickest tenth of the answers counts, and the middle of the jobs.
+    // What is taken in is all that the daemon can do: a long run asks for more than a hundred times that.
     let shared = ([10, 50], 8, 0);
-    let ([told, done], factor, overload) = endurance([shared, shared, ([99, 99], 2, 1)]);
+    let ([told, done], factor, overload) = endurance([shared, shared, ([99, 99], 2, 100)]);
     let (health, jobs, busy) = (within(told, health), busy.len(), within(done, busy));
     let Asked { begun, refused } = asked;
     eprintln!(
