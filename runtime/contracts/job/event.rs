@@ -325,6 +325,13 @@ pub enum JobEvent {
         /// What the agents of the job call that work.
         name: String,
     },
+    /// A worker begins with a model of its list that no receipt names: its job uses no knowledge, or that has not answered.
+    ModelChosen {
+        /// The task.
+        task_id: TaskId,
+        /// The model.
+        model: ModelName,
+    },
 }
 
 /// Why a larger model takes a task over.
@@ -395,6 +402,7 @@ impl JobEvent {
             Self::StepLost { .. } => "step_lost",
             Self::StepAsked { .. } => "step_asked",
             Self::WorkClaimed { .. } => "work_claimed",
+            Self::ModelChosen { .. } => "model_chosen",
         }
     }
 

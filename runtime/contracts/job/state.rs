@@ -512,10 +512,11 @@ impl JobState {
                 }
                 Some(position)
             }
+            JobEvent::ModelChosen { task_id, model } => {
+                self.change_task(*task_id, |task| task.model = Some(Box::new(model.clone())))
+            }
             JobEvent::TaskDegraded { task_id, level } => {
-                let position = self.tasks.position(task_id)?;
-                self.tasks[position].level = *level;
-                Some(position)
+                self.change_task(*task_id, |task| task.level = *level)
             }
             JobEvent::QuestionAsked { .. } | JobEvent::QuestionAnswered { .. } => {
                 let task_id = self.questions.apply(event)?;
@@ -588,6 +589,12 @@ impl JobState {
         if let Some(model) = &receipt.model {
             task.model = Some(Box::new(model.clone()));
         }
+        Some(position)
+    }
+
+    fn change_task(&mut self, task_id: TaskId, change: impl FnOnce(&mut TaskState)) -> Option<usize> {
+        let position = self.tasks.position(&task_id)?;
+        change(&mut self.tasks[position]);
         Some(position)
     }
 

@@ -249,6 +249,10 @@ pub fn events() -> Vec<JobEvent> {
         task_id: reader(0),
         name: "the cellar".to_owned(),
     });
+    events.push(JobEvent::ModelChosen {
+        task_id: reader(0),
+        model: "local/small".parse().expect("a model's name"),
+    });
     events
 }
 

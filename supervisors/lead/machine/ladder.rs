@@ -58,6 +58,29 @@ impl Ladder<'_> {
         true
     }
 
+    /// Puts on record with which model of its list a worker begins, where no receipt says so. Else only the work that this model
+    /// was refused would count for it.
+    pub(super) fn note_model(&mut self, worker: AgentKey) {
+        if let Some(model) = self.unrecorded_model(worker).cloned() {
+            let task_id = worker.task_id;
+            self.record.emit(JobEvent::ModelChosen { task_id, model });
+        }
+    }
+
+    fn unrecorded_model(&self, worker: AgentKey) -> Option<&ModelName> {
+        let job = &self.record.job;
+        let (spec, task) = (job.spec.as_ref()?, job.tasks.get(&worker.task_id)?);
+        if worker.kind != AgentKind::Worker || routed(job, worker).is_some() {
+            return None;
+        }
+        let role = self.roles.get(author_of(job, worker.task_id)?)?;
+        // The job's list is for roles that ask a model; of a program that is known only where it names models itself.
+        let has_list =
+            (role.is_model() || !role.spec.models.is_empty()) && spec.models_of(Some(&role.spec)).len() > 1;
+        let model = usual_model(spec, Some(&role.spec), task.level);
+        (has_list && task.model.as_deref() != Some(model)).then_some(model)
+    }
+
     /// Whether a worker gets no further step, because the last ones of its task are for the next model of the list.
     pub(super) fn keeps_steps(&self, from: AgentKey) -> bool {
         let job = &self.record.job;

@@ -306,6 +306,7 @@ impl<B: Bugs> Lead<B> {
             self.recall(key);
             return;
         }
+        self.ladder().note_model(key);
         self.record.emit(JobEvent::TaskStarted { task_id, attempt });
         self.start_agent(key);
     }

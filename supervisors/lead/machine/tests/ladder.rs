@@ -54,6 +54,23 @@ fn a_larger_model_takes_over_where_checks_have_refused_the_work_in_all_rounds() 
     assert_eq!(count(&world, "task_failed"), 0);
 }
 
+/// `job show` and the metrics left these tasks out, and said of the first model that none of its work was accepted.
+#[test]
+fn work_that_is_accepted_counts_for_its_model_also_where_nothing_was_routed() {
+    let changes: [fn(&mut World); 3] = [
+        |world| world.spec.knowledge.used = false,
+        |world| world.knows = false,
+        |world| world.level = Level::SmallModels,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut world = world(1, 0);
+        change(&mut world);
+        let lead = world.run();
+        let expected = [("a/small".to_owned(), TierOutcome::Accepted)];
+        assert_eq!(tiers(&lead.job().tasks[&reader(0)]), expected, "change {number}");
+    }
+}
+
 #[test]
 fn a_task_fails_with_the_last_model_of_its_list() {
     let mut world = world(1, MODELS.len());
