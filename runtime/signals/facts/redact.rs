@@ -90,6 +90,19 @@ pub fn unfit(signal: &Signal) -> Option<String> {
 
 /// The text without secrets and identifiers; what was there is named in brackets.
 pub fn redact(text: &str) -> String {
+    let mut text = text.to_owned();
+    // The mark of a secret reads like the name of one, so what follows it goes in a further pass. Each pass takes a word out.
+    for _ in 0..=text.len() {
+        let next = redacted_once(&text);
+        if next == text {
+            break;
+        }
+        text = next;
+    }
+    text
+}
+
+fn redacted_once(text: &str) -> String {
     let text = without_key_blocks(text);
     let mut out = String::with_capacity(text.len());
     let mut is_secret_next = false;

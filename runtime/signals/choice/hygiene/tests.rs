@@ -297,6 +297,20 @@ fn signals_stand_as_lines_and_withheld_ones_do_not() {
     );
 }
 
+/// The text that a refusal offered in the place of a signal was refused in its turn.
+#[test]
+fn what_follows_a_redacted_secret_is_settled_at_once() {
+    for words in [
+        "aAa0=+/A/=a+aA+a//aa=_0A _0a/",
+        "sk-abcdefghijklmnop=on",
+        "Use ghp_abcdefghijklmnop: v1.2 or v2.0",
+    ] {
+        let once = redact(words);
+        assert!(once.contains("[secret]"), "{once}");
+        assert_eq!(redact(&once), once);
+    }
+}
+
 proptest! {
     #[test]
     fn no_line_leaves_its_fence(words in "[<>`~ \\n\u{85}\u{2028}\u{0}a-]{0,40}|.{0,40}") {
