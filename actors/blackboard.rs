@@ -4,6 +4,7 @@
 //! Invariants: see [`board::Board`]; a version is shown once the lead has journaled it, and never before.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anthill_contracts::id::ArtifactId;
@@ -23,7 +24,7 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// Wait before the next blackboard is asked, where the last one is gone.
 const RESTART_LOOK: Duration = Duration::from_millis(5);
 
-/// How many blackboards may die of one question.
+/// How many blackboards may die of one question. Those that die before they come to it do not count.
 const DEATHS_MAX: u32 = 3;
 
 /// Most messages that may wait: a question of each agent, and what the lead has recorded since.
@@ -97,19 +98,25 @@ impl BlackboardHandle {
     /// one effect.
     async fn ask<R: Send + 'static>(
         &self,
-        build: impl Fn(RpcReplyPort<R>) -> BlackboardMessage,
+        build: impl Fn(Reply<R>) -> BlackboardMessage,
     ) -> Result<R, MailError> {
         let answered = async {
             let mut deaths = 0;
             loop {
                 let (tx, rx) = oneshot();
+                let is_taken = Arc::<AtomicBool>::default();
+                let reply = Reply {
+                    port: tx.into(),
+                    is_taken: Arc::clone(&is_taken),
+                };
                 let sent = self
                     .current
                     .get()
-                    .and_then(|mailbox| mailbox.try_send(build(tx.into())));
+                    .and_then(|mailbox| mailbox.try_send(build(reply)));
                 match sent {
                     Ok(()) => match rx.await {
                         Ok(answer) => return Ok(answer),
+                        Err(_) if !is_taken.load(Ordering::SeqCst) => {}
                         Err(_) if deaths + 1 == DEATHS_MAX => return Err(MailError::Closed),
                         Err(_) => deaths += 1,
                     },
@@ -125,19 +132,33 @@ impl BlackboardHandle {
     }
 }
 
+/// The way back to who has asked.
+struct Reply<R> {
+    port: RpcReplyPort<R>,
+    is_taken: Arc<AtomicBool>,
+}
+
+impl<R> Reply<R> {
+    /// The blackboard begins to work on the question: if it dies now, that may be why.
+    fn take(self) -> RpcReplyPort<R> {
+        self.is_taken.store(true, Ordering::SeqCst);
+        self.port
+    }
+}
+
 /// The protocol.
 enum BlackboardMessage {
     /// Posts a version.
     Post {
         version: Arc<ArtifactVersion>,
-        reply: RpcReplyPort<Result<Arc<ArtifactVersion>, PostError>>,
+        reply: Reply<Result<Arc<ArtifactVersion>, PostError>>,
     },
     /// The journal has a version.
     Record { version: Arc<ArtifactVersion> },
     /// Asks for the versions of an artifact.
     History {
         artifact_id: ArtifactId,
-        reply: RpcReplyPort<Vec<Arc<ArtifactVersion>>>,
+        reply: Reply<Vec<Arc<ArtifactVersion>>>,
     },
 }
 
@@ -165,9 +186,13 @@ impl Actor for Blackboard {
         for (message, _permit) in mail.open() {
             match message {
                 // A writer that is gone by now will post again under the same key, a reader will read again.
-                BlackboardMessage::Post { version, reply } => drop(reply.send(board.post(&version))),
+                BlackboardMessage::Post { version, reply } => {
+                    let port = reply.take();
+                    drop(port.send(board.post(&version)));
+                }
                 BlackboardMessage::History { artifact_id, reply } => {
-                    drop(reply.send(board.history(artifact_id).to_vec()));
+                    let port = reply.take();
+                    drop(port.send(board.history(artifact_id).to_vec()));
                 }
                 // What does not follow what is known here shows that something is missing: the next board begins anew.
                 BlackboardMessage::Record { version } => {

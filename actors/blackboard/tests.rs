@@ -73,10 +73,13 @@ async fn a_question_that_blackboards_die_of_is_given_up() {
     let opened = handle.open(vec![Arc::clone(&first)], parent.get_cell()).await;
     opened.expect("it starts");
     let cases = [
-        (DEATHS_MAX - 1, Ok(vec![Arc::clone(&first)])),
-        (DEATHS_MAX, Err(MailError::Closed)),
+        (DEATHS_MAX - 1, true, Ok(vec![Arc::clone(&first)])),
+        (DEATHS_MAX, true, Err(MailError::Closed)),
+        // It has only waited behind what they died of.
+        (DEATHS_MAX, false, Ok(vec![Arc::clone(&first)])),
+        (5 * DEATHS_MAX, false, Ok(vec![Arc::clone(&first)])),
     ];
-    for (deaths, expected) in cases {
+    for (deaths, is_taken, expected) in cases {
         let asked = Cell::new(0);
         let answer = handle.ask(|reply| {
             asked.set(asked.get() + 1);
@@ -85,7 +88,7 @@ async fn a_question_that_blackboards_die_of_is_given_up() {
                 return BlackboardMessage::History { artifact_id, reply };
             }
             // To who asks, a reply that is dropped is a death.
-            drop(reply);
+            drop(is_taken.then(move || reply.take()));
             let version = Arc::clone(&first);
             BlackboardMessage::Record { version }
         });
