@@ -74,6 +74,9 @@ pub struct Reservation {
 pub enum AgentEvent {
     /// It wants to take a step that costs at most this much.
     Reserve(Reservation),
+    /// The same for a step that only reads the job's documents within this process. It has no effect and no price, so it may be
+    /// granted before its reservation is durable.
+    ReserveRead(Reservation),
     /// Its request for this step is about to go out to the model. It waits until that is on record.
     Asks(StepId),
     /// In this step it claims the work of this name, and waits for the answer.
@@ -148,7 +151,11 @@ impl AgentEvent {
     /// Whether the agent says nothing after this, and stops.
     pub const fn is_final(&self) -> bool {
         match self {
-            Self::Reserve(_) | Self::Asks(_) | Self::Claims(..) | Self::StepTaken { .. } => false,
+            Self::Reserve(_)
+            | Self::ReserveRead(_)
+            | Self::Asks(_)
+            | Self::Claims(..)
+            | Self::StepTaken { .. } => false,
             Self::Posted { .. }
             | Self::Reviewed { .. }
             | Self::Merged(_)

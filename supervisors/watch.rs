@@ -6,8 +6,10 @@
 //! a run of one agent has dozens.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -19,6 +21,7 @@ use futures::future::Either;
 use pages::{CommonPages, Pages};
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, watch};
+use tokio::time::Sleep;
 
 pub use anthill_contracts::job::run::{JobEnd, JobUpdate};
 
@@ -26,6 +29,9 @@ mod pages;
 
 /// Pieces of answers that may wait for a slow watcher.
 const LIVE_MAX: usize = 256;
+
+/// Least time between two reads of a paced watcher.
+const PACE: Duration = Duration::from_millis(25);
 
 /// How far a job is.
 #[derive(Debug, Clone, Default)]
@@ -145,6 +151,11 @@ pub struct JobWatch {
     next_seq: u64,
     read: VecDeque<Arc<SharedFrame>>,
     over: bool,
+    is_paced: bool,
+    /// Ends when a paced watcher may read again.
+    pause: Option<Pin<Box<Sleep>>>,
+    /// The piece of an answer that ended the pause.
+    piece: Option<(TaskId, ModelDelta)>,
 }
 
 impl JobWatch {
@@ -165,7 +176,18 @@ impl JobWatch {
             next_seq: from_seq.max(1),
             read: VecDeque::new(),
             over: false,
+            is_paced: false,
+            pause: None,
+            piece: None,
         }
+    }
+
+    /// Reads frames at most once per 25 ms, because each batch costs a wake-up and a write on both sides of a connection. The
+    /// first frame after a quiet time, pieces of answers and the end of the run are not delayed.
+    #[must_use]
+    pub const fn paced(mut self) -> Self {
+        self.is_paced = true;
+        self
     }
 
     /// Leaves out every frame before this one.
@@ -180,17 +202,25 @@ impl JobWatch {
                 self.next_seq = frame.seq + 1;
                 return Ok(Some(JobUpdate::Events(frame)));
             }
+            if let Some((task_id, delta)) = self.piece.take() {
+                return Ok(Some(JobUpdate::Live { task_id, delta }));
+            }
             if self.over {
                 return Ok(None);
             }
             let progress = self.progress.borrow_and_update().clone();
             if self.next_seq <= progress.seq {
+                self.keep_pace().await;
                 let pages = self.pages.get_or_insert_with(|| self.common.join());
                 pages.turn().await;
                 self.read = pages.read(&*self.store, (self.job_id, self.next_seq)).await?;
                 if self.read.is_empty() {
                     // It has ended, and was removed before this watcher came to its end.
                     return Err(StoreError::NoJob { job_id: self.job_id });
+                }
+                // One that is catching up does not wait.
+                if self.is_paced && self.next_seq + self.read.len() as u64 > self.progress.borrow().seq {
+                    self.pause = Some(Box::pin(tokio::time::sleep(PACE)));
                 }
                 continue;
             }
@@ -213,6 +243,17 @@ impl JobWatch {
     pub async fn into_end(mut self) -> JobEnd {
         drop(self.live);
         end_of(&self.progress, &mut self.ending).await
+    }
+
+    async fn keep_pace(&mut self) {
+        if let Some(pause) = self.pause.take() {
+            tokio::select! {
+                biased;
+                piece = self.live.recv() => self.piece = piece.ok(),
+                () = pause => {}
+                _ = end_of(&self.progress, &mut self.ending) => {}
+            }
+        }
     }
 
     /// Waits until there is more to read, or for a piece of an answer.

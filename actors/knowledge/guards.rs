@@ -251,7 +251,7 @@ impl GuardDesk {
             .copied()
             .chain(base.tenant_numbers())
             // A job that is resumed asks for nothing again, and calls tools all the same.
-            .chain(base.replica().signals().map(|signal| signal.author.tenant));
+            .chain(base.replica().origins().map(|origin| origin.tenant));
         let tenants = first_tenants(known);
         drop(callers);
         for tenant in tenants {

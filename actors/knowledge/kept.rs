@@ -1,5 +1,6 @@
 //! How the knowledge lies in its store: facts as rows, one more for each that another node has signed, one for the node
-//! itself, one for each guard that has blocked and one for each embedding, receipts and their ends as bytes.
+//! itself, one for each guard that has blocked, one for each embedding, each job's snapshot and each record of the undo log,
+//! receipts and their ends as bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +14,13 @@ use anthill_contracts::ports::knowledge::{
 };
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
-use anthill_signals::base::KnowledgeBase;
+use anthill_signals::base::{KnowledgeBase, Snapshot};
 use anthill_signals::choice::guard::Breaker;
 use anthill_signals::facts::codec;
 use anthill_signals::facts::codec::bytes::ByteReader;
 use anthill_signals::facts::exchange::Exchange;
 use anthill_signals::facts::fact::{Fact, Stream};
-use anthill_signals::facts::replica::{Proof, Versions};
+use anthill_signals::facts::replica::{Earlier, Proof, RecordKey, Versions};
 use anthill_signals::facts::short::FullNumbers;
 use serde::{Deserialize, Serialize};
 
@@ -34,10 +35,16 @@ const BREAKER_KEY: &[u8] = &[0xff, b'b'];
 /// How the keys of rows of embeddings begin.
 const VECTOR_KEY: &[u8] = &[0xff, b'v'];
 
-/// How the keys of rows begin that say what is held for a job.
-const HELD_KEY: &[u8] = &[0xff, b'h'];
+/// Key prefix of a job's snapshot; the job's ID follows.
+const SNAPSHOT_KEY: &[u8] = &[0xff, b'j'];
 
-/// How the keys of rows of copies of the knowledge begin.
+/// Key prefix of a record of the undo log; the encoded [`RecordKey`] follows.
+const RECORD_KEY: &[u8] = &[0xff, b'u'];
+
+/// Key prefix of a [`CopyReader`] in format 1; the job's ID follows.
+const READER_KEY: &[u8] = &[0xff, b'h'];
+
+/// Key prefix of a full copy of the knowledge in format 1.
 const COPY_KEY: &[u8] = &[0xff, b'k'];
 
 /// How the keys of rows begin that vouch for facts; the rest is the key of the fact's own row.
@@ -84,7 +91,10 @@ impl NodeRow {
 
 /// The number of the node whose knowledge this is; nothing where it has none yet.
 pub async fn node_number(store: &dyn KnowledgeStore) -> Result<Option<u64>, KnowledgeError> {
-    Ok(Kept::load(store).await?.node.map(|node| node.node))
+    let mut rows = store.load_facts().await?;
+    rows.retain(|row| row.key == NODE_KEY);
+    rows.iter().try_for_each(check_not_newer)?;
+    Ok(Kept::read(&rows).node.map(|node| node.node))
 }
 
 /// The same, durably: knowledge without a number is given the one that was drawn.
@@ -136,10 +146,7 @@ pub(super) struct Kept {
     pub(super) keys: BTreeSet<Vec<u8>>,
     /// Embeddings of signals, by the keys of their rows.
     pub(super) vectors: BTreeMap<Vec<u8>, Vec<i8>>,
-    /// What is held for jobs.
-    pub(super) held: BTreeMap<JobId, Held>,
-    /// Copies of the knowledge that jobs read, compressed, by their hash.
-    pub(super) copies: BTreeMap<Digest, Vec<u8>>,
+    pub(super) cuts: StoredCuts,
     /// What vouches for facts, by the keys of their rows.
     pub(super) proofs: BTreeMap<Vec<u8>, Proof>,
     /// Rows that could not be read.
@@ -148,9 +155,44 @@ pub(super) struct Kept {
     pub(super) newer: usize,
 }
 
-/// What is held for a job.
+/// The stored snapshots of jobs.
+#[derive(Debug, Default)]
+pub(super) struct StoredCuts {
+    pub(super) snapshots: BTreeMap<JobId, Snapshot>,
+    pub(super) records: Vec<(RecordKey, Earlier)>,
+    /// Format 1: the jobs that read a copy.
+    pub(super) copy_readers: BTreeMap<JobId, CopyReader>,
+    /// Format 1: the compressed copies, by their hash.
+    pub(super) copies: BTreeMap<Digest, Vec<u8>>,
+    /// Keys of the rows of format 1.
+    pub(super) obsolete_keys: Vec<Vec<u8>>,
+}
+
+impl StoredCuts {
+    /// Reads a row if it belongs to the snapshots.
+    fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
+        let job = |rest: &[u8]| match rest.try_into() {
+            Ok(id) => Ok(JobId::from_bytes(id)),
+            Err(_) => Err(format!("invalid key of {} bytes", key.len())),
+        };
+        let (prefix, rest) = key.split_at(key.len().min(2));
+        if [READER_KEY, COPY_KEY].contains(&prefix) {
+            self.obsolete_keys.push(key.to_vec());
+        }
+        match prefix {
+            SNAPSHOT_KEY => drop(self.snapshots.insert(job(rest)?, decode(value)?)),
+            RECORD_KEY => self.records.push((decode(rest)?, decode(value)?)),
+            READER_KEY => drop(self.copy_readers.insert(job(rest)?, decode(value)?)),
+            COPY_KEY => drop(self.copies.insert(Digest::of(value), value.to_vec())),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+/// A job's snapshot in format 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Held {
+pub(super) struct CopyReader {
     /// As the job's journal names it.
     pub(super) cut: Cut,
     /// The copy that it reads.
@@ -190,9 +232,7 @@ impl Kept {
         let breakers = std::mem::take(&mut self.breakers).into_iter();
         let completed = breakers.map(|((tenant, signal), breaker)| ((numbers.of(tenant), signal), breaker));
         self.breakers = completed.collect();
-        let held = std::mem::take(&mut self.held).into_keys().map(held_key);
-        let copies = std::mem::take(&mut self.copies).into_keys().map(copy_key);
-        self.keys.extend(held.chain(copies));
+        self.cuts.copy_readers.clear();
     }
 
     /// Reads rows; what cannot be read is told and left out.
@@ -229,16 +269,8 @@ impl Kept {
                 }
                 continue;
             }
-            if row.key.starts_with(HELD_KEY) {
-                match held(&row.key, value) {
-                    Ok((job_id, held)) => drop(kept.held.insert(job_id, held)),
-                    Err(error) => kept.tell(&row.key, &error),
-                }
-                continue;
-            }
-            if row.key.starts_with(COPY_KEY) {
-                // One whose hash is another one is not found by the jobs that read it.
-                kept.copies.insert(Digest::of(value), value.to_vec());
+            let is_cut = kept.cuts.read(&row.key, value);
+            if is_cut.inspect_err(|error| kept.tell(&row.key, error)) != Ok(false) {
                 continue;
             }
             if let Some(key) = row.key.strip_prefix(PROOF_KEY) {
@@ -275,7 +307,7 @@ fn check_not_newer(row: &FactRow) -> Result<(), KnowledgeError> {
     let error = match row.key.as_slice() {
         NODE_KEY => stored::decode::<NodeRow>(what, value).err(),
         key if key.starts_with(BREAKER_KEY) => stored::decode::<BreakerRow>(what, value).err(),
-        key if key.starts_with(HELD_KEY) => stored::decode::<Held>(what, value).err(),
+        key if key.starts_with(SNAPSHOT_KEY) => stored::decode::<Snapshot>(what, value).err(),
         _ => None,
     };
     match error {
@@ -348,27 +380,24 @@ pub(super) fn restore_proofs(
     proofs.into_keys()
 }
 
-/// The row that says what is held for a job.
-pub(super) fn held_row(job_id: JobId, held: &Held) -> (Vec<u8>, Vec<u8>) {
-    (held_key(job_id), encode(held))
+/// Returns the row of a job's snapshot.
+pub(super) fn snapshot_row(job_id: JobId, snapshot: &Snapshot) -> (Vec<u8>, Vec<u8>) {
+    (snapshot_key(job_id), encode(snapshot))
 }
 
-/// The key of that row.
-pub(super) fn held_key(job_id: JobId) -> Vec<u8> {
-    [HELD_KEY, job_id.as_bytes()].concat()
+/// Returns the key of that row.
+pub(super) fn snapshot_key(job_id: JobId) -> Vec<u8> {
+    [SNAPSHOT_KEY, job_id.as_bytes()].concat()
 }
 
-fn held(key: &[u8], value: &[u8]) -> Result<(JobId, Held), String> {
-    let job = key.strip_prefix(HELD_KEY).unwrap_or_default();
-    let job: [u8; 16] = job
-        .try_into()
-        .map_err(|_| format!("invalid key of {} bytes", key.len()))?;
-    Ok((JobId::from_bytes(job), decode(value)?))
+/// Returns the row key of a record of the undo log.
+pub(super) fn record_key(key: RecordKey) -> Vec<u8> {
+    [RECORD_KEY, &encode(&key)].concat()
 }
 
-/// The key of the row of a copy.
-pub(super) fn copy_key(copy: Digest) -> Vec<u8> {
-    [COPY_KEY, copy.as_bytes()].concat()
+/// Returns the value of that row.
+pub(super) fn record_value(earlier: &Earlier) -> Vec<u8> {
+    encode(earlier)
 }
 
 /// The key of the row of an embedding, by who made it and of what.

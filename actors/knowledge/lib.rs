@@ -4,27 +4,26 @@
 //! Invariants: a receipt is kept before it is answered; a conclusion is acknowledged when its facts are durable, and
 //! counts once; after a failed write nothing is acknowledged any more.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, SignalId, TenantId};
+use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::report::Rating;
-use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Receipt, Visibility};
+use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Receipt, SignalBody, Visibility};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
 use anthill_gossip::{Outgoing, Pending};
 use anthill_otp::mailbox::{Mail, MailPermit};
 use anthill_signals::base::{
-    Contributed, Contribution, KnowledgeBase, Opening, Received, Refusal, Revocation, Revoked,
+    Contributed, Contribution, KnowledgeBase, Opening, Received, Refusal, Revocation, Revoked, Snapshot,
 };
+use anthill_signals::choice::guard::Breaker;
 use anthill_signals::choice::retrieval::Vector;
 use anthill_signals::facts::codec;
 use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::replica::Versions;
-use cuts::Cuts;
 use exchange::{Exchange, Fleet, Word};
 use kept::{Kept, NodeRow};
 use ledger::Ledger;
@@ -101,6 +100,17 @@ enum KnowledgeMessage {
         facts: Vec<Fact>,
         reply: Reply<Received>,
     },
+    /// Copies the knowledge for a report, with the index for queries of a scope.
+    Report {
+        scope: Option<ScopePath>,
+        reply: Reply<KnowledgeReport>,
+    },
+    /// Filters signals down to those that a tenant may read.
+    Readable {
+        signals: Vec<SignalId>,
+        tenant: u128,
+        reply: Reply<Vec<SignalId>>,
+    },
     /// Something of the exchange with other nodes.
     Exchange { word: Word },
     /// Own mail: the node has come to a fleet.
@@ -108,17 +118,6 @@ enum KnowledgeMessage {
     /// Own mail: what the store holds of a receipt.
     ReceiptFound {
         found: Result<Option<ReceiptRow>, KnowledgeError>,
-        question: Question,
-        permit: MailPermit,
-    },
-    /// Own mail: a copy of the knowledge was made for the jobs that wait for it.
-    CopyMade {
-        made: Result<Box<cuts::Copy>, KnowledgeError>,
-    },
-    /// Own mail: a copy was opened for a question.
-    CopyOpened {
-        copy: Digest,
-        opened: Result<Box<KnowledgeBase>, KnowledgeError>,
         question: Question,
         permit: MailPermit,
     },
@@ -145,11 +144,16 @@ struct KnowledgeState {
     node: u64,
     inc: u32,
     ledger: Ledger,
-    /// Keys of the facts in the store, the batch that gathers included.
-    keys: BTreeSet<Vec<u8>>,
+    /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal, not at startup, so that one
+    /// start with a wrong clock loses nothing.
+    unloaded: BTreeSet<Vec<u8>>,
+    /// The breakers as they are stored, by tenant and guard.
+    breakers: BTreeMap<(u128, SignalId), Breaker>,
+    /// Rows that could not be read at startup.
+    damaged: usize,
     recent: Recent,
-    /// What jobs under way read.
-    cuts: Cuts,
+    /// The snapshots of running jobs.
+    cuts: BTreeMap<JobId, Snapshot>,
     /// After a failed write the memory is ahead of the store, so nothing more is told or taken in.
     failed: Option<KnowledgeError>,
     ticks: u64,
@@ -163,8 +167,6 @@ struct KnowledgeState {
     outgoing: Outgoing,
     /// How far streams had come when that was kept last.
     versions_kept: Versions,
-    /// Whether the store may hold facts that a tombstone of another node covers.
-    is_covered: bool,
     tasks: JoinSet<()>,
 }
 
@@ -178,7 +180,8 @@ impl Actor for KnowledgeActor {
         myself: ActorRef<Self::Msg>,
         (arguments, fleet): (KnowledgeArguments, Fleet),
     ) -> Result<KnowledgeState, ActorProcessingErr> {
-        let kept = Kept::load(&*arguments.store).await?;
+        let mut kept = Kept::load(&*arguments.store).await?;
+        let cuts = std::mem::take(&mut kept.cuts);
         let is_old = kept.is_old || kept.is_moved;
         let mut state = KnowledgeState::open((arguments, fleet), myself, kept);
         state.keep_node();
@@ -186,6 +189,7 @@ impl Actor for KnowledgeActor {
             state.keep_everything();
         }
         state.take_kept_vectors();
+        state.restore_cuts(cuts);
         state.flush();
         state.begin_ticking();
         state.begin_exchange();
@@ -223,12 +227,11 @@ impl KnowledgeState {
             facts,
             breakers,
             vectors,
-            held,
-            copies,
-            keys,
+            cuts: _,
+            mut keys,
             proofs,
             is_old,
-            is_moved: _,
+            is_moved,
             damaged,
             newer,
         } = kept;
@@ -240,7 +243,7 @@ impl KnowledgeState {
             }
         }
         if let Some(desk) = &arguments.guards {
-            desk.restore(breakers);
+            desk.restore(breakers.clone());
         }
         let node = node.unwrap_or_else(|| NodeRow::new(arguments.node, now));
         let opening = Opening {
@@ -260,6 +263,16 @@ impl KnowledgeState {
         }
         tracing::info!(facts = keys.len(), damaged, newer, "knowledge store opened");
         metrics::knowledge_damaged(damaged);
+        base.take_removed();
+        let entries = base.replica().entries().into_iter();
+        let loaded = entries.filter(|entry| entry.origin() != Origin::BUILTIN).count();
+        if is_old || is_moved || loaded != keys.len() {
+            for fact in base.facts() {
+                keys.remove(&codec::key(&fact));
+            }
+        } else {
+            keys.clear();
+        }
         Self {
             base,
             arguments,
@@ -267,9 +280,11 @@ impl KnowledgeState {
             node: node.node,
             inc: node.inc,
             ledger,
-            keys,
+            unloaded: keys,
+            breakers,
+            damaged,
             recent: Recent::default(),
-            cuts: Cuts::with(held, copies),
+            cuts: BTreeMap::new(),
             failed: None,
             ticks: 0,
             next_look: 0,
@@ -278,8 +293,6 @@ impl KnowledgeState {
             exchange: None,
             outgoing: Outgoing::default(),
             versions_kept: Versions::new(),
-            // A process that has died may have left some.
-            is_covered: true,
             tasks: JoinSet::new(),
         }
     }
@@ -293,13 +306,24 @@ impl KnowledgeState {
             KnowledgeMessage::Decide { question } => self.ask(question, permit),
             KnowledgeMessage::Cut { job_id, reply } => self.on_cut(job_id, reply, permit),
             KnowledgeMessage::Release { job_id } => self.on_release(job_id),
-            KnowledgeMessage::CopyMade { made } => self.on_copy_made(made),
-            KnowledgeMessage::CopyOpened {
-                copy,
-                opened,
-                question,
-                permit,
-            } => self.on_copy_opened(copy, opened, question, permit),
+            KnowledgeMessage::Report { scope, reply } => {
+                let report = KnowledgeReport {
+                    base: self.base.for_reading(scope.as_ref()),
+                    node: self.node,
+                    breakers: self.breakers.clone(),
+                    damaged: self.damaged,
+                };
+                // An export must not contain a fact that a crash could still lose.
+                self.answer_when_durable(report, reply, permit);
+            }
+            KnowledgeMessage::Readable {
+                mut signals,
+                tenant,
+                reply,
+            } => {
+                signals.retain(|signal| self.base.is_readable(*signal, tenant));
+                let _ = reply.send(Ok(signals));
+            }
             KnowledgeMessage::Contribute { contribution, reply } => {
                 self.on_contribute(&contribution, reply, permit);
             }
@@ -391,7 +415,7 @@ impl KnowledgeState {
             return;
         }
         match question {
-            Question::Recall { ask, vector, reply } => self.recall(ask, vector, reply, permit),
+            Question::Recall { ask, vector, reply } => self.recall(&ask, vector.as_ref(), reply, permit),
             Question::Conclude { conclusion, reply } => match self.conclude(*conclusion) {
                 Ok(()) => self.answer_when_durable((), reply, permit),
                 Err(error) => {
@@ -403,8 +427,8 @@ impl KnowledgeState {
 
     fn recall(
         &mut self,
-        ask: Box<RecallRequest>,
-        vector: Option<Vector>,
+        ask: &RecallRequest,
+        vector: Option<&Vector>,
         reply: Reply<Receipt>,
         permit: MailPermit,
     ) {
@@ -414,14 +438,16 @@ impl KnowledgeState {
             return;
         }
         let now = self.now();
-        let enlisted = self.base.enlist(&ask, now);
+        let enlisted = self.base.enlist(ask, now);
         self.keep(&enlisted);
         self.ensure_tenant(&ask.tenant);
-        if let Some(cut) = ask.cut {
-            self.recall_at_cut((ask, cut), vector, reply, permit);
-            return;
-        }
-        let receipt = self.base.recall_with(&ask, vector.as_ref(), now);
+        let receipt = match (ask.cut, self.cuts.get(&ask.job_id)) {
+            (None, _) => self.base.recall_with(ask, vector, now),
+            (Some(cut), Some(snapshot)) if snapshot.cut == cut => {
+                self.base.recall_at(snapshot, ask, vector, now)
+            }
+            (Some(_), _) => return drop(reply.send(Err(KnowledgeError::CutGone))),
+        };
         self.issue(&receipt);
         self.answer_when_durable(receipt, reply, permit);
     }
@@ -482,7 +508,7 @@ impl KnowledgeState {
         let Some(embedder) = self.arguments.embedder.clone() else {
             return;
         };
-        let wanted = self.embedding.wanted(&self.base);
+        let wanted = self.embedding.wanted(&mut self.base);
         if wanted.is_empty() {
             return;
         }
@@ -505,7 +531,6 @@ impl KnowledgeState {
             embedder: &*embedder,
         };
         if self.embedding.on_answer(place, signals, vectors) {
-            self.cuts.changed();
             self.embed_signals();
         }
     }
@@ -538,17 +563,13 @@ impl KnowledgeState {
             return;
         };
         let (news, messages) = exchange.on(word, &mut self.base, now);
-        self.enter(&news);
+        self.keep(&news);
         let messages = self.outgoing.pass(messages);
         if let Some(exchange) = &self.exchange {
             exchange.carry(messages);
         }
-        self.is_covered |= news.iter().any(is_tomb);
         if is_round {
-            // One look at all rows is enough for every tombstone that has come since the last round.
-            if std::mem::take(&mut self.is_covered) {
-                self.drop_rows();
-            }
+            self.drop_unloaded();
             self.await_round();
         }
     }
@@ -609,12 +630,13 @@ impl KnowledgeState {
             return;
         };
         for (of, breaker) in desk.changed() {
-            match breaker {
-                Some(breaker) => {
-                    let (key, value) = kept::breaker_row(of, &breaker);
-                    self.ledger.put(key, Some(value));
-                }
-                None => self.ledger.put(kept::breaker_key(of), None),
+            if let Some(breaker) = breaker {
+                let (key, value) = kept::breaker_row(of, &breaker);
+                self.ledger.put(key, Some(value));
+                self.breakers.insert(of, breaker);
+            } else {
+                self.ledger.put(kept::breaker_key(of), None);
+                self.breakers.remove(&of);
             }
         }
     }
@@ -647,38 +669,30 @@ impl KnowledgeState {
         }
     }
 
-    /// Enters facts into the batch that gathers, and removes what they cover.
-    fn keep(&mut self, facts: &[Fact]) {
-        self.enter(facts);
-        if facts.iter().any(is_tomb) {
-            self.drop_rows();
-        }
-    }
-
     /// Enters facts into the batch that gathers, with the count that they have used.
-    fn enter(&mut self, facts: &[Fact]) {
+    fn keep(&mut self, facts: &[Fact]) {
         if facts.is_empty() {
             return;
         }
-        self.cuts.changed();
         self.outgoing.note(facts, self.node);
         for fact in facts {
+            // A tombstone or a limit may have rejected or removed it.
+            if self.base.replica().fact(fact.entry()).is_none() {
+                continue;
+            }
             let (key, value) = codec::row(fact);
             let proof = self.base.replica().proof(fact).map(kept::proof_value);
             if proof.is_some() || fact.origin().node != self.node {
                 self.ledger.put(kept::proof_key(&key), proof);
             }
-            self.keys.insert(key.clone());
+            self.unloaded.remove(&key);
             self.ledger.put(key, Some(value));
         }
         self.keep_node();
         if facts.iter().any(|fact| matches!(fact, Fact::Signal { .. })) {
             self.embed_signals();
         }
-        if facts
-            .iter()
-            .any(|fact| matches!(fact, Fact::Signal { .. } | Fact::Tomb { .. }))
-        {
+        if facts.iter().any(may_change_guards) {
             self.publish_guards();
         }
     }
@@ -687,7 +701,7 @@ impl KnowledgeState {
     fn keep_everything(&mut self) {
         let facts = self.base.facts();
         self.keep(&facts);
-        self.drop_rows();
+        self.drop_unloaded();
         tracing::info!(facts = facts.len(), "migrated knowledge from an older version");
     }
 
@@ -701,12 +715,18 @@ impl KnowledgeState {
         self.ledger.put(key, Some(value));
     }
 
-    /// Removes the rows of facts that the base has dropped.
-    fn drop_rows(&mut self) {
-        let held: BTreeSet<Vec<u8>> = self.base.facts().iter().map(codec::key).collect();
-        let gone: Vec<Vec<u8>> = self.keys.difference(&held).cloned().collect();
-        for key in gone {
-            self.keys.remove(&key);
+    /// Deletes the rows of facts that the base has removed.
+    fn drop_removed(&mut self) {
+        let mut removed = self.base.take_removed();
+        removed.retain(|fact| self.base.replica().fact(fact.entry()).is_none());
+        if !removed.is_empty() {
+            self.unloaded.extend(removed.iter().map(codec::key));
+            self.drop_unloaded();
+        }
+    }
+
+    fn drop_unloaded(&mut self) {
+        for key in std::mem::take(&mut self.unloaded) {
             self.ledger.put(kept::proof_key(&key), None);
             self.ledger.put(key, None);
         }
@@ -726,6 +746,8 @@ impl KnowledgeState {
 
     /// Writes what has gathered, unless a batch is under way.
     fn flush(&mut self) {
+        self.drop_removed();
+        self.keep_history();
         let Some((batch, waiters)) = self.ledger.next() else {
             return;
         };
@@ -767,14 +789,10 @@ impl KnowledgeState {
         let now = self.now();
         let ticked = self.base.tick(now);
         self.keep(&ticked.facts);
-        if ticked.dropped > 0 {
-            self.cuts.changed();
-            self.drop_rows();
-        }
+        self.drop_overdue();
         if self.ticks.is_multiple_of(TICKS_PER_FORGETTING) {
             let before = Timestamp(now.saturating_sub(self.arguments.params.receipts_kept_ms));
             self.ledger.forget_before(before);
-            self.drop_overdue();
         }
         if self.ticks >= self.next_look {
             let clock = Arc::clone(&self.arguments.clock);
@@ -804,9 +822,12 @@ impl KnowledgeState {
     }
 }
 
-/// Whether a fact is a tombstone.
-const fn is_tomb(fact: &Fact) -> bool {
-    matches!(fact, Fact::Tomb { .. })
+/// Returns whether a fact may put a guard in force or revoke one.
+fn may_change_guards(fact: &Fact) -> bool {
+    match fact {
+        Fact::Signal { signal, .. } => matches!(signal.body, SignalBody::Action { .. }),
+        _ => matches!(fact, Fact::Tomb { .. }),
+    }
 }
 
 /// Ticks from a look at everything that took this long to the next one.

@@ -136,7 +136,7 @@ impl Embedding {
     }
 
     /// The signals whose embeddings are to be asked for next, with their texts; none while a batch is under way.
-    pub(super) fn wanted(&mut self, base: &KnowledgeBase) -> Vec<(SignalId, String)> {
+    pub(super) fn wanted(&mut self, base: &mut KnowledgeBase) -> Vec<(SignalId, String)> {
         if self.under_way.as_ref().is_some_and(|task| !task.is_finished()) {
             return Vec::new();
         }

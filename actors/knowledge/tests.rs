@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::signal::{
@@ -24,6 +25,7 @@ use ractor::ActorCell;
 
 use super::*;
 
+mod cost;
 mod older;
 mod routing;
 mod signed;

@@ -127,6 +127,26 @@ impl KnowledgeHandle {
         Ok(rows.iter().filter_map(|row| kept::receipt_of(row).ok()).collect())
     }
 
+    /// Returns a copy of the current knowledge for reports, with the index for queries of `scope`.
+    pub async fn report(&self, scope: Option<ScopePath>) -> Result<KnowledgeReport, KnowledgeError> {
+        self.call(|reply| KnowledgeMessage::Report { scope, reply }).await
+    }
+
+    /// Returns those of the signals that a tenant may read.
+    pub async fn readable(
+        &self,
+        signals: Vec<SignalId>,
+        tenant: &TenantId,
+    ) -> Result<Vec<SignalId>, KnowledgeError> {
+        let tenant = Origin::tenant_number(tenant);
+        self.call(|reply| KnowledgeMessage::Readable {
+            signals,
+            tenant,
+            reply,
+        })
+        .await
+    }
+
     /// Takes in a signal of a person or of another program; answers when it is durable.
     pub async fn contribute(&self, contribution: Contribution) -> Result<Contributed, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::Contribute {

@@ -5,14 +5,13 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use anthill_bundle::Contract;
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_bundle::written::hint;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, is_name};
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::bundle::{EVERY_TOOL, PARAMS};
+use anthill_contracts::job::bundle::EVERY_TOOL;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
 use anthill_contracts::ports::model::ToolChoice;
@@ -154,10 +153,13 @@ fn model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
 
 /// What the roles work on must have the form that the bundle wants.
 fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
-    let Some(schema) = roles.bundle().contracts.get(PARAMS) else {
+    let Some(contract) = roles.params() else {
         return Ok(());
     };
-    let params = spec.all_params();
+    let (schema, params) = (&contract.schema.schema, spec.all_params());
+    if params.is_empty() && is_all_optional(schema) {
+        return Ok(());
+    }
     let known = schema.get("properties").and_then(Value::as_object);
     if let Some(known) = known.filter(|_| schema.get("additionalProperties") == Some(&Value::Bool(false)))
         && let Some(unknown) = params.keys().find(|name| !known.contains_key(*name))
@@ -166,7 +168,6 @@ fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         let message = format!("unknown key `{unknown}` in `params`{}", hint(unknown, &known));
         return Err(UserError::new(&codes::SPEC_KEY, message));
     }
-    let contract = Contract::new(PARAMS, Arc::clone(schema)).map_err(refused)?;
     match contract.violations(&params.into()).first() {
         Some(flaw) => Err(refused(format!(
             "`params` does not match the bundle's schema: {}",
@@ -174,6 +175,12 @@ fn params(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
         ))),
         None => Ok(()),
     }
+}
+
+/// Whether a schema only lists optional fields. The empty object fits it then, which saves compiling it.
+fn is_all_optional(schema: &Value) -> bool {
+    let only_lists = |key: &String| ["type", "properties", "additionalProperties"].contains(&key.as_str());
+    schema["type"] == "object" && schema.as_object().is_some_and(|keys| keys.keys().all(only_lists))
 }
 
 /// A named plan must be there, and one for jobs that name none.

@@ -344,6 +344,7 @@ impl AgentState {
                 self.tell(Some(&answer))
             }
             Reaction::Reserve(step_id, action) => match self.worst_case(step_id, &action) {
+                Ok(wanted) if self.is_local_read(&action) => self.say(AgentEvent::ReserveRead(wanted)),
                 Ok(wanted) => self.say(AgentEvent::Reserve(wanted)),
                 Err(failure) => self.say_last(AgentEvent::Failed { failure }),
             },

@@ -315,6 +315,15 @@ impl AgentState {
         })
     }
 
+    /// Whether an action calls a built-in tool that only reads.
+    pub(super) fn is_local_read(&self, action: &Action) -> bool {
+        let Action::Run(call, _) = action else {
+            return false;
+        };
+        let own = self.arguments.ports.roles.own_tools();
+        !own.tools.contains_key(&call.tool) && self.cost_of_calling(&call.tool).search_steps > 0
+    }
+
     fn cost_of_calling(&self, tool: &str) -> Amount {
         let mut there = self.arguments.ports.tools.iter();
         let only_reads = there.any(|known| known.name == tool && known.effect == EffectClass::Read);

@@ -33,6 +33,7 @@ pub fn files() -> Files {
 pub fn bundle() -> Bundle {
     let known = Known {
         natives: natives().names(),
+        skips_checks: true,
         ..Known::default()
     };
     // A test sees that there is nothing wrong with it.

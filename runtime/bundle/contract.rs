@@ -1,7 +1,7 @@
 //! Contracts: the JSON Schemas that answers and outputs are held to.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::task::ReasonCode;
@@ -28,27 +28,50 @@ pub struct Contract {
     pub schema: AnswerSchema,
     /// The tokens that it takes in a prompt.
     pub tokens: u64,
-    validator: Validator,
+    rules: Arc<Rules>,
     /// Whether the field for lessons is no part of the work.
     has_lessons: bool,
 }
 
+/// A schema that is compiled on first use: most runs use few of their bundle's contracts.
+#[derive(Debug)]
+struct Rules {
+    schema: Arc<Value>,
+    compiled: OnceLock<Result<Validator, String>>,
+}
+
 impl Contract {
-    /// Takes a schema over; refuses what is none.
+    /// Compiles a schema, or says why it is invalid.
     pub fn new(name: &str, schema: Arc<Value>) -> Result<Self, String> {
-        let validator = jsonschema::validator_for(&schema).map_err(|error| {
-            let place = error.instance_path().to_string();
-            format!("{place}: {error}").trim_start_matches(": ").to_owned()
-        })?;
-        Ok(Self {
+        let contract = Self::lazy(name, schema);
+        contract.validator()?;
+        Ok(contract)
+    }
+
+    /// Takes a schema that was checked before, and compiles it on first use. No value fits an invalid one.
+    pub fn lazy(name: &str, schema: Arc<Value>) -> Self {
+        Self {
             tokens: usual_tokens(schema.to_string().len()),
+            rules: Arc::new(Rules {
+                schema: Arc::clone(&schema),
+                compiled: OnceLock::new(),
+            }),
             schema: AnswerSchema {
                 name: name.to_owned(),
                 schema,
             },
-            validator,
             has_lessons: false,
-        })
+        }
+    }
+
+    fn validator(&self) -> Result<&Validator, &str> {
+        let compiled = self.rules.compiled.get_or_init(|| {
+            jsonschema::validator_for(&self.rules.schema).map_err(|error| {
+                let place = error.instance_path().to_string();
+                format!("{place}: {error}").trim_start_matches(": ").to_owned()
+            })
+        });
+        compiled.as_ref().map_err(String::as_str)
     }
 
     /// The same for a model that is shown a narrower schema. Whatever it answers is held to the whole one.
@@ -67,17 +90,18 @@ impl Contract {
     /// The same for an answer that may hold lessons beside the work; nothing where it has no room for a further field.
     #[must_use]
     pub fn with_lessons(&self) -> Option<Self> {
+        static LESSONS_SCHEMA: OnceLock<Value> = OnceLock::new();
         let mut schema = Value::clone(&self.schema.schema);
         let fields = schema.get_mut("properties")?.as_object_mut()?;
         if fields.contains_key(LESSONS) {
             return None;
         }
-        let lessons = schema_of::<LessonsAnswer>();
+        let lessons = LESSONS_SCHEMA.get_or_init(schema_of::<LessonsAnswer>);
         fields.insert(LESSONS.to_owned(), lessons["properties"][LESSONS].clone());
-        let contract = Self::new(&self.schema.name, Arc::new(schema)).ok()?;
+        let contract = Self::lazy(&self.schema.name, Arc::new(schema));
         Some(Self {
             // A lesson out of form spoils no good answer, so the work alone is held to its contract.
-            validator: self.validator.clone(),
+            rules: Arc::clone(&self.rules),
             has_lessons: true,
             ..contract
         })
@@ -86,7 +110,8 @@ impl Contract {
     /// Takes away the fields that are null where they may not be. Servers that hold a model to a schema have it write every
     /// field, and null is how it says that there is nothing to say.
     pub fn drop_nulls(&self, value: &mut Value) {
-        let errors = self.validator.iter_errors(value);
+        let Ok(validator) = self.validator() else { return };
+        let errors = validator.iter_errors(value);
         let of_nulls = errors.filter_map(|error| refused_nulls(&error));
         let places: Vec<String> = of_nulls.flatten().collect();
         for place in places {
@@ -101,7 +126,8 @@ impl Contract {
 
     /// Whether a value fits.
     pub fn fits(&self, value: &Value) -> bool {
-        self.validator.is_valid(&self.work_of(value))
+        self.validator()
+            .is_ok_and(|validator| validator.is_valid(&self.work_of(value)))
     }
 
     /// The work in a value, whatever its form.
@@ -123,8 +149,16 @@ impl Contract {
 
     /// Why a value does not fit, each with its place; none where it does.
     pub fn violations(&self, value: &Value) -> Vec<Violation> {
+        let violation = |detail: String| Violation {
+            reason: ReasonCode::ContractViolation,
+            detail: detail.chars().take(VIOLATION_CHARS_MAX).collect(),
+        };
+        let validator = match self.validator() {
+            Ok(validator) => validator,
+            Err(error) => return vec![violation(format!("invalid JSON Schema: {error}"))],
+        };
         let work = self.work_of(value);
-        let errors = self.validator.iter_errors(&work).take(VIOLATIONS_MAX);
+        let errors = validator.iter_errors(&work).take(VIOLATIONS_MAX);
         errors
             .map(|error| {
                 let place = error.instance_path().to_string();
@@ -133,11 +167,7 @@ impl Contract {
                 } else {
                     place.as_str()
                 };
-                let detail = format!("{place}: {}", error.masked());
-                Violation {
-                    reason: ReasonCode::ContractViolation,
-                    detail: detail.chars().take(VIOLATION_CHARS_MAX).collect(),
-                }
+                violation(format!("{place}: {}", error.masked()))
             })
             .collect()
     }

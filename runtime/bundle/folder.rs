@@ -72,6 +72,8 @@ pub struct Known {
     pub tools: BTreeSet<String>,
     /// Whether a program of this name or path can be started; everything counts as one where this is left out.
     pub has_program: Option<fn(&str) -> bool>,
+    /// Whether to skip checking schemas and templates, because a test checks them.
+    pub skips_checks: bool,
 }
 
 /// Something that is wrong with a file.
@@ -109,6 +111,8 @@ pub struct Reading {
     pub bundle: Bundle,
     /// The files that its programs need.
     pub files: ProgramFiles,
+    /// The programs that it needs to find on the machine.
+    pub installed: BTreeSet<String>,
     /// What is wrong, by file and line.
     pub flaws: Vec<Flaw>,
     /// What was passed over and harms nothing.
@@ -499,6 +503,8 @@ impl<'a> Reader<'a> {
         } else if self.known.has_program.is_some_and(|has| !has(name)) {
             let message = format!("program `{name}` not found on this machine");
             self.flaw(line, message, "install it, or use another program");
+        } else {
+            self.reading.installed.insert(name.clone());
         }
     }
 
@@ -531,6 +537,9 @@ impl<'a> Reader<'a> {
                 Slot::User => at("user") - usize::from(!text.contains('\n')),
                 Slot::Scope => at("scope") - 1,
             };
+            if self.known.skips_checks {
+                continue;
+            }
             for flaw in templates::flaws(slot, text, &more) {
                 self.flaw(before + flaw.line, flaw.message, "fix the template");
             }
@@ -612,6 +621,9 @@ impl Reader<'_> {
             let Some(text) = self.text(bytes) else { continue };
             match written::parse::<Value>(Format::Json, &text) {
                 Err(misread) => self.misread(&misread),
+                Ok(schema) if self.known.skips_checks => {
+                    self.reading.bundle.contracts.insert(name, Arc::new(schema));
+                }
                 Ok(schema) => match Contract::new(&name, Arc::new(schema.clone())) {
                     Ok(_) => drop(self.reading.bundle.contracts.insert(name, Arc::new(schema))),
                     Err(error) => {

@@ -8,7 +8,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ScopePath;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::bundle::{
-    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
+    Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
 };
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
 use anthill_contracts::job::task::ReasonCode;
@@ -50,7 +50,9 @@ pub struct Roles {
     tools: BTreeMap<String, ToolSpec>,
     environment: Environment<'static>,
     ready: BTreeMap<String, Arc<ReadyRole>>,
-    planner: Arc<ReadyRole>,
+    /// Built on first use: few jobs have a model write their plan.
+    planner: OnceLock<Arc<ReadyRole>>,
+    params: Option<Contract>,
 }
 
 /// One role, ready to work.
@@ -158,9 +160,8 @@ impl Roles {
                 Arc::new(ReadyRole::new(name, role, (contract, &bundle))),
             );
         }
-        let planner = Arc::new(planner());
-        add(&mut environment, PLANNER, &planner)?;
-        let contract = contract_of_plans(&bundle).map_err(NotReady)?;
+        add(&mut environment, PLANNER, &planner())?;
+        let params = bundle.contracts.get(PARAMS);
         let own_tools = OwnTools {
             tools: bundle.tools.clone(),
             files: Arc::default(),
@@ -172,7 +173,8 @@ impl Roles {
             tools: tools
                 .map(|(name, tool)| (name.clone(), tool.spec(name)))
                 .collect(),
-            planner: Arc::new(ReadyRole::new(PLANNER, &planner, (Some(contract), &bundle))),
+            planner: OnceLock::new(),
+            params: params.map(|schema| Contract::lazy(PARAMS, Arc::clone(schema))),
             bundle,
             environment,
             ready,
@@ -263,8 +265,20 @@ impl Roles {
     }
 
     /// The role of a model that writes plans.
-    pub const fn planner(&self) -> &Arc<ReadyRole> {
-        &self.planner
+    pub fn planner(&self) -> &Arc<ReadyRole> {
+        self.planner.get_or_init(|| {
+            let contract = Some(contract_of_plans(&self.bundle));
+            Arc::new(ReadyRole::new(
+                PLANNER,
+                &Arc::new(planner()),
+                (contract, &self.bundle),
+            ))
+        })
+    }
+
+    /// The contract for a job's `params`, if the bundle has one.
+    pub const fn params(&self) -> Option<&Contract> {
+        self.params.as_ref()
     }
 
     /// The node whose work the role of another one proposes to change: the nearest before it that makes something of the
@@ -326,7 +340,7 @@ impl Roles {
             // Critics work on what others have made, under its name.
             None => role.spec.output == OPINION && wanted == "review",
         });
-        found.unwrap_or(&self.planner)
+        found.unwrap_or_else(|| self.planner())
     }
 
     fn filled(&self, name: &str, words: Value) -> Result<String, NotReady> {
@@ -402,19 +416,19 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec) -> Result<Option<Contract>, Str
         (None, TEXT) => return Ok(None),
         (None, _) => return Err(format!("contract `{name}` not found")),
     };
-    Contract::new(name, schema).map(Some)
+    Ok(Some(Contract::lazy(name, schema)))
 }
 
 /// What a plan must fit that a model writes.
-fn contract_of_plans(bundle: &Bundle) -> Result<Contract, String> {
+fn contract_of_plans(bundle: &Bundle) -> Contract {
     let mut schema = schema_of::<Plan>();
     refuse_questions(&mut schema);
-    let contract = Contract::new("plan", Arc::new(schema.clone()))?;
+    let contract = Contract::lazy("plan", Arc::new(schema.clone()));
     leave_out_questions(&mut schema);
     if bundle.tools.is_empty() {
         leave_out_calls(&mut schema);
     }
-    Ok(contract.shown_as(schema))
+    contract.shown_as(schema)
 }
 
 fn planner() -> RoleSpec {

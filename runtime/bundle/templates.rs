@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::LazyLock;
 
 use anthill_contracts::job::bundle::RoleSpec;
 use minijinja::syntax::SyntaxConfig;
@@ -126,6 +127,11 @@ pub(crate) struct TemplateFlaw {
 
 /// The engine with what every template may include.
 pub(crate) fn environment() -> Environment<'static> {
+    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(parse_parts);
+    PARSED.clone()
+}
+
+fn parse_parts() -> Environment<'static> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_fuel(Some(FUEL));

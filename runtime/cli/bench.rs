@@ -33,6 +33,8 @@ use crate::boot::random;
 mod agents;
 mod chain;
 mod chat;
+mod child;
+mod daemon;
 mod fanout;
 mod floor;
 mod gossip;
@@ -47,6 +49,7 @@ mod watched;
 
 pub use agents::agents;
 pub use chain::chain;
+pub use daemon::{DaemonOptions, daemon};
 pub use fanout::fanout;
 pub use gossip::gossip;
 pub use idle::{idle, parked};

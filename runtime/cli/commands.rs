@@ -260,7 +260,7 @@ pub enum BenchCommand {
     /// Measure single-agent jobs with many sequential steps
     ///
     /// Each step is durable before the next starts. The baseline is the same number of writers appending the same
-    /// frames to one plain file.
+    /// frames and bodies to one plain file.
     Chain {
         /// Number of recorded steps per job
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(2..=900))]
@@ -289,6 +289,11 @@ pub enum BenchCommand {
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
+    /// Measure small jobs and knowledge reads on a daemon that has learned many signals
+    ///
+    /// Jobs run one at a time over HTTP, with knowledge, a tenant budget and a sandboxed tool of their bundle. The
+    /// baseline is a second daemon without signals.
+    Daemon(DaemonBenchArguments),
     /// Measure a daemon over HTTP against an in-process node: jobs, watchers and startup time
     Serve(ServeBenchArguments),
     /// Measure the CPU overhead of metrics and traces
@@ -343,6 +348,29 @@ pub struct BenchArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub parallel: Option<u32>,
     /// Where to create the temporary data directory [default: current directory]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// `anthill bench daemon`.
+#[derive(Debug, Args)]
+pub struct DaemonBenchArguments {
+    /// Number of signals to contribute before the jobs run
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(0..=200_000))]
+    pub signals: u32,
+    /// Put the signals in the jobs' own scope, instead of scopes of other work
+    #[arg(long)]
+    pub same_scope: bool,
+    /// Number of jobs per repetition
+    #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub n: u32,
+    /// Number of measured repetitions, after one warm-up
+    #[arg(long, value_name = "TIMES", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub repetitions: u32,
+    /// Measure this build of anthill [default: this program]
+    #[arg(long, value_name = "FILE")]
+    pub program: Option<PathBuf>,
+    /// Where to create the temporary data directories [default: current directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }

@@ -67,13 +67,14 @@ fn service(
 ) -> KnowledgeService {
     KnowledgeService::new(KnowledgeServiceArguments {
         store,
+        live: None,
         jobs,
         builtins: learning::builtins(config.knowledge.shipped).into(),
         params: config.knowledge.params(),
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
         models: Arc::new(Configured(config.clone())),
-        usual: anthill_brief::bundle(),
+        usual: Arc::clone(crate::bundles::own()),
         fleet: None,
         control,
         clock: boot::clock(),

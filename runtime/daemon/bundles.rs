@@ -2,10 +2,10 @@
 //!
 //! A folder is read whole before anything is made of it, with a bound on every file; links in it are not followed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fs, io};
 
 use anthill_actors::{claims, planner};
@@ -14,7 +14,7 @@ use anthill_bundle::folder::{self, Files, Flaw, KNOWLEDGE, Known, MANIFEST, PROG
 use anthill_bundle::join::{JOIN, Join};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
-use anthill_contracts::digest::Blob;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::JobSpec;
@@ -51,6 +51,9 @@ const LINK: &str = "symbolic links are not followed: replace the link with its t
 
 /// Most files of a bundle.
 const FILES_MAX: usize = 512;
+
+/// Maximum number of cached bundles.
+const OPENED_MAX: usize = 64;
 
 /// Most bytes of one file.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -124,27 +127,68 @@ pub fn own() -> &'static Arc<Roles> {
 /// The roles that work on a job, which is yet to be submitted.
 pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     match &spec.bundle {
-        Some(BundleRef::Folder(path)) => Ok(Arc::new(open(path)?)),
+        Some(BundleRef::Folder(path)) => open(path),
         Some(BundleRef::Kept { .. }) | None => Ok(Arc::clone(own())),
     }
 }
 
+/// A bundle as it was last opened at some path.
+struct Opened {
+    /// The digest of its files.
+    content: Digest,
+    /// The programs that it needs on the machine.
+    installed: BTreeSet<String>,
+    roles: Arc<Roles>,
+}
+
 /// The bundle of a folder, or one that was pushed; refused with the first thing that is wrong with it.
-pub fn open(path: &Path) -> Result<Roles, UserError> {
-    let (bundle, files) = if let Some(body) = BundleFolder::read(path) {
-        (bundle_of(&body?)?, ProgramFiles::default())
+///
+/// Its files are read on every call, so an edit applies at once. They are parsed and checked only when they have changed.
+pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
+    static OPENED: Mutex<BTreeMap<PathBuf, Arc<Opened>>> = Mutex::new(BTreeMap::new());
+    let lock = || OPENED.lock().unwrap_or_else(PoisonError::into_inner);
+    let pushed = BundleFolder::read(path).transpose()?;
+    let files = if pushed.is_some() {
+        Files::new()
     } else {
-        let reading = read(path)?;
-        demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
-        (reading.bundle, reading.files)
+        files_of(path)?
     };
-    let roles = Roles::new(Arc::new(bundle));
+    let parts = files.iter().flat_map(|(name, bytes)| [name.as_bytes(), bytes]);
+    let content = pushed
+        .as_ref()
+        .map_or_else(|| Digest::of_parts(parts), Blob::digest);
+    let last = lock().get(path).cloned();
+    if let Some(last) = last.filter(|last| last.content == content)
+        && last.installed.iter().all(|name| has_program(name))
+    {
+        return Ok(Arc::clone(&last.roles));
+    }
+    let reading = match pushed {
+        Some(body) => Reading {
+            bundle: bundle_of(&body)?,
+            ..Reading::default()
+        },
+        None => read_files(&files, &known()),
+    };
+    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    let roles = Roles::new(Arc::new(reading.bundle));
     let roles = roles.map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
-    Ok(roles.with_files(files).with_node_tools(node_tools()))
+    let roles = Arc::new(roles.with_files(reading.files).with_node_tools(node_tools()));
+    let mut opened = lock();
+    if opened.len() >= OPENED_MAX {
+        opened.clear();
+    }
+    let last = Opened {
+        content,
+        installed: reading.installed,
+        roles: Arc::clone(&roles),
+    };
+    opened.insert(path.to_owned(), Arc::new(last));
+    Ok(roles)
 }
 
 /// The same for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
-pub(crate) fn open_for(caller: &Caller, (name, path): (&str, &Path)) -> Result<Roles, UserError> {
+pub(crate) fn open_for(caller: &Caller, (name, path): (&str, &Path)) -> Result<Arc<Roles>, UserError> {
     open(path).map_err(|problem| {
         if caller.is_owner {
             return problem;
@@ -199,8 +243,13 @@ fn known() -> Known {
     Known {
         natives: natives().names(),
         tools: node_tools().iter().map(|tool| tool.name.clone()).collect(),
-        has_program: Some(|name| Host::has(name, environment().get("PATH"))),
+        has_program: Some(has_program),
+        skips_checks: false,
     }
+}
+
+fn has_program(name: &str) -> bool {
+    Host::has(name, environment().get("PATH"))
 }
 
 /// Why plans of a bundle could not be carried out by its roles.

@@ -7,14 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
-use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
 use anthill_contracts::ports::clock::Timestamp;
 
 use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS, UnderWay};
-use crate::base::cut::Banned;
+use crate::base::cut::Snapshots;
 use crate::base::holdings::Holdings;
 use crate::base::learn::Learner;
 use crate::base::report::Reports;
@@ -44,7 +43,7 @@ pub use anthill_contracts::knowledge::report::{
     Considered, Counts, ExposureRow, Interval, Life, ModelRow, QueryAnswer, Relative, SignalRow, Stats,
     TenantView, Verdict,
 };
-pub use cut::{Frozen, FrozenError};
+pub use cut::Snapshot;
 pub use holdings::{Builtin, Opening, Revoked};
 pub use learn::{Concluded, Contributed, Contribution, Refusal};
 pub use report::Query;
@@ -71,6 +70,7 @@ pub struct Ticked {
 pub struct KnowledgeBase {
     held: Holdings,
     views: Views,
+    snapshots: Snapshots,
     under_way: UnderWay,
     counts: Counts,
     /// The tenant that a tick has looked after last.
@@ -80,9 +80,24 @@ pub struct KnowledgeBase {
 impl KnowledgeBase {
     /// Opens the knowledge over the facts that were kept.
     pub fn open(opening: Opening) -> Self {
+        Self::over(Holdings::open(opening))
+    }
+
+    /// Returns a copy for reports, which can be computed elsewhere. It shares signals and indexes with this base, and has the
+    /// index for queries of the given scope.
+    #[must_use]
+    pub fn for_reading(&mut self, scope: Option<&ScopePath>) -> Self {
+        if let Some(scope) = scope {
+            self.held.index_tree(scope);
+        }
+        Self::over(self.held.for_reading(scope))
+    }
+
+    fn over(held: Holdings) -> Self {
         Self {
-            held: Holdings::open(opening),
+            held,
             views: Views::default(),
+            snapshots: Snapshots::default(),
             under_way: UnderWay::new(),
             counts: Counts::default(),
             looked_after: None,
@@ -125,10 +140,28 @@ impl KnowledgeBase {
         self.held.shared(tenant)
     }
 
-    /// Facts that a tenant of this node may read, each origin's in its own order: its own, and of others what is shared
-    /// with it. A base that is opened over them tells nothing else.
-    pub fn readable(&self, tenant: u128) -> Vec<Fact> {
-        self.held.readable(tenant)
+    /// Removes every fact that a tenant may not read, so that no report can reveal one. Only for a base that is not stored.
+    pub fn restrict(&mut self, tenant: u128) {
+        self.held.restrict(tenant);
+        self.views.clear();
+    }
+
+    /// Returns the facts that were removed since the last call, and removes them from the search. The first call starts the tracking.
+    pub fn take_removed(&mut self) -> Vec<Fact> {
+        let removed = self.held.replica.take_removed();
+        for fact in &removed {
+            if let Fact::Signal { signal, .. } = fact {
+                self.held.reindex(signal.id);
+            }
+        }
+        removed
+    }
+
+    /// Returns whether a tenant of this node may read a signal.
+    pub fn is_readable(&self, signal: SignalId, tenant: u128) -> bool {
+        let tenants = BTreeSet::from([tenant]);
+        let (reader, mut claims) = (self.held.audience(&tenants), self.held.replica.claims(signal));
+        claims.any(|claim| reader.serves(claim.author) || reader.sees(claim.author, claim.share))
     }
 
     /// Takes in facts from elsewhere that come without a reach, such as those of a file. No file convicts an origin of
@@ -152,6 +185,7 @@ impl KnowledgeBase {
     pub fn tick(&mut self, now: u64) -> Ticked {
         let mut facts = self.take_due(now);
         let dropped = self.held.replica.collect(now);
+        self.expire_newest(now);
         self.under_way
             .retain(|_, (since, _)| now.saturating_sub(*since) < UNDER_WAY_MS_MAX);
         let tenants = self.next_tenants();
@@ -217,25 +251,9 @@ impl KnowledgeBase {
     pub fn recall_with(&mut self, asked: &RecallRequest, vector: Option<&Vector>, now: u64) -> Receipt {
         let tenant = Origin::tenant_number(&asked.tenant);
         self.views.refresh(&self.held, tenant, now);
-        let decided = self.chooser(tenant).decide(asked, vector, now, &Banned::none());
+        self.held.index_tree(&asked.scope);
+        let decided = self.chooser(tenant).decide(asked, vector, now, &BTreeSet::new());
         self.issue(asked, decided, now)
-    }
-
-    /// Chooses what a run is shown by the knowledge as it was at a cut, which [`Frozen::open`] has opened. What was
-    /// revoked or has done harm since is not shown; the other choices stay as they were.
-    pub fn recall_at(
-        &mut self,
-        (then, cut): (&mut Self, Cut),
-        ask: &RecallRequest,
-        vector: Option<&Vector>,
-        now: u64,
-    ) -> Receipt {
-        let tenant = Origin::tenant_number(&ask.tenant);
-        then.views.refresh(&then.held, tenant, cut.at.0);
-        self.views.refresh(&self.held, tenant, now);
-        let banned = Banned::by(&self.held, self.views.get(tenant));
-        let decided = then.chooser(tenant).decide(ask, vector, cut.at.0, &banned);
-        self.issue(ask, decided, now)
     }
 
     /// Issues the receipt of what was decided, here or by the knowledge as it was when the job began.
@@ -315,23 +333,13 @@ impl KnowledgeBase {
 
     /// Texts of signals that have no embedding yet, by id, at most `max`. They begin behind `after`, so that one that
     /// never gets an embedding does not hold up the others.
-    pub fn without_vector(&self, max: usize, after: Option<SignalId>) -> Vec<(SignalId, String)> {
+    pub fn without_vector(&mut self, max: usize, after: Option<SignalId>) -> Vec<(SignalId, String)> {
         self.held.without_vector(max, after)
     }
 
     /// Gives a signal its embedding; whether the signal is held.
     pub fn set_vector(&mut self, signal: SignalId, vector: Vector) -> bool {
         self.held.set_vector(signal, vector)
-    }
-
-    /// Everything that readings depend on, as it is now.
-    pub fn freeze(&self, now: u64) -> Frozen {
-        Frozen::of(&self.held, now)
-    }
-
-    /// What is known, in few bytes: equal for equal knowledge, and another one with each signal and each run more.
-    pub fn known(&self) -> Digest {
-        cut::known(&self.held)
     }
 
     /// Every signal, the best proven first.
@@ -382,7 +390,8 @@ impl KnowledgeBase {
         let tenant = Origin::tenant_number(&query.tenant);
         self.views.refresh(&self.held, tenant, now);
         let ask = report::ask_of(&self.held, query);
-        let choice = self.chooser(tenant).choose(&ask, None, now, &Banned::none());
+        self.held.index_tree(&ask.scope);
+        let choice = self.chooser(tenant).choose(&ask, None, now, &BTreeSet::new());
         let reports = self.reports(tenant, now);
         let models = reports.models(&ask);
         let taken = reports.rows(choice.taken.iter().map(|place| choice.considered[*place].signal));

@@ -6,7 +6,7 @@
 //! read ────> waits for the projector ──> blocking pool ──> read-only connections to both
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,6 +55,7 @@ mod recent;
 mod removed;
 mod schema;
 mod sweep;
+mod tail;
 mod views;
 mod writer;
 
@@ -197,7 +198,7 @@ impl SqliteStore {
         let looking = self
             .readers
             .run(move |reader| leases::grown_since(&reader.journal, since).map_err(read_failure));
-        growth.note(looking.await?, Vec::new());
+        growth.note(looking.await?, &[]);
         Ok(())
     }
 
@@ -221,6 +222,12 @@ impl SqliteStore {
             .readers
             .run(|reader| schema::database_bytes(&reader.journal).map_err(read_failure));
         counting.await
+    }
+
+    /// The jobs that have a journal, apart from those with a damaged lease.
+    pub async fn job_ids(&self) -> Result<BTreeSet<JobId>, StoreError> {
+        let leases = self.readers.run(Reader::with_frames).await?;
+        Ok(leases.iter().map(|lease| lease.job_id).collect())
     }
 
     fn owner(&self) -> Result<&Owner, StoreError> {
@@ -291,6 +298,7 @@ impl Close for SqliteStore {
         let Some(owner) = &self.owner else { return Ok(()) };
         self.folder.close();
         owner.recent.clear();
+        owner.inbox.tails.clear();
         owner.writer.close();
         let threads = owner
             .threads
@@ -337,13 +345,11 @@ impl JournalStore for SqliteStore {
             let owner = self.owner()?;
             owner.health.check()?;
             let (recent, blobs) = (Arc::clone(&owner.recent), append.blobs.clone());
-            let is_followed = owner.inbox.growth.is_followed();
-            let events = is_followed.then(|| Arc::clone(&append.events));
             let prepared = self
                 .prepare(append)
                 .await
                 .inspect_err(|error| stop_on(&owner.health, error))?;
-            let work = Work::Append(PreparedAppend { events, ..prepared });
+            let work = Work::Append(prepared);
             let durable = owner.writer.enqueue(work)?;
             Ok(Box::pin(async move { durable.await.map(|_| recent.keep(blobs)) }) as Durable)
         })
@@ -355,10 +361,20 @@ impl JournalStore for SqliteStore {
         from_seq: u64,
         frames_max: usize,
     ) -> BoxFuture<'_, Result<Vec<Frame>, StoreError>> {
-        Box::pin(
-            self.readers
-                .run(move |reader| reader.frames(job_id, from_seq, frames_max)),
-        )
+        Box::pin(async move {
+            let tails = self.owner.as_ref().map(|owner| &owner.inbox.tails);
+            if let Some(frames) = tails.and_then(|tails| tails.take(job_id, from_seq, frames_max)) {
+                return Ok(frames);
+            }
+            let reading = self
+                .readers
+                .run(move |reader| reader.frames(job_id, from_seq, frames_max));
+            let frames = reading.await?;
+            if let Some(tails) = tails.filter(|_| (1..frames_max).contains(&frames.len())) {
+                tails.follow(job_id);
+            }
+            Ok(frames)
+        })
     }
 
     fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>> {
@@ -463,7 +479,7 @@ impl ReadModels for SqliteStore {
         key: Digest,
     ) -> BoxFuture<'_, Result<Option<Memo>, StoreError>> {
         Box::pin(async move {
-            let tables = self.tables(Wanted::AllBut(asker)).await;
+            let tables = self.tables(Wanted::Memo { asker, key }).await;
             self.readers
                 .run(move |reader| reader.memo(&tenant, key, tables))
                 .await
@@ -560,15 +576,23 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
         at: append.at,
     };
     let body = encode_events(&append.events)?;
+    // The first frame brings the bundle, which many jobs share.
+    let is_shared = append.seq == 1;
     let blobs = append
         .blobs
         .iter()
-        .map(|blob| folder.prepare(blob))
+        .map(|blob| {
+            if is_shared {
+                folder.prepare_shared(blob)
+            } else {
+                folder.prepare(blob)
+            }
+        })
         .collect::<Result<_, _>>()?;
     Ok(PreparedAppend {
         header,
         body,
-        events: None,
+        events: Arc::clone(&append.events),
         blobs,
         taken_over: taken_over(append),
     })

@@ -274,6 +274,11 @@ impl<B: Bugs> Lead<B> {
         self.record.outbox.in_flight.is_empty() && self.record.outbox.events.is_empty()
     }
 
+    /// Whether events wait for the next frame, or else for [`LeadInput::Flush`].
+    pub const fn has_buffered_events(&self) -> bool {
+        self.record.outbox.buffered > 0
+    }
+
     /// Whether agents wait for what steps of others leave of the budget.
     pub fn waits_for_budget(&self) -> bool {
         !self.deferred.is_empty()
@@ -319,6 +324,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::Crashed { agent, detail } => self.on_crashed(cx, agent, &detail),
             LeadInput::BackoffOver { task_id } => self.crashes().end_wait(task_id),
             LeadInput::WallOver => self.on_wall_over(),
+            LeadInput::Flush => self.record.outbox.buffered = 0,
             // A lead that is about to end takes nothing in: the job would not go on with it.
             LeadInput::Request(_) if self.state != LeadState::Working => {}
             LeadInput::Request(request) => {

@@ -61,6 +61,9 @@ mod slot;
 /// Most reports that may wait: each agent has one under way, and each attempt a last word.
 const REPORTS_MAX: usize = 65_536;
 
+/// Longest wait of an event that needs no frame of its own; after it, watchers and traces see that a slow read has begun.
+const FLUSH_MS: u64 = 100;
+
 /// What every lead of a node needs.
 #[derive(Clone)]
 pub(crate) struct LeadServices {
@@ -168,6 +171,7 @@ pub(crate) struct LeadShell {
     began: Duration,
     snapshot_seq: u64,
     stopping: bool,
+    is_flush_armed: bool,
     random: fastrand::Rng,
     over: bool,
 }
@@ -314,6 +318,7 @@ impl LeadShell {
             began,
             snapshot_seq: lease.last_seq,
             stopping: false,
+            is_flush_armed: false,
             random: fastrand::Rng::with_seed(random ^ lease.epoch),
             over: false,
             reports,
@@ -360,9 +365,13 @@ impl LeadShell {
         {
             self.registry.mark_final(report.from);
         }
+        self.is_flush_armed &= !matches!(input, LeadInput::Flush);
         let mut steps = Vec::new();
         let cx = self.cx();
         self.machine.step(cx, input, &mut steps);
+        if self.machine.has_buffered_events() && !std::mem::replace(&mut self.is_flush_armed, true) {
+            self.input_after(FLUSH_MS, LeadInput::Flush);
+        }
         let waits = self.machine.waits_for_budget();
         self.budget_waits
             .send_if_modified(|waited| std::mem::replace(waited, waits) != waits);
@@ -552,8 +561,10 @@ impl LeadShell {
     /// Keeps a fold of the journal now and then, so that a long job reopens quickly.
     fn keep_snapshot(&mut self) {
         const FRAMES_PER_SNAPSHOT: u64 = 512;
+        // A snapshot writes every task, so a larger job takes fewer.
+        let frames = FRAMES_PER_SNAPSHOT.max(self.machine.job().tasks.len() as u64 / 4);
         let seq = self.machine.seq();
-        if seq < self.snapshot_seq + FRAMES_PER_SNAPSHOT || !self.machine.is_settled() {
+        if seq < self.snapshot_seq + frames || !self.machine.is_settled() {
             return;
         }
         self.snapshot_seq = seq;

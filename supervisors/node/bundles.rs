@@ -43,16 +43,6 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
-    fn new((bundle, files): (Bundle, ProgramFiles), tools: &[ToolSpec]) -> Result<Self, UserError> {
-        let refused = |error: &dyn std::fmt::Display| UserError::new(&codes::BUNDLE_INVALID, error);
-        let body = serde_json::to_vec(&bundle).map_err(|error| refused(&error))?;
-        let roles = Roles::new(Arc::new(bundle)).map_err(|error| refused(&error))?;
-        Ok(Self {
-            roles: Arc::new(roles.with_files(files).with_node_tools(tools)),
-            body: Blob::new(body),
-        })
-    }
-
     /// All that must be kept of it.
     pub(crate) fn bodies(&self) -> Vec<Blob> {
         let files = self.roles.files().files.values();
@@ -64,9 +54,13 @@ impl Bundles {
     /// None ready but the program's own, on a node that has these tools.
     pub(crate) fn new(ports: &BundlePorts, tools: Arc<[ToolSpec]>) -> Result<Self, UserError> {
         let usual = (ports.usual.clone(), ProgramFiles::default());
+        let usual = Kept {
+            body: body_of(&usual.0)?,
+            roles: make_ready(usual, &tools)?,
+        };
         Ok(Self {
             open: Arc::clone(&ports.open),
-            usual: Arc::new(Kept::new(usual, &tools)?),
+            usual: Arc::new(usual),
             tools,
             ready: Arc::default(),
         })
@@ -77,9 +71,8 @@ impl Bundles {
     pub(crate) async fn of_new(&self, spec: Arc<JobSpec>) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
         let kept = match &spec.bundle {
             Some(BundleRef::Folder(path)) => {
-                let (open, path) = (Arc::clone(&self.open), path.clone());
-                let tools = Arc::clone(&self.tools);
-                let opening = tokio::task::spawn_blocking(move || Kept::new(open(&path)?, &tools));
+                let (bundles, path) = (self.clone(), path.clone());
+                let opening = tokio::task::spawn_blocking(move || bundles.open(&path));
                 let opened = opening
                     .await
                     .map_err(|error| UserError::new(&codes::DEFECT, error))??;
@@ -121,13 +114,7 @@ impl Bundles {
         if *address == self.usual.body.digest() {
             return Ok(Arc::clone(&self.usual.roles));
         }
-        let ready = self
-            .ready
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(address)
-            .cloned();
-        if let Some(roles) = ready {
+        if let Some(roles) = self.held(*address) {
             return Ok(roles);
         }
         let body = store.blob(*address).await?;
@@ -136,9 +123,25 @@ impl Bundles {
         for (path, digest) in &bundle.files {
             files.insert(path.clone(), store.blob(*digest).await?);
         }
-        let roles = Kept::new((bundle, ProgramFiles::new(files)), &self.tools)?.roles;
+        let roles = make_ready((bundle, ProgramFiles::new(files)), &self.tools)?;
         self.hold(*address, &roles);
         Ok(roles)
+    }
+
+    /// Reads the bundle of a folder; blocks on the disk.
+    fn open(&self, path: &Path) -> Result<Kept, UserError> {
+        let opened = (self.open)(path)?;
+        let body = body_of(&opened.0)?;
+        let roles = match self.held(body.digest()) {
+            Some(roles) => roles,
+            None => make_ready(opened, &self.tools)?,
+        };
+        Ok(Kept { roles, body })
+    }
+
+    fn held(&self, address: Digest) -> Option<Arc<Roles>> {
+        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        ready.get(&address).cloned()
     }
 
     fn hold(&self, address: Digest, roles: &Arc<Roles>) {
@@ -148,6 +151,17 @@ impl Bundles {
         }
         ready.insert(address, Arc::clone(roles));
     }
+}
+
+fn body_of(bundle: &Bundle) -> Result<Blob, UserError> {
+    let body = serde_json::to_vec(bundle).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
+    Ok(Blob::new(body))
+}
+
+fn make_ready((bundle, files): (Bundle, ProgramFiles), tools: &[ToolSpec]) -> Result<Arc<Roles>, UserError> {
+    let roles =
+        Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
+    Ok(Arc::new(roles.with_files(files).with_node_tools(tools)))
 }
 
 #[cfg(test)]

@@ -2,9 +2,11 @@
 
 use std::pin::pin;
 use std::sync::atomic::AtomicUsize;
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::SystemClock;
+use anthill_kit::jobs::append_frames;
 use anthill_store::{SqliteStore, StoreOptions};
 
 use super::*;
@@ -59,4 +61,40 @@ fn frames_wake_none_that_waits_for_the_end() {
     assert_eq!(woken.0.load(Ordering::Relaxed), 2);
     assert!(end.as_mut().poll(&mut cx).is_ready());
     assert!(update.as_mut().poll(&mut cx).is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_paced_watcher_waits_between_reads_but_not_for_pieces_or_the_end() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = SqliteStore::open(
+        folder.path(),
+        Arc::new(SystemClock::new()),
+        StoreOptions::default(),
+    );
+    let store: Arc<dyn Store> = Arc::new(store.expect("the store opens"));
+    let (job_id, progress) = (JobId::new(1, 1), JobProgress::default());
+    let mut watch = JobWatch::new(job_id, Arc::clone(&store), &progress, 1).paced();
+    let append = async |seq| {
+        let frame = (vec![JobEvent::JobCancelled { wall_ms: seq }], Vec::new());
+        append_frames(&*store, job_id, [frame]).await;
+        progress.durable(seq);
+    };
+    append(1).await;
+    assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Events(_)))));
+    append(2).await;
+    assert!(futures::poll!(pin!(watch.next())).is_pending());
+    // Dropping that call has ended the pause.
+    assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Events(_)))));
+    append(3).await;
+    progress.live(TaskId::planning(job_id), ModelDelta::Text("ant".to_owned()));
+    let polled = futures::poll!(pin!(watch.next()));
+    assert!(matches!(polled, Poll::Ready(Ok(Some(JobUpdate::Events(_))))));
+    append(4).await;
+    assert!(matches!(watch.next().await, Ok(Some(JobUpdate::Live { .. }))));
+    let mut next = pin!(watch.next());
+    assert!(futures::poll!(&mut next).is_pending());
+    progress.ended(JobEnd::broken(UserError::new(&codes::DEFECT, "it stops here")));
+    // The last frame is in memory, and the clock stands still.
+    let polled = futures::poll!(&mut next);
+    assert!(matches!(polled, Poll::Ready(Ok(Some(JobUpdate::Events(frame)))) if frame.seq == 4));
 }

@@ -177,3 +177,19 @@ fn idle_agents_are_measured_in_processes_of_their_own() {
         .collect();
     assert!(left.is_empty(), "{left:?}");
 }
+
+#[test]
+fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
+    let path = anthill::config::environment().remove("PATH").unwrap_or_default();
+    let place = workplace().with_variable("PATH", &path.to_string_lossy());
+    let command = "bench daemon --signals 40 --same-scope --n 6 --repetitions 1 --json";
+    let figures = place.run(command.split(' ')).json();
+    check_counts(&figures, &[("signals", 40), ("n", 6), ("repetitions", 1)]);
+    check_ratio(
+        &figures,
+        ["ratio_to_empty", "cpu_ms_per_job", "empty_cpu_ms_per_job"],
+    );
+    for name in ["exposures", "memory_mib", "stats_ms", "query_ms", "list_ms"] {
+        assert!(figure(&figures, name) > 0.0, "{name}: {figures}");
+    }
+}

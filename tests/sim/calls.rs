@@ -11,7 +11,7 @@ use anthill_actors::program_loop::{Answered, ProgramLoop, Reaction, Wanted};
 use anthill_actors::step_loop::{Action, LoopInput, Outcome};
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::digest::Blob;
-use anthill_contracts::id::StepId;
+use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::protocol;
 use anthill_contracts::job::step::{StepKind, StepRecord};
@@ -115,6 +115,12 @@ fn told(output: &ToolOutput) -> protocol::Answer {
 }
 
 impl Sim {
+    /// Whether a step of a `tool` node calls a built-in tool, which has no effect and may run before its reservation is durable.
+    pub(crate) fn is_local_read(&self, task_id: TaskId, step_id: StepId) -> bool {
+        let node = self.truth.fold.node_of(task_id);
+        node.is_some_and(|(_, node)| node.kind == NodeKind::Tool) && step_id.as_bytes()[15].is_multiple_of(2)
+    }
+
     fn caller(&mut self, no: AgentNo) -> Option<&mut Caller> {
         match &mut self.agents.get_mut(&no)?.mind {
             Mind::Call(caller) => Some(caller),
@@ -134,15 +140,17 @@ impl Sim {
         let is_first = outcome.is_none();
         match caller.go_on(outcome)? {
             CallerStep::Take(step_id) => {
-                let amount = TOOL_COST;
-                self.say(
-                    no,
-                    AgentEvent::Reserve(Reservation {
-                        step_id,
-                        amount,
-                        floor: None,
-                    }),
-                );
+                let wanted = Reservation {
+                    step_id,
+                    amount: TOOL_COST,
+                    floor: None,
+                };
+                let news = if self.is_local_read(self.agents[&no].key.task_id, step_id) {
+                    AgentEvent::ReserveRead(wanted)
+                } else {
+                    AgentEvent::Reserve(wanted)
+                };
+                self.say(no, news);
             }
             CallerStep::Finish(text) => {
                 if is_first {

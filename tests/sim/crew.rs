@@ -322,7 +322,9 @@ impl Sim {
         }
         self.is_open_call(&arrival)?;
         self.outside.arrive(&arrival)?;
-        self.hear(Promise::Called(arrival.step_id))?;
+        if !self.is_local_read(arrival.task_id, arrival.step_id) {
+            self.hear(Promise::Called(arrival.step_id))?;
+        }
         if lives && self.strikes(Site::Tool, When::After) {
             self.crash_agent(no);
             return Ok(());
@@ -426,7 +428,7 @@ impl Sim {
         let Some(agent) = self.agents.get(&no) else {
             return Ok(());
         };
-        let taken = agent.taken;
+        let (taken, task_id) = (agent.taken, agent.key.task_id);
         if matches!(order, AgentCommand::Granted(_) | AgentCommand::GrantedLess(..)) {
             self.is_shown_what_is_on_record(agent)?;
         }
@@ -436,7 +438,9 @@ impl Sim {
         }
         let input = match order {
             AgentCommand::Granted(step_id) => {
-                self.hear(Promise::Granted(step_id))?;
+                if !self.is_local_read(task_id, step_id) {
+                    self.hear(Promise::Granted(step_id))?;
+                }
                 LoopInput::Granted(step_id)
             }
             AgentCommand::GrantedLess(step_id, amount) => {

@@ -376,6 +376,10 @@ impl Sim {
             let board = shell.board.as_ref().map_or(Ok(()), Board::check);
             board.map_err(|flaw| Breach::new("I9 artifacts", flaw))?;
         }
+        if shell.lead.has_buffered_events() {
+            let wait_ms = self.dice.between(0, 100);
+            self.input_after(no, wait_ms, LeadInput::Flush);
+        }
         // Agents wait for no turn here, and a step that is performed draws from the dice.
         out.retain(|step| !matches!(step, LeadStep::StopWaiting(_)));
         // A shell does all that it is told before it ends.
@@ -402,7 +406,8 @@ impl Sim {
             .owners
             .last_key_value()
             .is_some_and(|(_, owner)| *owner == no);
-        if !is_owner || !shell.awaiting.is_empty() || shell.lead.seq() != self.truth.last_seq() {
+        let is_waiting = !shell.awaiting.is_empty() || shell.lead.has_buffered_events();
+        if !is_owner || is_waiting || shell.lead.seq() != self.truth.last_seq() {
             return Ok(());
         }
         self.compared += 1;

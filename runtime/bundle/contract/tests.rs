@@ -47,3 +47,14 @@ fn a_model_that_is_shown_less_is_held_to_the_whole() {
     assert!(contract.fits(&json!({"id": "a", "given": {}})));
     assert!(!contract.fits(&json!({"given": {}})));
 }
+
+#[test]
+fn no_value_fits_a_lazy_contract_with_an_invalid_schema() {
+    let contract = Contract::lazy("odd", Arc::new(serde_json::json!({ "type": 5 })));
+    assert!(!contract.fits(&Value::Null));
+    assert!(
+        contract.violations(&Value::Null)[0]
+            .detail
+            .starts_with("invalid JSON Schema")
+    );
+}

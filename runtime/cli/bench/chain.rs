@@ -2,8 +2,9 @@
 //!
 //! A step is a scripted answer of a model, or the tool call that it asks for. What is measured is the wait between them:
 //! a step can begin once the last one is on the disk. The floor is the same for a plain file: as many writers, each of
-//! which appends its next frame when the last one is synced, and share their syncs.
+//! which appends its next frame, with its bodies, when the last one is synced, and share their syncs.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub struct Chain {
     pub frames_per_step: f64,
     /// Microseconds of processor time for a step, all threads together.
     pub cpu_us_per_step: Spread,
-    /// Bytes of journal for a step.
+    /// Bytes of frames and uncompressed bodies for a step.
     pub bytes_per_step: f64,
     /// Steps a second if the disk were all: as many writers of the same frames to one plain file.
     pub floor_steps_per_second: Spread,
@@ -89,8 +90,10 @@ async fn once(rig: &Rig, models: &[String], options: &BenchOptions) -> Result<Re
         .flat_map(|frame| frame.events.iter())
         .filter(is_step)
         .count();
-    let encoded = journals.iter().map(|journal| encode(journal));
-    let encoded: Vec<Vec<Vec<u8>>> = encoded.collect::<Result<_, _>>()?;
+    let mut encoded = Vec::with_capacity(journals.len());
+    for journal in &journals {
+        encoded.push(encode(rig, journal).await?);
+    }
     let bytes = encoded.iter().flatten().map(Vec::len).sum();
     let (dir, clock) = (rig.dir.clone(), Arc::clone(&rig.clock));
     let floor = tokio::task::spawn_blocking(move || closed_loop(encoded, &dir, &*clock));
@@ -141,9 +144,19 @@ async fn one_job(rig: &Rig, spec: JobSpec) -> Result<JobId, UserError> {
     Ok(run.job_id)
 }
 
-fn encode(journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
-    let encoded = journal.iter().map(rmp_serde::to_vec).collect::<Result<_, _>>();
-    encoded.map_err(|error| UserError::new(&codes::DEFECT, error))
+/// Returns the bytes of each append: the frame, and the bodies that it names for the first time.
+async fn encode(rig: &Rig, journal: &[Frame]) -> Result<Vec<Vec<u8>>, UserError> {
+    let (mut appends, mut seen) = (Vec::new(), BTreeSet::new());
+    for frame in journal {
+        let mut bytes = rmp_serde::to_vec(frame).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        for digest in frame.events.iter().flat_map(JobEvent::bodies) {
+            if seen.insert(digest) {
+                bytes.extend_from_slice(rig.store().blob(digest).await?.bytes());
+            }
+        }
+        appends.push(bytes);
+    }
+    Ok(appends)
 }
 
 fn report(options: &BenchOptions, measured: &[Repetition]) -> Chain {

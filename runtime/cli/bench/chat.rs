@@ -30,6 +30,9 @@ use super::process::thread_cpu_seconds;
 /// How long the server takes for each answer.
 pub(super) const LATENCY: Duration = Duration::from_millis(20);
 
+/// A bundle's tool. If a request offers it, the server calls it instead of the built-in tool.
+pub(super) const OWN_TOOL: &str = "lookup";
+
 /// Where traces arrive.
 const TRACES: &str = "/v1/traces";
 
@@ -221,21 +224,29 @@ fn respond(body: Bytes, sent: &Sent, tool_calls: usize) -> Response<Full<Bytes>>
         .filter(|message| message["role"] == "tool")
         .count();
     lock(sent).entry(done).or_insert(body);
+    let mut offered = request["tools"].as_array().into_iter().flatten();
+    let has_own_tool = offered.any(|tool| tool["function"]["name"] == OWN_TOOL);
     let (tool, arguments) = if done + 1 < tool_calls {
         // An agent that repeats the same call would be stopped as stalled.
-        ("list_files", json!({ "after": done.to_string() }))
+        let tool = if has_own_tool { OWN_TOOL } else { "list_files" };
+        (tool, json!({ "after": done.to_string() }))
     } else {
         (
             "post_artifact",
             json!({ "name": "brief", "body": "{\"claims\": []}" }),
         )
     };
-    let chunk = json!({
-        "id": "chat", "object": "chat.completion.chunk", "created": 0, "model": "m",
-        "choices": [{ "index": 0, "finish_reason": "tool_calls", "delta": { "role": "assistant", "tool_calls": [{
+    let choice = if has_own_tool && tool != OWN_TOOL {
+        json!({ "index": 0, "finish_reason": "stop", "delta": { "role": "assistant", "content": "Found it." } })
+    } else {
+        json!({ "index": 0, "finish_reason": "tool_calls", "delta": { "role": "assistant", "tool_calls": [{
             "index": 0, "id": format!("call_{done}"), "type": "function",
             "function": { "name": tool, "arguments": arguments.to_string() },
-        }]}}],
+        }]}})
+    };
+    let chunk = json!({
+        "id": "chat", "object": "chat.completion.chunk", "created": 0, "model": "m",
+        "choices": [choice],
         "usage": { "prompt_tokens": 400, "completion_tokens": 20, "total_tokens": 420 },
     });
     let mut response = Response::new(Full::new(Bytes::from(format!(

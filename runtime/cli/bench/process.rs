@@ -52,11 +52,16 @@ impl CpuTimes {
     /// Seconds that both have taken since an earlier moment. A thread that has ended since then was idle for long, and takes
     /// nothing back of what it had done before.
     pub(super) fn since(&self, before: &Self) -> f64 {
+        self.own - before.own + self.of_other_since(before)
+    }
+
+    /// Returns the same for the other process alone.
+    pub(super) fn of_other_since(&self, before: &Self) -> f64 {
         let further = self.threads.iter().map(|(thread, seconds)| {
             let known = before.threads.get(thread).copied();
             seconds - known.unwrap_or_default()
         });
-        self.own - before.own + further.sum::<f64>()
+        further.sum()
     }
 }
 

@@ -11,13 +11,10 @@ use std::sync::Arc;
 use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
-use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::ports::colony::{Colony, Submission};
+use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::store::{JobFilter, ReadModels as _};
 use anthill_supervisors::node::Node;
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde_json::json;
@@ -25,17 +22,16 @@ use tempfile::TempDir;
 
 use super::agents::CALLS;
 use super::chat::ChatServer;
+use super::child::{Daemon, end_of, submit};
 use super::process::CpuTimes;
 use super::{BenchOptions, carry_out, demand_success, lay_out};
 use crate::boot;
 use crate::config::{Config, Overrides};
 use crate::own_node::OwnNode;
-use daemon::Daemon;
 use jobs::{ServedAgents, ServedTasks};
 use start::Start;
 use watchers::Watchers;
 
-mod daemon;
 mod jobs;
 mod start;
 mod watchers;
@@ -199,27 +195,6 @@ impl Pair {
         self.daemon.end().await?;
         self.embedded.close().await
     }
-}
-
-/// Hands a job in at a daemon.
-async fn submit(colony: &Colony, spec: JobSpec) -> Result<JobId, UserError> {
-    let submission = Submission { spec, key: None };
-    colony.control.submit(submission).await
-}
-
-/// Waits for the end of a job of a daemon.
-async fn end_of(colony: &Colony, job_id: JobId) -> Result<JobEnd, UserError> {
-    // No journal is as long, so nothing is sent but the end.
-    let mut updates = colony.jobs.watch(job_id, u64::MAX).await?;
-    while let Some(update) = updates.next().await {
-        if let JobUpdate::Ended(end) = update? {
-            return Ok(end);
-        }
-    }
-    Err(UserError::new(
-        &codes::DEFECT,
-        "the daemon did not report a job's final status",
-    ))
 }
 
 /// What both hosts are told.

@@ -7,8 +7,8 @@ use comfy_table::Table;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::bench::{self, BenchOptions, ServeOptions};
-use crate::commands::{BenchArguments, BenchCommand, Common};
+use crate::bench::{self, BenchOptions, DaemonOptions, ServeOptions};
+use crate::commands::{BenchArguments, BenchCommand, Common, DaemonBenchArguments};
 use crate::console::{Console, Failure};
 use crate::{blocking, tables};
 
@@ -38,12 +38,7 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             parallel,
             dir,
         } => {
-            let options = BenchOptions {
-                n: *steps as usize,
-                repetitions: *repetitions as usize,
-                parallel: *parallel as usize,
-                dir: folder(dir.as_deref()),
-            };
+            let options = sized([*steps, *repetitions, *parallel], dir.as_deref());
             show(&measured(bench::chain(&options))?, console)
         }
         BenchCommand::Agents {
@@ -51,12 +46,7 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             repetitions,
             dir,
         } => {
-            let options = BenchOptions {
-                n: *agents as usize,
-                repetitions: *repetitions as usize,
-                parallel: *agents as usize,
-                dir: folder(dir.as_deref()),
-            };
+            let options = sized([*agents, *repetitions, *agents], dir.as_deref());
             show(&measured(bench::agents(&options))?, console)
         }
         BenchCommand::Lifecycle(arguments) => {
@@ -66,6 +56,9 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
         BenchCommand::Programs(arguments) => {
             let options = options(arguments, TASKS_AT_ONCE);
             show(&measured(bench::programs(&options))?, console)
+        }
+        BenchCommand::Daemon(arguments) => {
+            show(&measured(bench::daemon(&daemon_options(arguments)?))?, console)
         }
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
@@ -116,11 +109,28 @@ fn measured<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, Fa
 }
 
 fn options(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
+    let parallel = arguments.parallel.unwrap_or(at_once);
+    sized(
+        [arguments.n, arguments.repetitions, parallel],
+        arguments.dir.as_deref(),
+    )
+}
+
+fn daemon_options(arguments: &DaemonBenchArguments) -> Result<DaemonOptions, UserError> {
+    Ok(DaemonOptions {
+        common: sized([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref()),
+        program: arguments.program.clone().map_or_else(program, Ok)?,
+        signals: arguments.signals as usize,
+        same_scope: arguments.same_scope,
+    })
+}
+
+fn sized([n, repetitions, parallel]: [u32; 3], dir: Option<&Path>) -> BenchOptions {
     BenchOptions {
-        n: arguments.n as usize,
-        repetitions: arguments.repetitions as usize,
-        parallel: arguments.parallel.unwrap_or(at_once) as usize,
-        dir: folder(arguments.dir.as_deref()),
+        n: n as usize,
+        repetitions: repetitions as usize,
+        parallel: parallel as usize,
+        dir: folder(dir),
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use thin_vec::ThinVec;
 
 use crate::digest::Digest;
 use crate::id::{ArtifactId, JobId, ModelName, ReceiptId, TaskId};
@@ -164,11 +165,11 @@ pub struct TaskState {
     /// Whether `spent` holds tokens that no provider counted, so that the bound which was reserved for them is charged.
     pub estimated: bool,
     /// Its steps, by number.
-    pub steps: Vec<StepRecord>,
+    pub steps: ThinVec<StepRecord>,
     /// The versions it posted, in order.
-    pub versions: Vec<Arc<ArtifactVersion>>,
+    pub versions: ThinVec<Arc<ArtifactVersion>>,
     /// The reviews of these, in order.
-    pub reviews: Vec<Review>,
+    pub reviews: ThinVec<Review>,
     /// The body of its output.
     pub output: Option<Digest>,
     /// The work of an earlier job that was taken instead of doing it again.
@@ -189,16 +190,16 @@ pub struct TaskState {
     pub outdated: bool,
     /// What was seen of each attempt of the current model that got nowhere.
     #[serde(default)]
-    pub stalls: Vec<String>,
+    pub stalls: ThinVec<String>,
     /// The models of its list whose work on it was refused, in their order.
     #[serde(default)]
-    pub refused_tiers: Vec<RefusedTier>,
+    pub refused_tiers: ThinVec<RefusedTier>,
     /// With how much less than usual it is worked on.
     #[serde(default)]
     pub level: Level,
     /// Its switches to fallback models.
     #[serde(default)]
-    fallbacks: Vec<calls::Fallback>,
+    fallbacks: ThinVec<calls::Fallback>,
     /// Whether a server truncated one of its prompts.
     #[serde(default)]
     is_truncated: bool,
@@ -214,9 +215,9 @@ impl TaskState {
             crashes: 0,
             spent: Amount::ZERO,
             estimated: false,
-            steps: Vec::new(),
-            versions: Vec::new(),
-            reviews: Vec::new(),
+            steps: ThinVec::new(),
+            versions: ThinVec::new(),
+            reviews: ThinVec::new(),
             output: None,
             reused: None,
             reason: None,
@@ -227,10 +228,10 @@ impl TaskState {
             has_posted: false,
             base: None,
             outdated: false,
-            stalls: Vec::new(),
-            refused_tiers: Vec::new(),
+            stalls: ThinVec::new(),
+            refused_tiers: ThinVec::new(),
             level: Level::Usual,
-            fallbacks: Vec::new(),
+            fallbacks: ThinVec::new(),
             is_truncated: false,
         }
     }

@@ -69,3 +69,34 @@ fn a_bundle_has_files_up_to_the_bound() {
         "{refused:?}"
     );
 }
+
+#[test]
+fn a_bundle_is_parsed_again_only_when_its_files_or_programs_change() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, program) = (folder.path(), folder.path().join("tool"));
+    let write_role = |description: &str| {
+        let run = format!(
+            "anthill:\n  output: text\n  run: {{program: [{}]}}",
+            program.display()
+        );
+        let text = format!("---\ndescription: {description}\n{run}\n---\n");
+        fs::write(path.join("roles/one.md"), text).expect("it can be written");
+    };
+    fs::create_dir(path.join("roles")).expect("it can be made");
+    fs::write(path.join(MANIFEST), "name = \"one\"\n").expect("it can be written");
+    fs::write(&program, "").expect("it can be written");
+    write_role("First.");
+    let first = open(path).expect("it opens");
+    assert!(Arc::ptr_eq(&first, &open(path).expect("it opens")));
+    write_role("Other.");
+    assert_eq!(
+        open(path).expect("it opens").bundle().roles["one"].description,
+        "Other."
+    );
+    fs::remove_file(&program).expect("it can be deleted");
+    let refused = open(path).expect_err("its program is gone");
+    assert!(
+        refused.message.contains("not found on this machine"),
+        "{refused:?}"
+    );
+}

@@ -26,7 +26,6 @@ use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
@@ -335,13 +334,14 @@ fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode)) -> FleetService {
 fn knowledge(ground: &Ground, (config, own): (&Config, &OwnNode), fleet: &FleetService) -> KnowledgeService {
     KnowledgeService::new(KnowledgeServiceArguments {
         store: Arc::clone(&own.knowledge) as _,
+        live: Some(own.node.knowledge().clone()),
         jobs: Some(Arc::clone(&own.store) as Arc<dyn Store>),
         builtins: learning::builtins(config.knowledge.shipped).into(),
         params: config.knowledge.params(),
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
         models: Arc::clone(&own.models) as _,
-        usual: Bundle::clone(bundles::own().bundle()),
+        usual: Arc::clone(bundles::own()),
         fleet: Some(Arc::new(fleet.clone())),
         control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
         clock: Arc::clone(&own.clock),

@@ -282,12 +282,15 @@ impl Collector {
     ) -> Result<(u64, u64), UserError> {
         let CollectorArguments { store, knowledge, .. } = &self.arguments;
         // The journal is asked, for the tables may not know a new job yet. One that cannot be read keeps its receipts.
+        let known = &store.job_ids().await?;
         let is_gone = |job_id| async move {
-            going.contains(&job_id)
-                || store
+            let is_empty = async || {
+                store
                     .frames(job_id, 1, 1)
                     .await
                     .is_ok_and(|frames| frames.is_empty())
+            };
+            going.contains(&job_id) || (!known.contains(&job_id) && is_empty().await)
         };
         Ok(collect_receipts(&**knowledge, is_gone, dry_run).await?)
     }
@@ -351,6 +354,9 @@ impl Collector {
     ) -> Result<Vec<JobId>, UserError> {
         let CollectorArguments { jobs, disk, .. } = &self.arguments;
         let serve = self.arguments.serve.now();
+        // A dry run removes nothing, so one look at what is kept serves all jobs. With a damaged record each job is looked up.
+        let kept = if dry_run { self.kept().await.ok() } else { None };
+        let kept: Option<BTreeSet<JobId>> = kept.map(BTreeSet::from_iter);
         let mut gone = Vec::new();
         for (tenant, mut ended) in self.ended(&serve, now).await? {
             let keep = serve.tenant(&tenant).keep.unwrap_or(serve.keep.jobs);
@@ -369,7 +375,11 @@ impl Collector {
                 };
                 // A person who keeps it now is heard, or is told that there is no such job.
                 let _deciding = self.deciding.lock().await;
-                if self.is_kept(job_id).await? {
+                let is_kept = match &kept {
+                    Some(kept) => kept.contains(&job_id),
+                    None => self.is_kept(job_id).await?,
+                };
+                if is_kept {
                     collection.kept += 1;
                 } else if dry_run || jobs.remove(job_id, seq).await? {
                     gone.push(job_id);

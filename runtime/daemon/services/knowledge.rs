@@ -1,19 +1,19 @@
 //! What a colony has learned, for one caller at a time.
 //!
-//! A caller of one tenant is answered from a base of its own, opened over the facts that the tenant may read: nothing else
+//! A caller of one tenant is answered from a copy of the base without the facts that the tenant may not read: nothing else
 //! is there to slip into a row, a figure or a count. The way rejected was to filter each answer, where one forgotten field
 //! shows another team's words. A caller who sees all tenants reads everything, as the tenant for which it acts.
 //!
-//! Each look opens the facts anew, beside a node that goes on to write them, and takes time that grows with them. So it is
-//! taken on the blocking pool, and only a few are at once.
+//! The copy comes from the running actor and shares its signals and indexes. Without an actor, or if it has failed, the facts are
+//! read from the store. Reports take time that grows with the facts, so only a few run at once, on the blocking pool.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::TenantId;
-use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::id::{ScopePath, TenantId};
 use anthill_contracts::knowledge::signal::{GuardMode, Origin};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
@@ -24,7 +24,7 @@ use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::store::Store;
 use anthill_knowledge::{Builtin, KnowledgeHandle, KnowledgeReport, Params};
-use anthill_signals::base::{KnowledgeBase, Opening};
+use anthill_signals::base::Opening;
 use control::Control;
 use reads::Reads;
 use tokio::runtime::Handle;
@@ -41,6 +41,8 @@ const LOOKS: usize = 2;
 pub struct KnowledgeServiceArguments {
     /// Where facts and receipts are kept; also one that was opened for reading alone.
     pub store: Arc<dyn KnowledgeStore>,
+    /// The running actor; `None` in a process that only reads.
+    pub live: Option<KnowledgeHandle>,
     /// Where jobs are kept, to say what a revocation has reached; `None` where none was run yet.
     pub jobs: Option<Arc<dyn Store>>,
     /// What is known from the start.
@@ -54,7 +56,7 @@ pub struct KnowledgeServiceArguments {
     /// Whose prices are told.
     pub models: Arc<dyn Models>,
     /// The program's own bundle, whose roles say with what a run would be made.
-    pub usual: Bundle,
+    pub usual: Arc<Roles>,
     /// The other nodes, to say what a revocation has reached there; `None` for a node alone.
     pub fleet: Option<Arc<dyn FleetQuestions>>,
     /// Where it is put on record who changes something; `None` for a service that only reads.
@@ -101,17 +103,18 @@ struct Look {
 }
 
 impl Shared {
-    /// Has something read from what there is for a tenant now, or from everything.
+    /// Has something read from what there is for a tenant now, or from everything. A query names its scope.
     async fn look<T: Send + 'static>(
         self: &Arc<Self>,
         tenant: Option<TenantId>,
+        scope: Option<ScopePath>,
         read: impl FnOnce(&mut Look) -> Result<T, UserError> + Send + 'static,
     ) -> Result<T, UserError> {
         let (shared, room) = (Arc::clone(self), Arc::clone(&self.looks).acquire_owned().await);
         let looking = tokio::task::spawn_blocking(move || {
             // It is held until the look has ended, also where the caller does not wait for that.
             let _room = room;
-            let mut look = Handle::current().block_on(shared.open(tenant.as_ref()))?;
+            let mut look = Handle::current().block_on(shared.open(tenant.as_ref(), scope))?;
             read(&mut look)
         });
         looking
@@ -119,15 +122,22 @@ impl Shared {
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
     }
 
-    async fn open(&self, tenant: Option<&TenantId>) -> Result<Look, KnowledgeError> {
+    async fn open(
+        &self,
+        tenant: Option<&TenantId>,
+        scope: Option<ScopePath>,
+    ) -> Result<Look, KnowledgeError> {
+        let live = match &self.arguments.live {
+            Some(handle) => handle.report(scope).await.ok(),
+            None => None,
+        };
         let now = self.arguments.clock.now().0;
-        let mut report = KnowledgeReport::open(&*self.arguments.store, self.opening(now)).await?;
+        let mut report = match live {
+            Some(report) => report,
+            None => KnowledgeReport::open(&*self.arguments.store, self.opening(now)).await?,
+        };
         if let Some(tenant) = tenant {
-            report.base = KnowledgeBase::open(Opening {
-                facts: report.base.readable(Origin::tenant_number(tenant)),
-                node: report.node,
-                ..self.opening(now)
-            });
+            report.base.restrict(Origin::tenant_number(tenant));
         }
         Ok(Look { report, now })
     }

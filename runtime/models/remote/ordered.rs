@@ -21,7 +21,7 @@ impl<'a> Ordered<'a> {
     }
 }
 
-impl Serialize for Ordered<'_> {
+impl<'a> Serialize for Ordered<'a> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fields = match self.value {
             Value::Object(fields) => fields,
@@ -30,15 +30,19 @@ impl Serialize for Ordered<'_> {
         };
         let required = fields.get("required").and_then(Value::as_array);
         let required = required.map_or(&[][..], Vec::as_slice);
+        let entry = |(name, value): (&'a String, &'a Value)| {
+            let first = if name == "properties" { required } else { &[] };
+            (name, Ordered { value, first })
+        };
+        if self.first.is_empty() {
+            return serializer.collect_map(fields.iter().map(entry));
+        }
         let mut ordered: Vec<(&String, &Value)> = fields.iter().collect();
         ordered.sort_by_key(|(name, _)| {
             let place = self.first.iter().position(|first| first == name.as_str());
             place.unwrap_or(self.first.len())
         });
-        serializer.collect_map(ordered.into_iter().map(|(name, value)| {
-            let first = if name == "properties" { required } else { &[] };
-            (name, Ordered { value, first })
-        }))
+        serializer.collect_map(ordered.into_iter().map(entry))
     }
 }
 

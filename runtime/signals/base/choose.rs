@@ -23,7 +23,6 @@ use anthill_contracts::knowledge::signal::{
     SignalState,
 };
 
-use super::cut::Banned;
 use super::holdings::Holdings;
 use super::route::{Routed, Router, lot, micro};
 use crate::beliefs::lifecycle::{self, Reason};
@@ -60,6 +59,8 @@ pub(super) struct Choice {
     pub(super) considered: Vec<Considered>,
     pub(super) taken: Vec<usize>,
     signals: Vec<Arc<Signal>>,
+    /// For each candidate, the representative of the signals that say the same.
+    groups: Vec<SignalId>,
     /// Those of the taken that got a slot without having earned it.
     novel: BTreeSet<usize>,
     /// The ways in which the run works, until everything else is taken.
@@ -67,6 +68,13 @@ pub(super) struct Choice {
 }
 
 impl Choice {
+    /// Whether two candidates cannot both be shown.
+    fn excludes(&self, one: usize, other: usize) -> bool {
+        let schema = exclusive_schema(&self.signals[one]);
+        (schema.is_some() && schema == exclusive_schema(&self.signals[other]))
+            || self.groups[one] == self.groups[other]
+    }
+
     /// Takes the ways in which the run works, one of each kind that its bundle lists: those of the largest draws.
     fn follow(&mut self, ask: &RecallRequest) {
         let mut best: BTreeMap<&str, usize> = BTreeMap::new();
@@ -106,7 +114,7 @@ impl Chooser<'_> {
         asked: &RecallRequest,
         vector: Option<&Vector>,
         now: u64,
-        banned: &Banned<'_>,
+        banned: &BTreeSet<SignalId>,
     ) -> Decided {
         let routed = self.routed(asked, now, banned);
         let ask = routed.as_ref().map_or(asked, |routed| &routed.ask);
@@ -121,7 +129,7 @@ impl Chooser<'_> {
     }
 
     /// The model of a run that is routed. The control arm takes the usual one, to compare with.
-    fn routed(&self, ask: &RecallRequest, now: u64, banned: &Banned<'_>) -> Option<Routed> {
+    fn routed(&self, ask: &RecallRequest, now: u64, banned: &BTreeSet<SignalId>) -> Option<Routed> {
         let view = self.view?;
         let is_treated = arm(lot(ask), self.held.params.control_share) == Arm::Treated;
         Router::new(self.held, view, now)
@@ -135,7 +143,7 @@ impl Chooser<'_> {
         ask: &RecallRequest,
         vector: Option<&Vector>,
         now: u64,
-        banned: &Banned<'_>,
+        banned: &BTreeSet<SignalId>,
     ) -> Choice {
         let mut signals = Vec::new();
         let mut considered = Vec::new();
@@ -143,7 +151,7 @@ impl Chooser<'_> {
         let tenants = BTreeSet::from([tenant]);
         let unseen = BeliefCache::blank(self.held.origin(tenant));
         let view = self.view.unwrap_or(&unseen);
-        let fitting = self.held.index.candidates(&retrieval::Query {
+        let fitting = self.held.candidates(&retrieval::Query {
             scope: &ask.scope,
             text: &ask.text,
             vector,
@@ -166,7 +174,7 @@ impl Chooser<'_> {
                 continue;
             };
             considered.push(self.consider(ask, (signal, relevance), &reader, reach));
-            if banned.holds(id)
+            if banned.contains(&id)
                 && let Some(known) = considered.last_mut()
             {
                 known.verdict = Verdict::Quarantined;
@@ -177,6 +185,7 @@ impl Chooser<'_> {
             arm: arm(lot(ask), self.held.params.control_share),
             considered,
             taken: Vec::new(),
+            groups: lineage::representatives(&self.held.replica, signals.iter().map(|signal| signal.id)),
             signals,
             novel: BTreeSet::new(),
             ways: Vec::new(),
@@ -302,7 +311,7 @@ impl Chooser<'_> {
         let mut wanted = Vec::new();
         for place in open {
             let signal = &choice.signals[place];
-            if said.contains_key(&lineage::stands_for(&self.held.replica, signal.id)) {
+            if said.contains_key(&choice.groups[place]) {
                 choice.considered[place].verdict = Verdict::SaidAlready;
                 continue;
             }
@@ -313,7 +322,7 @@ impl Chooser<'_> {
                 }
                 schemas.insert(schema, place);
             }
-            said.insert(lineage::stands_for(&self.held.replica, signal.id), place);
+            said.insert(choice.groups[place], place);
             wanted.push(place);
         }
         let candidates: Vec<packing::Candidate<'_>> = wanted
@@ -325,7 +334,7 @@ impl Chooser<'_> {
                     tokens: u32::from(signal.tokens),
                     polarity: signal.polarity,
                     schema: exclusive_schema(signal),
-                    terms: self.held.index.terms(signal.id),
+                    terms: self.held.terms(signal),
                 }
             })
             .collect();
@@ -379,7 +388,7 @@ impl Chooser<'_> {
                     && used + u32::from(known.tokens) <= tokens_max
                     && known.mean + BENEFIT_OF_DOUBT * known.sd > 0.0
                     && view.weight(choice.signals[*place].author) >= AUTHOR_TRUST_MIN
-                    && !others.iter().any(|other| self.excludes(choice, *other, *place))
+                    && !others.iter().any(|other| choice.excludes(*other, *place))
             };
             let least = (0..choice.considered.len())
                 .filter(fits)
@@ -395,15 +404,6 @@ impl Chooser<'_> {
                 None => choice.taken.push(novel),
             }
         }
-    }
-
-    /// Whether two candidates cannot both be shown.
-    fn excludes(&self, choice: &Choice, one: usize, other: usize) -> bool {
-        let (one, other) = (&choice.signals[one], &choice.signals[other]);
-        let one_schema = exclusive_schema(one);
-        (one_schema.is_some() && one_schema == exclusive_schema(other))
-            || lineage::stands_for(&self.held.replica, one.id)
-                == lineage::stands_for(&self.held.replica, other.id)
     }
 
     /// Fewer runs first; among equals the receipt decides, so that not all runs try the same one.

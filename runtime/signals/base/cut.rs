@@ -1,229 +1,262 @@
-//! The knowledge as it was at one moment: what a job that began then is given a choice of, to its end.
+//! Snapshots: the knowledge as it was when a job started.
 //!
-//! Tasks of a job end in whichever order the machine lets them, and other jobs teach at the same time. Were each task
-//! to read what is known by then, no job could be made again. So a job reads the knowledge of the moment in which it
-//! began, frozen as facts: a node that has crashed opens them again and reads bit for bit the same. Two things bind at
-//! once whatever the moment: a revocation, and harm that was seen. Rejected: versions of each entry within the replica,
-//! which every reading and every merge would have to pay for.
+//! Tasks finish in any order, and other jobs learn at the same time. A job is reproducible only if all its tasks read the same
+//! knowledge, also after a crash. A snapshot is therefore a pinned version of the replica (see [`History`]), and copies nothing.
+//! Revocations and observed harm apply at once, whatever the snapshot.
+//!
+//! Trust and pooling are estimates over all evidence ([`BeliefCache`]). With much evidence, successive snapshots share them as the
+//! live views do, and name the version that they came from, so that a restarted node computes the same ones.
+//!
+//! [`History`]: crate::facts::replica::History
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::recall::{Cut, RecallRequest};
+use anthill_contracts::knowledge::signal::{Origin, Receipt};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::StoreError;
-use anthill_contracts::stored;
 use serde::{Deserialize, Serialize};
-use serde_bytes::ByteBuf;
 
+use super::choose::{Chooser, Decided, UnderWay};
 use super::holdings::Holdings;
-use super::{Builtin, KnowledgeBase, Opening};
+use super::{KnowledgeBase, VIEW_MS, route};
 use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::BeliefCache;
 use crate::choice::retrieval::Vector;
-use crate::facts::codec::{SnapshotError, read_snapshot, snapshot_of};
-use crate::facts::fact::{CellKey, Fact};
-use crate::facts::replica::Versions;
-use crate::params::Params;
+use crate::facts::fact::{Fact, ScopeId};
+use crate::facts::replica::History;
 
-/// Version of the encoding of what is frozen.
-const VERSION: u8 = 1;
+/// How long a snapshot is reused for new jobs while nothing is learned.
+const REUSE_MS_MAX: u64 = 60 * 60 * 1000;
 
-/// Everything that readings of the knowledge depend on, as plain data.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Frozen {
-    at: Timestamp,
-    node: u64,
-    inc: u32,
-    groups: Vec<u32>,
-    versions: Versions,
-    facts: Vec<Fact>,
-    vectors: Vec<(SignalId, Vector)>,
+/// Up to this many cells of evidence, every snapshot has estimates of its own.
+const FRESH_CELLS_MAX: u64 = 128;
+
+/// Estimates are also recomputed once there is a change for every so many cells, which bounds their cost per change.
+const CELLS_PER_CHANGE: u64 = 4;
+
+/// Most cached estimates per tenant; others are recomputed on demand.
+const VIEWS_PER_TENANT_MAX: usize = 16;
+
+/// The version and time from which estimates are computed.
+type ViewSource = (u64, Timestamp);
+
+/// A job's snapshot of the knowledge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    /// The reference in the job's journal.
+    pub cut: Cut,
+    version: u64,
+    view: ViewSource,
+    /// Digest of the built-in signals, which are not stored.
+    builtins: Digest,
 }
 
-/// The same as bytes.
-#[derive(Serialize, Deserialize)]
-struct Written {
-    version: u8,
-    at: Timestamp,
-    node: u64,
-    inc: u32,
-    groups: Vec<u32>,
-    versions: Versions,
-    facts: ByteBuf,
-    vectors: Vec<(SignalId, ByteBuf)>,
+/// The newest snapshot. Its view's version stays pinned, so that the next snapshot can share it.
+#[derive(Clone, Copy)]
+struct Newest {
+    snapshot: Snapshot,
+    /// The replica's change counts at the snapshot.
+    changes: (u64, u64),
+    /// The number of changes at its view's version.
+    view_changes: u64,
 }
 
-/// Why frozen knowledge cannot be opened.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{detail}")]
-pub struct FrozenError {
-    /// What is wrong with the bytes.
-    pub detail: String,
-    /// Whether a newer version wrote them.
-    pub is_newer: bool,
+/// Cached state of snapshots.
+#[derive(Default)]
+pub(super) struct Snapshots {
+    newest: Option<Newest>,
+    views: BTreeMap<u128, BTreeMap<ViewSource, BeliefCache>>,
+    /// The number of removals from the replica that the views reflect.
+    removals: u64,
 }
 
-/// Signals that no run may be shown although they may be chosen by what was known once.
-pub(super) struct Banned<'a>(Option<(&'a Holdings, Option<&'a BeliefCache>)>);
-
-impl<'a> Banned<'a> {
-    /// Nothing beyond what the knowledge that is read says itself.
-    pub(super) const fn none() -> Self {
-        Self(None)
-    }
-
-    /// What is revoked or harmful by what is held and thought of it now.
-    pub(super) const fn by(held: &'a Holdings, view: Option<&'a BeliefCache>) -> Self {
-        Self(Some((held, view)))
-    }
-
-    /// Whether this one is revoked by now, or has done harm.
-    pub(super) fn holds(&self, signal: SignalId) -> bool {
-        let Some((held, view)) = self.0 else {
-            return false;
+impl KnowledgeBase {
+    /// Takes a snapshot, which stays readable until [`KnowledgeBase::release`].
+    pub fn snapshot(&mut self, now: u64) -> Snapshot {
+        let changes = self.held.change_counts();
+        let age = |at: Timestamp| now.saturating_sub(at.0);
+        let newest = self.snapshots.newest;
+        let is_fresh = |Snapshot { version, view, .. }| {
+            age(view.1) < if view.0 == version { REUSE_MS_MAX } else { VIEW_MS }
         };
-        if held.replica.is_dead(signal) {
-            return true;
-        }
-        let Some(view) = view else { return false };
-        let standing = lifecycle::state(&held.replica, view, signal, view.at(), &held.params);
-        let has_harmed = |reason: &Reason| matches!(reason, Reason::Harmed { .. });
-        standing.reasons.iter().any(has_harmed)
-    }
-}
-
-impl Frozen {
-    /// Everything that readings depend on, as it is now.
-    pub(super) fn of(held: &Holdings, now: u64) -> Self {
-        Self {
-            at: Timestamp(now),
-            node: held.node,
-            inc: held.inc,
-            groups: held.groups.iter().copied().collect(),
-            versions: held.versions(),
-            facts: held.facts(),
-            vectors: held.index.vectors(),
-        }
-    }
-
-    /// The moment.
-    pub const fn at(&self) -> Timestamp {
-        self.at
-    }
-
-    /// As bytes.
-    pub fn encode(&self) -> Vec<u8> {
-        let vectors = self.vectors.iter().map(|(signal, vector)| {
-            let numbers: Vec<u8> = vector
-                .numbers()
-                .iter()
-                .map(|number| number.cast_unsigned())
-                .collect();
-            (*signal, ByteBuf::from(numbers))
-        });
-        let written = Written {
-            version: VERSION,
-            at: self.at,
-            node: self.node,
-            inc: self.inc,
-            groups: self.groups.clone(),
-            versions: self.versions.clone(),
-            facts: ByteBuf::from(snapshot_of(&self.facts)),
-            vectors: vectors.collect(),
+        let snapshot = match newest {
+            Some(newest) if newest.changes == changes && is_fresh(newest.snapshot) => newest.snapshot,
+            _ => {
+                let cells = self.held.replica.cell_count() as u64;
+                let shared = newest.filter(|newest| {
+                    cells > FRESH_CELLS_MAX.max((changes.0 - newest.view_changes) * CELLS_PER_CHANGE)
+                        && newest.changes.1 == changes.1
+                        && age(newest.snapshot.view.1) < VIEW_MS
+                });
+                let (version, at) = (self.history().new_version(), Timestamp(now));
+                let snapshot = Snapshot {
+                    cut: Cut {
+                        digest: self.known(),
+                        at,
+                    },
+                    version,
+                    view: shared.map_or((version, at), |newest| newest.snapshot.view),
+                    builtins: self.held.builtin_digest,
+                };
+                self.history().pin(snapshot.view.0);
+                self.replace_newest(Some(Newest {
+                    snapshot,
+                    changes,
+                    view_changes: shared.map_or(changes.0, |newest| newest.view_changes),
+                }));
+                snapshot
+            }
         };
-        rmp_serde::to_vec(&written).expect("writing plain data to memory cannot fail")
+        self.pin(&snapshot);
+        snapshot
     }
 
-    /// From bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Self, FrozenError> {
-        let written: Written = stored::decode("a job's copy", bytes).map_err(|error| FrozenError {
-            detail: error.to_string(),
-            is_newer: matches!(error, StoreError::TooNew { .. }),
-        })?;
-        if written.version != VERSION {
-            return Err(FrozenError {
-                detail: format!("invalid version {}: expected {VERSION}", written.version),
-                is_newer: written.version > VERSION,
+    /// Keeps a stored snapshot readable. Returns false if it was taken with other built-in signals.
+    pub fn pin(&mut self, snapshot: &Snapshot) -> bool {
+        let is_readable = snapshot.builtins == self.held.builtin_digest;
+        if is_readable {
+            self.history().pin(snapshot.version);
+            self.history().pin(snapshot.view.0);
+        }
+        is_readable
+    }
+
+    /// Releases a snapshot.
+    pub fn release(&mut self, snapshot: &Snapshot) {
+        self.history().unpin(snapshot.version);
+        self.unpin_view(snapshot.view);
+    }
+
+    /// Converts the full copies of knowledge format 1, oldest first, into snapshots that are not pinned yet.
+    pub fn import_copies(&mut self, copies: Vec<(Cut, Vec<Fact>)>) -> Vec<Snapshot> {
+        let mut snapshots = Vec::new();
+        for (cut, _) in &copies {
+            let version = self.history().new_version();
+            snapshots.push(Snapshot {
+                cut: *cut,
+                version,
+                view: (version, cut.at),
+                builtins: self.held.builtin_digest,
             });
         }
-        let facts = read_snapshot(&written.facts).map_err(|error| FrozenError {
-            detail: error.to_string(),
-            is_newer: matches!(error, SnapshotError::Newer { .. }),
-        })?;
-        let vectors = written.vectors.into_iter().filter_map(|(signal, numbers)| {
-            let numbers: Vec<i8> = numbers.iter().map(|byte| byte.cast_signed()).collect();
-            Some((signal, Vector::new(numbers)?))
-        });
-        Ok(Self {
-            at: written.at,
-            node: written.node,
-            inc: written.inc,
-            groups: written.groups,
-            versions: written.versions,
-            facts,
-            vectors: vectors.collect(),
-        })
+        for (snapshot, (_, facts)) in snapshots.iter().zip(copies).rev() {
+            self.held.replica.record_copy(snapshot.version, facts);
+        }
+        snapshots
     }
 
-    /// Opens it to be read; nothing is ever written into it.
-    pub fn open(self, builtins: Vec<Builtin>, params: Params) -> KnowledgeBase {
-        let mut base = KnowledgeBase::open(Opening {
-            facts: self.facts,
-            node: self.node,
-            inc: self.inc,
-            versions: self.versions,
-            builtins,
-            params,
-            groups: self.groups.into_iter().collect(),
-            now: self.at.0,
-        });
-        for (signal, vector) in self.vectors {
-            base.set_vector(signal, vector);
+    /// Returns the undo log, which must be stored together with the facts.
+    pub const fn history(&mut self) -> &mut History {
+        self.held.replica.history_mut()
+    }
+
+    /// Returns a digest that is equal for equal knowledge, and changes with every new signal and every run.
+    pub fn known(&mut self) -> Digest {
+        let builtins = self.held.builtin_digest;
+        match self.held.replica.fingerprint() {
+            0 => builtins,
+            learned => Digest::of_parts([builtins.as_bytes().as_slice(), &learned.to_le_bytes()]),
         }
-        base
+    }
+
+    /// Chooses what a run is shown by a snapshot. Signals that were revoked or have done harm since are left out.
+    pub fn recall_at(
+        &mut self,
+        snapshot: &Snapshot,
+        ask: &RecallRequest,
+        vector: Option<&Vector>,
+        now: u64,
+    ) -> Receipt {
+        let tenant = Origin::tenant_number(&ask.tenant);
+        self.held.index_tree(&ask.scope);
+        self.views.refresh(&self.held, tenant, now);
+        let mut banned = BTreeSet::new();
+        // A ban can change the model, and with it the candidates.
+        loop {
+            let decided = self.decide_at(snapshot, ask, vector, &banned);
+            let candidates = decided.choice.considered.iter().map(|known| known.signal);
+            let before = banned.len();
+            let view = self.views.get(tenant);
+            let all = candidates.chain(route::choices(ask));
+            banned.extend(all.filter(|signal| is_banned(&self.held, view, *signal)));
+            if banned.len() == before {
+                return self.issue(ask, decided, now);
+            }
+        }
+    }
+
+    /// Stops recording changes for a snapshot that the next job would not share.
+    pub(super) fn expire_newest(&mut self, now: u64) {
+        let changes = self.held.change_counts();
+        let is_outdated = |newest: Newest| {
+            newest.changes != changes && now.saturating_sub(newest.snapshot.view.1.0) >= VIEW_MS
+        };
+        if self.snapshots.newest.is_some_and(is_outdated) {
+            self.replace_newest(None);
+        }
+    }
+
+    fn decide_at(
+        &mut self,
+        snapshot: &Snapshot,
+        ask: &RecallRequest,
+        vector: Option<&Vector>,
+        banned: &BTreeSet<SignalId>,
+    ) -> Decided {
+        let (held, snapshots) = (&mut self.held, &mut self.snapshots);
+        let (tenant, at) = (Origin::tenant_number(&ask.tenant), snapshot.cut.at.0);
+        let (_, removals) = held.change_counts();
+        if std::mem::replace(&mut snapshots.removals, removals) != removals {
+            snapshots.views.clear();
+        }
+        let views = snapshots.views.entry(tenant).or_default();
+        if views.len() >= VIEWS_PER_TENANT_MAX && !views.contains_key(&snapshot.view) {
+            views.pop_first();
+        }
+        let view = views.entry(snapshot.view).or_insert_with(|| {
+            held.replica.history_mut().select(Some(snapshot.view.0));
+            held.view(tenant, snapshot.view.1.0)
+        });
+        held.replica.history_mut().select(Some(snapshot.version));
+        for scope in ask.scope.lineage() {
+            view.refresh(&held.replica, ScopeId::of(&scope), at, &held.params);
+        }
+        let chooser = Chooser {
+            held,
+            view: Some(view),
+            under_way: &UnderWay::new(),
+        };
+        let decided = chooser.decide(ask, vector, at, banned);
+        held.replica.history_mut().select(None);
+        decided
+    }
+
+    fn replace_newest(&mut self, newest: Option<Newest>) {
+        if let Some(old) = std::mem::replace(&mut self.snapshots.newest, newest) {
+            self.unpin_view(old.snapshot.view);
+        }
+    }
+
+    fn unpin_view(&mut self, view: ViewSource) {
+        self.history().unpin(view.0);
+        if !self.history().is_pinned(view.0) {
+            self.snapshots.views.retain(|_, views| {
+                views.remove(&view);
+                !views.is_empty()
+            });
+        }
     }
 }
 
-/// What is known, in few bytes: equal for equal knowledge, and another one with each signal and each run more.
-///
-/// Who has seen something and when is left out, and so are the sums that fade: two data directories that were
-/// taught the same on different days draw the same.
-pub(super) fn known(held: &Holdings) -> Digest {
-    let mut parts: Vec<Vec<u8>> = vec![b"known v1".to_vec()];
-    // An outage is news of the day, and changes no draw.
-    let lasting = held.replica.signals().filter(|signal| !signal.body.is_outage());
-    for signal in lasting {
-        let is_dead = [u8::from(held.replica.is_dead(signal.id))];
-        // What a second tenant says is news to its jobs, also where another one was the first to say it.
-        let claims = held.replica.claims(signal.id);
-        let tenants: BTreeSet<u128> = claims.map(|claim| claim.author.tenant).collect();
-        let more = vec![1_u8; tenants.len().saturating_sub(1)];
-        parts.push([signal.id.as_bytes().as_slice(), &is_dead, &more].concat());
-    }
-    for (signal, measured) in &held.shipped {
-        for one in measured {
-            let figures = [one.runs.to_le_bytes(), one.gain_milli.to_le_bytes()].concat();
-            let place = [signal.as_bytes().as_slice(), one.scope.as_str().as_bytes()];
-            parts.push([place.concat(), figures].concat());
-        }
-    }
-    let keys: BTreeSet<CellKey> = held.replica.keys().copied().collect();
-    let mut runs: BTreeMap<Vec<u8>, u64> = BTreeMap::new();
-    for key in keys {
-        let seen = held.replica.cells(&key).map(|(_, cell)| u64::from(cell.total));
-        let place = [
-            key.signal.as_bytes().as_slice(),
-            &key.scope.0.to_le_bytes(),
-            &key.bundle.family.to_le_bytes(),
-            &key.bundle.exact.to_le_bytes(),
-        ];
-        *runs.entry(place.concat()).or_default() += seen.sum::<u64>();
-    }
-    for (place, runs) in runs {
-        parts.push([place.as_slice(), &runs.to_le_bytes()].concat());
-    }
-    Digest::of_parts(parts.iter().map(Vec::as_slice))
+/// Returns whether a signal is revoked or has done harm by now.
+fn is_banned(held: &Holdings, view: Option<&BeliefCache>, signal: SignalId) -> bool {
+    let has_harmed = |view: &BeliefCache| {
+        let status = lifecycle::state(&held.replica, view, signal, view.at(), &held.params);
+        matches!(status.reasons.first(), Some(Reason::Harmed { .. }))
+    };
+    held.replica.is_dead(signal) || (held.replica.has_harm(signal) && view.is_some_and(has_harmed))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(super) fn book(held: &Holdings, tenant: u128, mode_max: GuardMode, now: u64)
         SignalBody::Action { schema, .. } if schema == GUARD_SCHEMA => signal.polarity == Polarity::Avoid,
         _ => mode_max == GuardMode::Block && Outage::of(signal).is_some_and(|outage| outage.is_recent(now)),
     };
-    let known = held.replica.signals();
+    let known = held.replica.actions();
     let signals: Vec<_> = known
         .filter(|signal| is_guard(signal) && held.has(tenant, signal.id))
         .collect();

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{
     BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
@@ -13,17 +14,17 @@ use anthill_contracts::knowledge::signal::{
 use crate::base::{SHIPPED_RUNS_MAX, Shipped};
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::choice::retrieval::{Index, Vector};
-use crate::choice::{hygiene, route};
-use crate::facts::dedup::near::NearDuplicates;
 use crate::facts::exchange::Received;
 use crate::facts::fact::{Alias, Fact, ScopeId, Stamp, Target, Tomb, Why};
 use crate::facts::lineage::{self, Revocation};
-use crate::facts::replica::{Delta, Replica, Span, Versions};
+use crate::facts::replica::{Delta, Entry, Replica, Span, Versions};
 use crate::facts::visibility::Audience;
 use crate::facts::writer::Writer;
 use crate::facts::{codec, dedup};
 use crate::params::Params;
+use search::Search;
+
+mod search;
 
 /// Something that every program of this version knows from the start; it has to prove itself like any other signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,9 +85,10 @@ pub(super) struct Holdings {
     writers: BTreeMap<u128, Writer>,
     /// The writers use no count up to this one.
     count: u64,
-    pub(super) index: Index,
-    near: NearDuplicates,
+    search: Search,
     pub(super) builtin: BTreeSet<SignalId>,
+    /// Digest of the built-in signals and their measurements.
+    pub(super) builtin_digest: Digest,
     /// What the program has measured of them.
     pub(super) shipped: BTreeMap<SignalId, Vec<Shipped>>,
 }
@@ -105,8 +107,8 @@ impl Holdings {
             now,
         } = opening;
         let mut held = Self {
-            index: Index::new(&params),
-            near: NearDuplicates::default(),
+            search: Search::default(),
+            builtin_digest: Digest::of(&[]),
             replica: Replica::new(&params),
             params,
             groups,
@@ -120,8 +122,45 @@ impl Holdings {
         for builtin in builtins {
             held.add_builtin(builtin, now);
         }
+        held.builtin_digest = held.digest_builtins();
         held.restore(facts, &versions, now);
         held
+    }
+
+    fn digest_builtins(&self) -> Digest {
+        let mut parts: Vec<Vec<u8>> = vec![b"known v1".to_vec()];
+        parts.extend(
+            self.builtin
+                .iter()
+                .map(|id| [id.as_bytes().as_slice(), &[0]].concat()),
+        );
+        for (signal, measured) in &self.shipped {
+            for one in measured {
+                let (runs, gain) = (one.runs.to_le_bytes(), one.gain_milli.to_le_bytes());
+                parts.push([signal.as_bytes(), one.scope.as_str().as_bytes(), &runs, &gain].concat());
+            }
+        }
+        Digest::of_parts(parts.iter().map(Vec::as_slice))
+    }
+
+    /// Returns a copy for reports. Signals and indexes are shared, not copied.
+    pub(super) fn for_reading(&self, scope: Option<&ScopePath>) -> Self {
+        Self {
+            params: self.params.clone(),
+            groups: self.groups.clone(),
+            replica: self.replica.for_reading(),
+            writers: self.writers.clone(),
+            search: self.search.for_reading(scope),
+            builtin: self.builtin.clone(),
+            shipped: self.shipped.clone(),
+            ..*self
+        }
+    }
+
+    /// Returns the number of changes so far, embeddings included, and how many of them removed or revoked something.
+    pub(super) const fn change_counts(&self) -> (u64, u64) {
+        let (changes, removals) = self.replica.change_counts();
+        (changes + self.search.embeddings, removals)
     }
 
     /// The readers on this node for these tenants.
@@ -152,32 +191,41 @@ impl Holdings {
         facts
     }
 
-    /// Facts that a tenant of this node may read: its own, and of others what is shared with it.
-    pub(super) fn readable(&self, tenant: u128) -> Vec<Fact> {
-        let tenants = BTreeSet::from([tenant]);
-        let reader = self.audience(&tenants);
-        let mut facts = self.facts();
-        // A tenant has its own evidence also where another one, which it does not see, was the first to say the same.
-        facts.retain(|fact| reader.serves(fact.origin()) || reader.may_have(&self.replica, fact));
-        let (mut signals, mut authors) = (self.builtin.clone(), BTreeSet::new());
-        for fact in &facts {
-            if let Fact::Signal { signal, .. } = fact {
-                signals.insert(signal.id);
-                authors.insert(signal.author);
-            }
-        }
-        // What is said of a signal that it may not read would tell that there is one.
-        facts.retain(|fact| match fact {
-            Fact::Alias { alias, .. } => signals.contains(&alias.stands) && signals.contains(&alias.follows),
-            Fact::Tomb { .. } if reader.serves(fact.origin()) => true,
-            Fact::Tomb { tomb, .. } => match tomb.target {
-                Target::Signal(signal) => signals.contains(&signal),
-                Target::Origin(origin) => authors.contains(&origin),
-                Target::Tenant(tenant) => authors.iter().any(|author| author.tenant == tenant),
-            },
+    /// Removes every fact that a tenant of this node may not read. Its own and those shared with it remain.
+    pub(super) fn restrict(&mut self, tenant: u128) {
+        let (tenants, groups) = (BTreeSet::from([tenant]), self.groups.clone());
+        let reader = Audience {
+            node: self.node,
+            tenants: &tenants,
+            groups: &groups,
+        };
+        let replica = &mut self.replica;
+        // A tenant keeps its own evidence even if another tenant, which it does not see, claimed the signal first.
+        let may_read = |replica: &Replica, entry: Entry| {
+            reader.serves(entry.origin())
+                || replica
+                    .fact(entry)
+                    .is_some_and(|fact| reader.may_have(replica, &fact))
+        };
+        remove_unless(replica, may_read);
+        let claims = replica.signals().flat_map(|signal| replica.claims(signal.id));
+        let mut authors: Vec<Origin> = claims.map(|claim| claim.author).collect();
+        authors.sort_unstable();
+        authors.dedup();
+        authors.retain(|author| *author != Origin::BUILTIN);
+        // A fact about an unreadable signal would reveal that the signal exists.
+        remove_unless(replica, |replica, entry| match entry {
+            Entry::Alias(alias, _) => replica
+                .signal(alias.stands)
+                .and(replica.signal(alias.follows))
+                .is_some(),
+            Entry::Tomb(_, origin) if reader.serves(origin) => true,
+            Entry::Tomb(Target::Signal(signal), _) => replica.signal(signal).is_some(),
+            Entry::Tomb(Target::Origin(origin), _) => authors.contains(&origin),
+            Entry::Tomb(Target::Tenant(tenant), _) => authors.iter().any(|author| author.tenant == tenant),
             _ => true,
         });
-        facts
+        self.readmit();
     }
 
     /// Takes in facts from elsewhere, whichever way they have come.
@@ -189,6 +237,9 @@ impl Holdings {
         for fact in &delta.facts {
             if fact.origin().node == self.node {
                 self.bump_incarnation(fact.origin().tenant, fact.stamp());
+            }
+            if let Fact::Signal { signal, .. } = fact {
+                self.prepare_for(signal);
             }
         }
         self.replica
@@ -282,17 +333,9 @@ impl Holdings {
             upto: *head,
         });
         let spans = spans.collect();
-        let signals = facts.iter().filter_map(|fact| match fact {
-            Fact::Signal { signal, .. } => Some(signal.id),
-            _ => None,
-        });
-        let signals: Vec<SignalId> = signals.collect();
         self.replica.restore(facts, &Versions::new(), now);
         let facts = Vec::new();
         self.replica.absorb(Delta { spans, facts }, now, |_, _| {});
-        for signal in signals {
-            self.admit(signal);
-        }
         let own: BTreeSet<u128> = self.own_streams().map(|origin| origin.tenant).collect();
         for tenant in own {
             self.writer_for(tenant);
@@ -330,31 +373,6 @@ impl Holdings {
         for writer in self.writers.values_mut() {
             *writer = writer.beyond(count);
         }
-    }
-
-    /// Lets a signal be found; answers which others say nearly the same. `None` where it says what no agent may be told, so that no
-    /// run is shown it: a node that does not check what it contributes has sent it. The fact itself stays and is passed on, for
-    /// versions differ in what they check, and replicas must not.
-    pub(super) fn admit(&mut self, signal: SignalId) -> Option<Vec<Alias>> {
-        let Some(signal) = self.replica.signal(signal) else {
-            return Some(Vec::new());
-        };
-        // A choice of models is not searched for, and two names that are alike are two models. No agent is told of an outage.
-        if route::is_choice(&signal.body) || signal.body.is_outage() {
-            return Some(Vec::new());
-        }
-        if !self.builtin.contains(&signal.id) && hygiene::check_body(&signal.body).is_err() {
-            // Another node may have said it before in fit words.
-            self.index.remove(signal.id);
-            self.near.remove(signal.id);
-            return None;
-        }
-        self.index.insert(signal);
-        let others = self.replica.claims(signal.id);
-        let others = others.filter(|claim| claim.author.tenant != signal.author.tenant);
-        let others = others.map(|claim| (claim.author, claim.share)).collect();
-        self.index.set_others(signal.id, others);
-        Some(self.near.insert(signal))
     }
 
     /// A fact of our own that we do not remember comes from a life whose end we have lost: the next one begins.
@@ -410,13 +428,11 @@ impl Holdings {
         if !measured.is_empty() {
             self.shipped.insert(signal.id, measured);
         }
-        let id = signal.id;
         let fact = Fact::Signal {
             stamp: Stamp::default(),
             signal: Box::new(signal),
         };
         self.replica.merge(fact, now);
-        self.admit(id);
     }
 
     /// What a signal is expected to add in a scope; where nothing was ever seen of the scope, in the nearest above it.
@@ -472,23 +488,6 @@ impl Holdings {
             .is_some_and(|signal| signal.born_in == Some(job_id))
     }
 
-    /// Texts of signals that have no embedding yet, by id, at most `max`. They begin behind `after`, so that one that
-    /// never gets an embedding does not hold up the others.
-    pub(super) fn without_vector(&self, max: usize, after: Option<SignalId>) -> Vec<(SignalId, String)> {
-        let signals = self.index.without_vector(usize::MAX).into_iter();
-        let later = signals.filter(|signal| after.is_none_or(|after| signal.id > after));
-        let texts = later.filter_map(|signal| match &signal.body {
-            SignalBody::Text { text } => Some((signal.id, text.clone())),
-            SignalBody::Action { .. } => None,
-        });
-        texts.take(max).collect()
-    }
-
-    /// Gives a signal its embedding; whether the signal is held.
-    pub(super) fn set_vector(&mut self, signal: SignalId, vector: Vector) -> bool {
-        self.index.set_vector(signal, vector)
-    }
-
     /// What is shipped of a signal for a kind of task, or for the nearest kind above it.
     pub(super) fn shipped(&self, signal: SignalId, scope: &ScopePath) -> Option<&Shipped> {
         let measured = self.shipped.get(&signal)?;
@@ -539,18 +538,20 @@ impl Holdings {
                 has_fallen = true;
                 continue;
             };
-            if self.replica.signal(signal).is_none() {
-                self.index.remove(signal);
-                self.near.remove(signal);
-            }
+            self.reindex(signal);
         }
         if has_fallen {
-            let changed = self.replica.signals().filter(|signal| !self.index.holds(signal));
-            let changed: Vec<SignalId> = changed.map(|signal| signal.id).collect();
-            for signal in changed {
-                self.admit(signal);
-            }
+            self.readmit();
         }
+    }
+}
+
+/// Removes the entries that `keep` rejects; all are judged before the first is removed.
+fn remove_unless(replica: &mut Replica, keep: impl Fn(&Replica, Entry) -> bool) {
+    let mut entries = replica.entries();
+    entries.retain(|entry| !keep(replica, *entry));
+    for entry in entries {
+        replica.remove(entry);
     }
 }
 

@@ -3,6 +3,8 @@
 //! Weight moves by what users of a signal achieved, and only on the word of others than the run itself. A
 //! signal that was born in the very job proves nothing by that job.
 
+use std::collections::BTreeSet;
+
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
@@ -287,6 +289,9 @@ impl Learner<'_> {
             )));
         }
         let mut facts = self.held.name_scopes(tenant, &contribution.scope);
+        if is_new {
+            self.held.prepare_for(&signal);
+        }
         let (writer, replica) = self.held.writer_for(tenant);
         facts.extend(is_new.then(|| writer.claim(replica, signal)));
         let near = self.held.admit(id).unwrap_or_default();
@@ -349,7 +354,12 @@ impl Learner<'_> {
         let Some((at, view)) = self.views.take(tenant) else {
             return Vec::new();
         };
-        let advice: Vec<_> = self.held.replica.signals().cloned().collect();
+        let replica = &self.held.replica;
+        let used: BTreeSet<SignalId> = replica.signal_keys().map(|key| key.signal).collect();
+        let advice: Vec<_> = used
+            .into_iter()
+            .filter_map(|id| replica.signal(id).cloned())
+            .collect();
         let mut facts = Vec::new();
         for signal in advice {
             // A model that does worse is chosen less often; no run has to be warned of it.

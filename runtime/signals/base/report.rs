@@ -349,7 +349,7 @@ pub(super) fn ask_of(held: &Holdings, query: &Query) -> RecallRequest {
     let task_id = TaskId::derive(no_job, "query", u32::try_from(query.run).ok());
     let schemas: BTreeSet<String> = held
         .replica
-        .signals()
+        .actions()
         .filter_map(|signal| match &signal.body {
             SignalBody::Action { schema, .. } if schema != MODEL_CHOICE_SCHEMA => Some(schema.clone()),
             SignalBody::Action { .. } | SignalBody::Text { .. } => None,

@@ -9,6 +9,8 @@
 //! Where checks have refused the work of a model, the run of the next one is routed among the models that are left, and by
 //! what is expected of them: new models are tried where tasks begin.
 
+use std::collections::BTreeSet;
+
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport, Spent};
 use anthill_contracts::knowledge::report::{Interval, ModelRow};
@@ -19,7 +21,6 @@ use anthill_contracts::knowledge::signal::{
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Price;
 
-use super::cut::Banned;
 use super::holdings::Holdings;
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext};
@@ -50,6 +51,13 @@ fn choice(model: &ModelName, scope: &ScopePath) -> (SignalId, ScopePath) {
     (id, top)
 }
 
+/// Returns the signals that stand for the models of a request.
+pub(super) fn choices(ask: &RecallRequest) -> impl Iterator<Item = SignalId> {
+    ask.models
+        .iter()
+        .map(|option| choice(&option.model, &ask.scope).0)
+}
+
 /// What is known of models to one tenant's node, and which one it takes.
 pub(super) struct Router<'a> {
     held: &'a Holdings,
@@ -63,13 +71,13 @@ impl<'a> Router<'a> {
     }
 
     /// Chooses the model of a run; `None` where there is nothing to choose, or every choice is out of use.
-    pub(super) fn route(&self, ask: &RecallRequest, banned: &Banned<'_>) -> Option<Routed> {
+    pub(super) fn route(&self, ask: &RecallRequest, banned: &BTreeSet<SignalId>) -> Option<Routed> {
         let open: Vec<(&ModelOption, Candidate)> = ask
             .models
             .iter()
             .map(|option| (option, self.candidate(option, &ask.scope)))
             .filter(|(_, candidate)| !self.is_out_of_use(candidate.signal))
-            .filter(|(_, candidate)| !banned.holds(candidate.signal))
+            .filter(|(_, candidate)| !banned.contains(&candidate.signal))
             .collect();
         let candidates: Vec<Candidate> = open.iter().map(|(_, candidate)| *candidate).collect();
         let decision = route::decide(lot(ask), &self.kind(ask), &candidates)?;
@@ -217,7 +225,7 @@ pub(super) fn enlist(held: &mut Holdings, ask: &RecallRequest, now: u64) -> Vec<
 pub(super) fn models_known(held: &Holdings, scope: &ScopePath) -> Vec<(ModelName, BundleClass)> {
     let mut known: Vec<(ModelName, BundleClass)> = held
         .replica
-        .signals()
+        .actions()
         .filter(|signal| scope.lineage().any(|path| path == signal.scope))
         .filter_map(|signal| Some((route::model_of(&signal.body)?, signal.bundle)))
         .collect();

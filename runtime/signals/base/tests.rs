@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::recall::{ModelOption, RecallRequest, RunReport};
@@ -529,9 +530,10 @@ fn a_planted_text_is_kept_and_considered_for_no_run() {
         assert_eq!((received.refused, received.unfit), (0, unfit));
         assert_eq!(base.counts().poisoned, unfit as u64);
         let started_again = opened(base.facts());
-        for base in [base, started_again] {
+        for mut base in [base, started_again] {
             assert_eq!(base.replica().signals().count(), 1);
-            let choice = base.chooser(tenant).choose(&run, None, NOW, &Banned::none());
+            base.held.index_tree(&run.scope);
+            let choice = base.chooser(tenant).choose(&run, None, NOW, &BTreeSet::new());
             assert_eq!(choice.considered.len(), 1 - unfit);
         }
     }
@@ -717,11 +719,13 @@ fn said(tenant: u128, words: &str, share: Visibility) -> Contribution {
 
 /// A base of what a tenant may read, and the sources of its signals.
 fn readable(base: &KnowledgeBase, tenant: u128) -> (KnowledgeBase, Vec<String>) {
-    let own = KnowledgeBase::open(Opening {
-        facts: base.readable(tenant),
+    let mut own = KnowledgeBase::open(Opening {
+        facts: base.facts(),
         builtins: Vec::new(),
+        groups: base.held.groups.clone(),
         ..opening()
     });
+    own.restrict(tenant);
     let sources = own.list(tenant, NOW).into_iter().map(|row| row.source).collect();
     (own, sources)
 }
@@ -751,8 +755,9 @@ fn a_tenant_reads_its_own_and_what_is_shared_with_it() {
             "{share:?}"
         );
         base.revoke(&Revocation::Signal(signal), Why::Quarantine, 3, NOW);
-        let told = base
-            .readable(4)
+        let told = readable(&base, 4)
+            .0
+            .facts()
             .iter()
             .any(|fact| matches!(fact, Fact::Tomb { tomb, .. } if tomb.target == Target::Signal(signal)));
         assert_eq!(
@@ -994,4 +999,89 @@ fn how_models_do_on_another_node_counts_here() {
     let delta = there.replica().delta(&here.replica().versions(), usize::MAX);
     here.receive(delta, NOW);
     assert!(gap(&mut here) > 0.1, "{}", gap(&mut here));
+}
+
+/// Returns a base in which tenant 1 has a private lesson with a requirement, and the default tenant has published the same words.
+fn claimed_twice() -> (KnowledgeBase, RecallRequest) {
+    let mut base = KnowledgeBase::open(Opening {
+        builtins: Vec::new(),
+        ..opening()
+    });
+    let words = "Read the introduction before anything else.";
+    let mut private = said(1, words, Visibility::Private);
+    private.proposal.trigger.require = [("team".to_owned(), "secret".to_owned())].into();
+    base.contribute(&private, NOW).expect("it is fine");
+    let mut public = said(
+        Origin::tenant_number(&TenantId::default()),
+        words,
+        Visibility::Public,
+    );
+    public.proposal.source.clear();
+    base.contribute(&public, NOW + 1).expect("it is fine");
+    let run = RecallRequest {
+        text: String::new(),
+        ..ask(1)
+    };
+    base.held.index_tree(&run.scope);
+    (base, run)
+}
+
+fn candidates(base: &KnowledgeBase, run: &RecallRequest) -> usize {
+    let chooser = base.chooser(Origin::tenant_number(&run.tenant));
+    chooser.choose(run, None, NOW, &BTreeSet::new()).considered.len()
+}
+
+#[test]
+fn a_restricted_copy_searches_by_the_tenant_s_own_claim() {
+    let (mut base, run) = claimed_twice();
+    let mut own = base.for_reading(Some(&run.scope));
+    own.restrict(Origin::tenant_number(&run.tenant));
+    assert_eq!(candidates(&own, &run), 1);
+}
+
+#[test]
+fn an_erased_public_claim_stops_sharing_a_private_one() {
+    let (mut base, mut run) = claimed_twice();
+    let publisher = Origin::tenant_number(&run.tenant);
+    run.tenant = "third".parse().expect("a tenant");
+    run.state.insert("team".to_owned(), "secret".to_owned());
+    assert_eq!(candidates(&base, &run), 1);
+    base.revoke(&Revocation::Tenant(publisher), Why::Erasure, publisher, NOW + 2);
+    assert_eq!(base.replica().signals().count(), 1);
+    assert_eq!(candidates(&base, &run), 0);
+}
+
+#[test]
+fn an_earlier_claim_that_arrives_later_does_not_change_a_snapshot() {
+    let open = |node| {
+        KnowledgeBase::open(Opening {
+            node,
+            builtins: Vec::new(),
+            ..opening()
+        })
+    };
+    let (mut here, mut other) = (open(7), open(8));
+    let tenant = Origin::tenant_number(&TenantId::default());
+    let mut advice = said(
+        tenant,
+        "Read the introduction before anything else.",
+        Visibility::Tenant,
+    );
+    here.contribute(&advice, NOW).expect("it is fine");
+    let snapshot = here.snapshot(NOW);
+    let shown = |base: &mut KnowledgeBase, snapshot| {
+        let runs = (0..20).map(|number| RecallRequest {
+            text: String::new(),
+            ..ask(number)
+        });
+        runs.map(|run| base.recall_at(snapshot, &run, None, NOW).exposures.len())
+            .collect::<Vec<_>>()
+    };
+    let before = shown(&mut here, &snapshot);
+    assert!(before.contains(&1));
+    advice.proposal.trigger.require = [("team".to_owned(), "other".to_owned())].into();
+    here.import(other.contribute(&advice, NOW - 1).expect("it is fine").facts, NOW);
+    assert_eq!(shown(&mut here, &snapshot), before);
+    let later = here.snapshot(NOW);
+    assert!(!shown(&mut here, &later).contains(&1));
 }

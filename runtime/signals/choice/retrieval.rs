@@ -25,7 +25,7 @@ use postings::{Postings, place_after};
 
 use crate::params::Params;
 
-pub use asked::{QUERY_BYTES_MAX, Query};
+pub use asked::{Hidden, QUERY_BYTES_MAX, Query};
 pub use tuning::Tuning;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;
@@ -122,12 +122,14 @@ impl Index {
     /// Takes a signal in. One that is held already is replaced, for its author and share may have changed; its vector
     /// stays.
     pub fn insert(&mut self, signal: &Arc<Signal>) {
+        let mut vector = None;
         if let Some(entry) = self.entry_mut(signal.id) {
             if entry.signal.scope == signal.scope && entry.signal.trigger == signal.trigger {
                 entry.signal = Arc::clone(signal);
                 self.set_gate(signal);
                 return;
             }
+            vector = entry.vector.take();
             self.remove(signal.id);
         }
         let free = self.free.pop_first();
@@ -159,7 +161,7 @@ impl Index {
             signal: Arc::clone(signal),
             others: Box::default(),
             terms: terms.into(),
-            vector: None,
+            vector,
         });
         self.set_gate(signal);
     }
@@ -194,24 +196,47 @@ impl Index {
         };
     }
 
+    /// Returns, by place, the texts that do not exist for this query: hidden ones, and those that its audience may not see. They
+    /// count for no statistic either. Empty if there are none.
+    fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<bool> {
+        let is_unseen = |(gate, entry): (&Gate, &Option<Entry>)| {
+            gate.is_text
+                && !is_seen(gate.author, gate.share, query)
+                && !(gate.is_common && entry.as_ref().is_some_and(|entry| entry.is_seen(query)))
+        };
+        let mut absent: Vec<bool> = self.gates.iter().zip(&self.entries).map(is_unseen).collect();
+        for place in hidden.signals.iter().filter_map(|id| self.places.get(id)) {
+            absent[*place as usize] = self.gates[*place as usize].is_text;
+        }
+        if absent.contains(&true) {
+            absent
+        } else {
+            Vec::new()
+        }
+    }
+
     /// By place: whether a text there may be shown for this task.
-    fn open(&self, query: &Query<'_>) -> Vec<bool> {
+    fn open(&self, query: &Query<'_>, absent: &[bool]) -> Vec<bool> {
         let scopes: Vec<u32> = query
             .scope
             .lineage()
             .filter_map(|scope| self.scopes.get(&scope).copied())
             .collect();
-        let is_open = |(gate, entry): (&Gate, &Option<Entry>)| {
+        let is_open = |(place, (gate, entry)): (usize, (&Gate, &Option<Entry>))| {
             gate.is_text
                 && scopes.contains(&gate.scope)
-                && (is_seen(gate.author, gate.share, query)
-                    || (gate.is_common && entry.as_ref().is_some_and(|entry| entry.is_seen(query))))
+                && absent.get(place) != Some(&true)
                 && (!gate.requires
                     || entry
                         .as_ref()
                         .is_some_and(|entry| requirements_hold(&entry.signal, query.state)))
         };
-        self.gates.iter().zip(&self.entries).map(is_open).collect()
+        self.gates
+            .iter()
+            .zip(&self.entries)
+            .enumerate()
+            .map(is_open)
+            .collect()
     }
 
     /// Takes a signal out; whether it was held.
@@ -253,26 +278,37 @@ impl Index {
         entry.map(|entry| entry.vector = Some(vector)).is_some()
     }
 
-    /// Every embedding that is held, by signal.
-    pub fn vectors(&self) -> Vec<(SignalId, Vector)> {
-        let held = self.entries.iter().flatten();
-        let mut vectors: Vec<(SignalId, Vector)> = held
-            .filter_map(|entry| Some((entry.signal.id, entry.vector.clone()?)))
-            .collect();
-        vectors.sort_by_key(|(signal, _)| *signal);
-        vectors
+    /// Returns whether a signal is held exactly like this, with these other claims.
+    pub fn holds_with(&self, signal: &Arc<Signal>, others: &[(Origin, Visibility)]) -> bool {
+        self.holds(signal)
+            && self
+                .entry(signal.id)
+                .is_some_and(|entry| *entry.others == *others)
     }
 
-    /// Texts that have no embedding yet, by id, at most `max`.
-    pub fn without_vector(&self, max: usize) -> Vec<Arc<Signal>> {
-        let texts =
-            self.entries.iter().flatten().filter(|entry| {
-                entry.vector.is_none() && matches!(entry.signal.body, SignalBody::Text { .. })
-            });
-        let mut texts: Vec<Arc<Signal>> = texts.map(|entry| Arc::clone(&entry.signal)).collect();
-        texts.sort_by_key(|signal| signal.id);
-        texts.truncate(max);
-        texts
+    /// Returns whether a signal is held with another trigger or audience.
+    pub fn matches_differently(&self, signal: &Signal) -> bool {
+        self.entry(signal.id).is_some_and(|Entry { signal: held, .. }| {
+            (&held.trigger, held.share, held.author.tenant)
+                != (&signal.trigger, signal.share, signal.author.tenant)
+        })
+    }
+
+    /// Returns whether a signal is held.
+    pub fn contains(&self, id: SignalId) -> bool {
+        self.places.contains_key(&id)
+    }
+
+    /// Returns whether a signal is a text without an embedding.
+    pub fn lacks_vector(&self, id: SignalId) -> bool {
+        let is_text = |entry: &Entry| matches!(entry.signal.body, SignalBody::Text { .. });
+        self.entry(id)
+            .is_some_and(|entry| entry.vector.is_none() && is_text(entry))
+    }
+
+    /// Returns the texts that have no embedding, in no order.
+    pub fn without_vector(&self) -> impl Iterator<Item = SignalId> {
+        self.places.keys().copied().filter(|id| self.lacks_vector(*id))
     }
 
     /// How many signals are held.

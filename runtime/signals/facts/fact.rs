@@ -34,7 +34,17 @@ pub struct ScopeId(pub u64);
 impl ScopeId {
     /// The number of this path.
     pub fn of(path: &ScopePath) -> Self {
-        let hash = *blake3::hash(path.as_str().as_bytes()).as_bytes();
+        Self::of_text(path.as_str())
+    }
+
+    /// Returns the number of the path's first level, which identifies its scope tree.
+    pub fn tree_of(path: &ScopePath) -> Self {
+        let path = path.as_str();
+        Self::of_text(path.split_once('/').map_or(path, |(top, _)| top))
+    }
+
+    fn of_text(path: &str) -> Self {
+        let hash = *blake3::hash(path.as_bytes()).as_bytes();
         let (head, _) = hash.split_first_chunk().expect("a hash has 32 bytes");
         Self(u64::from_le_bytes(*head))
     }

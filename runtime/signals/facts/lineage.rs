@@ -141,24 +141,26 @@ pub fn overdue(replica: &Replica, by: Origin, at: u64) -> Vec<Tomb> {
 /// Signals that say the same as this one.
 pub fn aliases(replica: &Replica, signal: SignalId) -> Vec<SignalId> {
     let mut same = BTreeSet::from([signal]);
-    loop {
-        let before = same.len();
-        for alias in replica.aliases() {
-            if same.contains(&alias.stands) || same.contains(&alias.follows) {
-                same.extend([alias.stands, alias.follows]);
-            }
-        }
-        if same.len() == before {
-            same.remove(&signal);
-            return same.into_iter().collect();
-        }
+    let mut open = vec![signal];
+    while let Some(next) = open.pop() {
+        open.extend(replica.linked(next).filter(|other| same.insert(*other)));
     }
+    same.remove(&signal);
+    same.into_iter().collect()
 }
 
-/// The signal that stands for all that say the same.
-pub fn stands_for(replica: &Replica, signal: SignalId) -> SignalId {
-    let others = aliases(replica, signal).into_iter().min();
-    others.map_or(signal, |other| other.min(signal))
+/// Returns, for each signal, the one that represents all signals that say the same: the smallest ID among them.
+pub fn representatives(replica: &Replica, signals: impl Iterator<Item = SignalId>) -> Vec<SignalId> {
+    let mut known: BTreeMap<SignalId, SignalId> = BTreeMap::new();
+    let representative = |signal: SignalId| {
+        known.get(&signal).copied().unwrap_or_else(|| {
+            let others = aliases(replica, signal);
+            let least = others.first().map_or(signal, |other| signal.min(*other));
+            known.extend(others.into_iter().map(|other| (other, least)));
+            least
+        })
+    };
+    signals.map(representative).collect()
 }
 
 #[cfg(test)]

@@ -8,12 +8,13 @@
 //! What fades is dropped by everybody alone ([`Replica::collect`]), and arrivals that have faded are refused by the same
 //! rule; so dropping needs no record of what was dropped, and nothing comes back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody};
+use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
 use cells::Cells;
+use changes::Changes;
 use claims::Claims;
 use log::{Item, Log, Logs};
 use others::Others;
@@ -23,6 +24,7 @@ use crate::facts::fact::{Alias, Cell, CellKey, Fact, OtherId, ScopeCell, ScopeId
 use crate::params::Params;
 
 pub use cells::ORIGINS_PER_KEY_MAX;
+pub use history::{Earlier, History, RecordKey, Subject};
 pub use log::{Proof, STREAMS_MAX};
 pub use others::{OTHER_BYTES_MAX, OTHER_BYTES_PER_ORIGIN_MAX};
 pub use take::{CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, PARKED_MAX, SIGNALS_PER_TREE_MAX};
@@ -30,13 +32,19 @@ pub use take::{CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, PARKED_MAX, SI
 pub use crate::facts::fact::Stream;
 
 mod cells;
+mod changes;
 mod claims;
+mod history;
 mod log;
 mod others;
 mod take;
 
 /// How far a replica has come with each stream: it holds, or has seen superseded, everything up to that count.
 pub type Versions = BTreeMap<Stream, u64>;
+
+/// Bounds for ranges of signal IDs.
+const FIRST_ID: SignalId = SignalId::from_bytes([0; 16]);
+const LAST_ID: SignalId = SignalId::from_bytes([0xff; 16]);
 
 /// The name of an entry: of what, and by whom.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -96,6 +104,14 @@ pub struct Replica {
     aliases: BTreeMap<Alias, Claims<(Stamp, ())>>,
     tombs: BTreeMap<Target, Claims<(Stamp, Tomb)>>,
     others: Others,
+    /// The signals of each scope tree.
+    trees: BTreeSet<(ScopeId, SignalId)>,
+    /// The signals whose body is an action.
+    actions: BTreeSet<SignalId>,
+    /// The keys of `aliases` in reverse: the larger ID first.
+    followers: BTreeSet<(SignalId, SignalId)>,
+    history: History,
+    changes: Changes,
     /// Of each tombstone: the least counts of the streams that it has kept out.
     kept_out: BTreeMap<Target, Versions>,
     /// What waits for its time, with what vouches for it.
@@ -163,6 +179,22 @@ impl Replica {
         self.aliases.keys().copied()
     }
 
+    /// Returns the signals that an alias links directly to this one.
+    pub fn linked(&self, signal: SignalId) -> impl Iterator<Item = SignalId> + '_ {
+        let alias = |stands, follows| Alias { stands, follows };
+        let larger = self
+            .aliases
+            .range(alias(signal, FIRST_ID)..=alias(signal, LAST_ID));
+        let smaller = self.followers.range((signal, FIRST_ID)..=(signal, LAST_ID));
+        let larger = larger.map(|(alias, _)| (alias.follows, *alias));
+        let smaller = smaller.map(move |(follows, stands)| (*stands, alias(*stands, *follows)));
+        larger.chain(smaller).filter_map(|(other, alias)| {
+            let mut claims = self.aliases.get(&alias)?.all().iter();
+            let exists = claims.any(|(origin, _)| self.history.has(Entry::Alias(alias, *origin)));
+            exists.then_some(other)
+        })
+    }
+
     /// Whether a signal is shown to no run: a tombstone stands on it, or on everybody who has proposed it.
     pub fn is_dead(&self, signal: SignalId) -> bool {
         if self.tombs.is_empty() {
@@ -171,11 +203,9 @@ impl Replica {
         if self.tombs.contains_key(&Target::Signal(signal)) {
             return true;
         }
-        let claims = self
-            .signals
-            .get(&signal)
-            .map_or(&[][..], |held| held.claims.all());
-        !claims.is_empty() && claims.iter().all(|(origin, _)| self.is_revoked(*origin))
+        // The standing claim is that of a revoked origin only if all of them are.
+        self.signal(signal)
+            .is_some_and(|signal| self.is_revoked(signal.author))
     }
 
     /// Whether a tombstone stands on an origin or on its tenant.
@@ -192,13 +222,39 @@ impl Replica {
 
     fn standing<'a>(&self, claims: &'a Claims<(Stamp, Arc<Signal>)>) -> Option<&'a Arc<Signal>> {
         let signals = claims.all().iter().map(|(_, (_, signal))| signal);
+        let signals = signals.filter(|signal| self.has_claim(signal));
         signals.min_by_key(|signal| (self.is_revoked(signal.author), signal.created, signal.author))
     }
 
     /// What each origin has proposed under this id, in order of origins: they may share it differently.
     pub fn claims(&self, id: SignalId) -> impl Iterator<Item = &Arc<Signal>> {
         let claims = self.signals.get(&id).map_or(&[][..], |held| held.claims.all());
-        claims.iter().map(|(_, (_, signal))| signal)
+        let signals = claims.iter().map(|(_, (_, signal))| signal);
+        signals.filter(|signal| self.has_claim(signal))
+    }
+
+    /// Returns whether a current claim exists in the version being read.
+    fn has_claim(&self, signal: &Signal) -> bool {
+        let subject = || Subject::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author);
+        self.history.earlier(subject).is_none()
+    }
+
+    /// Returns the origins of other tenants that have claimed a signal too, and how far each shares it.
+    pub fn other_tenants(&self, signal: &Signal) -> Box<[(Origin, Visibility)]> {
+        let claims = self.claims(signal.id);
+        let others = claims.filter(|claim| claim.author.tenant != signal.author.tenant);
+        others.map(|claim| (claim.author, claim.share)).collect()
+    }
+
+    /// Returns the signals of a scope tree, by ID.
+    pub fn tree(&self, tree: ScopeId) -> impl Iterator<Item = &Arc<Signal>> {
+        let ids = self.trees.range((tree, FIRST_ID)..=(tree, LAST_ID));
+        ids.filter_map(|(_, id)| self.signal(*id))
+    }
+
+    /// Returns the signals whose body is an action, by ID.
+    pub fn actions(&self) -> impl Iterator<Item = &Arc<Signal>> {
+        self.actions.iter().filter_map(|id| self.signal(*id))
     }
 
     /// Every signal, by id.
@@ -209,8 +265,9 @@ impl Replica {
 
     /// The path of a scope.
     pub fn scope(&self, id: ScopeId) -> Option<&ScopePath> {
-        let claims = self.scopes.get(&id)?.all();
-        claims.iter().map(|(_, (_, path))| path).min()
+        let claims = self.scopes.get(&id)?.all().iter();
+        let claims = claims.filter(|(origin, _)| self.history.has(Entry::Scope(id, *origin)));
+        claims.map(|(_, (_, path))| path).min()
     }
 
     /// Whether an origin of a tenant, or of the runtime itself, has told the path of a scope.
@@ -227,32 +284,58 @@ impl Replica {
 
     /// Every scope that holds evidence, in order.
     pub fn scope_ids(&self) -> impl Iterator<Item = ScopeId> + '_ {
-        self.scope_cells.keys().copied()
+        let scopes = self.scope_cells.keys().copied();
+        scopes.filter(|scope| self.scope_cells(*scope).next().is_some())
     }
 
     /// Returns the evidence at a key, by origin.
     pub fn cells(&self, key: &CellKey) -> impl Iterator<Item = (Origin, Cell)> + '_ {
-        self.cells.in_slot(self.cells.slot(key), &self.logs)
+        let (key, cells) = (*key, self.cells.in_slot(self.cells.slot(key), &self.logs));
+        cells.filter_map(move |(origin, cell)| {
+            match self.history.earlier(|| Subject::Entry(Entry::Cell(key, origin))) {
+                None => Some((origin, cell)),
+                Some(Earlier::Cell(earlier)) => Some((origin, *earlier)),
+                Some(_) => None,
+            }
+        })
     }
 
     /// Returns the evidence of a scope, by origin.
     pub fn scope_cells(&self, scope: ScopeId) -> impl Iterator<Item = &(Origin, ScopeCell)> + Clone + '_ {
-        self.scope_cells.get(&scope).map_or(&[][..], Claims::all).iter()
+        let cells = self.scope_cells.get(&scope).map_or(&[][..], Claims::all).iter();
+        cells.filter_map(move |held| self.scope_cell_as_read(scope, held))
     }
 
-    /// One origin's evidence at a key.
+    fn scope_cell_as_read<'a>(
+        &'a self,
+        scope: ScopeId,
+        held: &'a (Origin, ScopeCell),
+    ) -> Option<&'a (Origin, ScopeCell)> {
+        match self
+            .history
+            .earlier(|| Subject::Entry(Entry::ScopeCell(scope, held.0)))
+        {
+            None => Some(held),
+            Some(Earlier::ScopeCell(earlier)) => Some(earlier),
+            Some(_) => None,
+        }
+    }
+
+    /// Returns one origin's current evidence at a key.
     pub fn cell(&self, key: &CellKey, origin: Origin) -> Option<Cell> {
         self.cells.get(self.cells.slot(key)?, origin, &self.logs)
     }
 
     /// One origin's evidence of a scope.
     pub fn scope_cell(&self, scope: ScopeId, origin: Origin) -> Option<&ScopeCell> {
-        self.scope_cells.get(&scope)?.get(origin)
+        let held = self.scope_cells.get(&scope)?.get_key_value(origin)?;
+        self.scope_cell_as_read(scope, held).map(|(_, cell)| cell)
     }
 
     /// Every key that holds evidence, in no order.
     pub fn keys(&self) -> impl Iterator<Item = &CellKey> {
-        self.cells.keys()
+        let keys = self.cells.keys();
+        keys.filter(|key| !self.history.is_selected() || self.cells(key).next().is_some())
     }
 
     /// The same without measures: a mean of tokens is no mean of outcomes, so no reading of outcomes may take it in.
@@ -263,6 +346,13 @@ impl Replica {
     /// The keys of one signal that hold evidence, in order.
     pub fn keys_of(&self, signal: SignalId) -> Vec<CellKey> {
         self.cells.keys_of(signal)
+    }
+
+    /// Returns whether any origin has reported harm for a signal.
+    pub fn has_harm(&self, signal: SignalId) -> bool {
+        let slots = self.cells.slots_of(signal);
+        let mut cells = slots.flat_map(|slot| self.cells.in_slot(Some(slot), &self.logs));
+        cells.any(|(_, cell)| cell.harm > 0)
     }
 
     /// How many cells of signals it holds.
@@ -413,6 +503,26 @@ impl Replica {
         }
         entries.extend(self.others.entries());
         entries
+    }
+
+    /// Returns a copy for reports, without the undo log and the order of the streams.
+    #[must_use]
+    pub fn for_reading(&self) -> Self {
+        Self {
+            params: self.params.clone(),
+            logs: self.logs.without_entries(),
+            cells: self.cells.clone(),
+            signals: self.signals.clone(),
+            scopes: self.scopes.clone(),
+            scope_cells: self.scope_cells.clone(),
+            aliases: self.aliases.clone(),
+            tombs: self.tombs.clone(),
+            others: self.others.clone(),
+            trees: self.trees.clone(),
+            actions: self.actions.clone(),
+            followers: self.followers.clone(),
+            ..Self::default()
+        }
     }
 
     /// Every fact, in order of entries.

@@ -161,7 +161,7 @@ impl Writer {
 
     /// Says that two signals mean the same; `None` where the replica knows it.
     pub fn alias(&mut self, replica: &mut Replica, alias: Alias) -> Option<Fact> {
-        if replica.aliases().any(|known| known == alias) {
+        if replica.linked(alias.stands).any(|other| other == alias.follows) {
             return None;
         }
         let fact = Fact::Alias {

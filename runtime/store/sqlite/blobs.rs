@@ -31,6 +31,9 @@ const COMPRESS_BYTES_MIN: usize = 128;
 /// The level at which the compressor still keeps up with the disk.
 const COMPRESS_LEVEL: i32 = 3;
 
+/// Maximum number of cached compressed bodies.
+const SHARED_MAX: usize = 64;
+
 const FOLDER: &str = "blobs";
 const UNFINISHED: &str = "unfinished";
 
@@ -56,7 +59,7 @@ impl Form {
 }
 
 /// A body that is ready to be written together with the frame that names it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct PreparedBlob {
     digest: Digest,
     form: Form,
@@ -64,7 +67,7 @@ pub(crate) struct PreparedBlob {
     body: Body,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Body {
     Plain(Blob),
     Packed(Vec<u8>),
@@ -114,6 +117,8 @@ pub(crate) struct BlobFolder {
     unfinished: AtomicU64,
     /// Files that appends on their way need.
     held: Mutex<BTreeMap<Digest, FileHold>>,
+    /// Cache of compressed bodies that many jobs share.
+    shared: Mutex<BTreeMap<Digest, PreparedBlob>>,
     /// Whether another store may have the folder by now. It changes only while `held` is locked.
     is_closed: AtomicBool,
 }
@@ -125,6 +130,7 @@ impl BlobFolder {
             root: dir.join(FOLDER),
             unfinished: AtomicU64::new(0),
             held: Mutex::default(),
+            shared: Mutex::default(),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -186,6 +192,23 @@ impl BlobFolder {
                 body: Body::Plain(blob.clone()),
             },
         })
+    }
+
+    /// Like [`Self::prepare`], but cached: for a body that many jobs share.
+    pub(crate) fn prepare_shared(&self, blob: &Blob) -> Result<PreparedBlob, StoreError> {
+        let shared = || self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = shared().get(&blob.digest()) {
+            return Ok(known.clone());
+        }
+        let prepared = self.prepare(blob)?;
+        if matches!(prepared.body, Body::Packed(_)) {
+            let mut shared = shared();
+            if shared.len() >= SHARED_MAX {
+                shared.clear();
+            }
+            shared.insert(blob.digest(), prepared.clone());
+        }
+        Ok(prepared)
     }
 
     /// Removes the files of bodies that have no row: a removal leaves them, and so do a refused append and a killed process.

@@ -14,7 +14,7 @@ pub(crate) struct Format {
 pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 6);
 pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 12);
 pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 2);
-pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 1);
+pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 2);
 
 impl Format {
     const fn new(file: &'static str, known: u32) -> Self {

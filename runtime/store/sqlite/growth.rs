@@ -13,6 +13,8 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
 use tokio::sync::Notify;
 
+use crate::sqlite::tail::Appended;
+
 /// Most bytes of all frames that wait for the follower, as they are encoded.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -46,12 +48,16 @@ struct Noted {
 }
 
 impl Noted {
-    /// Keeps a frame of this encoded length, where there is room.
-    fn keep(&mut self, (job_id, bytes, frame): (JobId, usize, NewFrame)) {
+    /// Keeps a frame, where there is room.
+    fn keep(&mut self, frame: &Appended) {
         let had_room = self.bytes <= BYTES_MAX;
-        self.bytes += bytes;
+        self.bytes += frame.bytes;
         if self.bytes <= BYTES_MAX {
-            self.jobs.entry(job_id).or_default().push(frame);
+            self.jobs.entry(frame.header.job_id).or_default().push(NewFrame {
+                seq: frame.header.seq,
+                at: frame.header.at,
+                events: Arc::clone(&frame.events),
+            });
         } else if had_room {
             for frames in self.jobs.values_mut() {
                 *frames = Vec::new();
@@ -66,13 +72,8 @@ impl Growth {
         self.lock().get_or_insert_default();
     }
 
-    /// Whether something follows, and wants new frames.
-    pub(crate) fn is_followed(&self) -> bool {
-        self.lock().is_some()
-    }
-
-    /// Frames of these jobs are durable. Those that are at hand come along, each with its job and its encoded length.
-    pub(crate) fn note(&self, jobs: impl IntoIterator<Item = JobId>, frames: Vec<(JobId, usize, NewFrame)>) {
+    /// Frames of these jobs are durable. Those that are at hand come along.
+    pub(crate) fn note(&self, jobs: impl IntoIterator<Item = JobId>, frames: &[Appended]) {
         if let Some(noted) = &mut *self.lock() {
             for frame in frames {
                 noted.keep(frame);

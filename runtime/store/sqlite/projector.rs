@@ -1,18 +1,21 @@
 //! The projector: takes committed frames into the tables that people read, on a thread of its own.
 //!
-//! It reads the journal like everybody else and keeps one cursor per job beside the rows, in one transaction with them.
+//! It takes new frames from the writer while it keeps up, and from the journal otherwise. It keeps one cursor per job beside the
+//! rows, in one transaction with them.
 //! So it can stop at any moment, lag, or lose its file, and only has to go on from the cursor. A read of this process
 //! waits until the rows that it needs stand in the tables, which is what lets people read what they wrote; a job that
-//! looks for earlier work does not wait for its own rows. Where the projector cannot (its file is broken, a chain is
+//! looks for earlier work waits only if another job has just finished work under that key. Where the projector cannot (its file is broken, a chain is
 //! damaged), reads fold the journal themselves.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -23,13 +26,17 @@ use crate::sqlite::directory::VIEWS_FILE;
 use crate::sqlite::failure::read_failure;
 use crate::sqlite::growth::Growth;
 use crate::sqlite::leases::{self, LeaseRow};
+use crate::sqlite::tail::{Appended, Tails};
 use crate::sqlite::{frames, schema, views};
 
-/// Frames that one transaction takes in at most.
+/// Frames after which a transaction is committed, and most frames of one job in it.
 const ROUND_FRAMES_MAX: u64 = 20_000;
 
 /// Frames after which the projector does not linger any more.
 const EAGER_FRAMES: u64 = 10_000;
+
+/// Most encoded bytes of the frames that wait in memory.
+const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Tasks of all jobs whose folds are kept between rounds. A job beyond that is folded again from its first frame.
 const KEPT_TASKS_MAX: usize = 100_000;
@@ -44,8 +51,8 @@ pub(crate) enum Wanted {
     Job(JobId),
     /// Those of every job.
     All,
-    /// Those of every other job.
-    AllBut(JobId),
+    /// The memos under a key, of every job but the one that asks.
+    Memo { asker: JobId, key: Digest },
 }
 
 impl Wanted {
@@ -53,7 +60,7 @@ impl Wanted {
         match self {
             Self::Job(wanted) => job_id == wanted,
             Self::All => true,
-            Self::AllBut(other) => job_id != other,
+            Self::Memo { asker, .. } => job_id != asker,
         }
     }
 }
@@ -66,14 +73,21 @@ pub(crate) struct Inbox {
     linger: Duration,
     /// What others are told that follow all journals.
     pub(crate) growth: Growth,
+    /// The newest frames of jobs that have readers.
+    pub(crate) tails: Tails,
 }
 
 #[derive(Debug, Default)]
 struct InboxState {
     pending: BTreeSet<JobId>,
     frames: u64,
+    /// New frames of the pending jobs, as far as there was room.
+    fresh: HashMap<JobId, Vec<Appended>>,
+    fresh_bytes: usize,
     /// Those of the round under way.
     working: Vec<JobId>,
+    /// The memos that `pending` and `working` change.
+    memos: [ChangedMemos; 2],
     /// Jobs that a round has given up on; their readers fold for themselves.
     given_up: BTreeSet<JobId>,
     waiters: Vec<oneshot::Sender<()>>,
@@ -81,8 +95,39 @@ struct InboxState {
     dead: bool,
 }
 
+/// The keys of memos that the tables do not show yet.
+#[derive(Debug, Default)]
+struct ChangedMemos {
+    keys: HashSet<Digest>,
+    /// Whether others may have changed as well.
+    is_incomplete: bool,
+}
+
 impl InboxState {
+    fn take_in(&mut self, frame: &Appended) {
+        let keys = frame.events.iter().filter_map(|event| match event {
+            JobEvent::TaskSucceeded { memo, .. } => *memo,
+            _ => None,
+        });
+        self.memos[0].keys.extend(keys);
+        self.fresh_bytes += frame.bytes;
+        if self.fresh_bytes <= FRESH_BYTES_MAX {
+            self.fresh
+                .entry(frame.header.job_id)
+                .or_default()
+                .push(frame.clone());
+        }
+    }
+
     fn is_caught_up(&self, wanted: Wanted) -> bool {
+        if let Wanted::Memo { key, .. } = wanted
+            && !self
+                .memos
+                .iter()
+                .any(|memos| memos.is_incomplete || memos.keys.contains(&key))
+        {
+            return true;
+        }
         let mut open = self.pending.iter().chain(&self.working);
         !open.any(|job_id| wanted.is_of(*job_id))
     }
@@ -95,12 +140,30 @@ impl Inbox {
             changed: Condvar::new(),
             linger,
             growth: Growth::default(),
+            tails: Tails::default(),
         }
     }
 
-    /// Tells that frames of these jobs are durable. Called before anybody hears of them.
-    pub(crate) fn announce(&self, jobs: impl IntoIterator<Item = JobId>, frames: u64) {
+    /// Announces that frames of these jobs are durable, with the frames themselves if nothing else has changed. Called before anybody
+    /// hears of them.
+    pub(crate) fn announce(
+        &self,
+        jobs: impl IntoIterator<Item = JobId>,
+        frames: u64,
+        appended: Option<&[Appended]>,
+    ) {
         let mut state = self.lock();
+        if state.dead {
+            return;
+        }
+        if let Some(appended) = appended {
+            for frame in appended {
+                state.take_in(frame);
+            }
+        } else {
+            state.memos[0].is_incomplete = true;
+            state.fresh.clear();
+        }
         let was_idle = state.pending.is_empty();
         state.pending.extend(jobs);
         state.frames += frames;
@@ -174,12 +237,20 @@ impl Inbox {
         }
         let jobs: Vec<JobId> = std::mem::take(&mut state.pending).into_iter().collect();
         (state.working, state.frames) = (jobs.clone(), 0);
+        state.memos[1] = std::mem::take(&mut state.memos[0]);
         Some((jobs, std::mem::take(&mut state.waiters)))
+    }
+
+    fn take_fresh(&self) -> HashMap<JobId, Vec<Appended>> {
+        let mut state = self.lock();
+        state.fresh_bytes = 0;
+        std::mem::take(&mut state.fresh)
     }
 
     fn end_round(&self, given_up: &[JobId], waiters: Vec<oneshot::Sender<()>>) {
         let mut state = self.lock();
         state.working.clear();
+        state.memos[1] = ChangedMemos::default();
         state.given_up.extend(given_up);
         drop(state);
         for waiter in waiters {
@@ -265,74 +336,45 @@ impl Projector {
                 lagging.push(lease.job_id);
             }
         }
+        let tx = self.views.unchecked_transaction().map_err(read_failure)?;
         for unknown in cursors.into_keys() {
-            views::forget(&self.views, unknown).map_err(read_failure)?;
+            views::forget(&tx, unknown).map_err(read_failure)?;
         }
-        self.inbox.announce(lagging, 0);
+        tx.commit().map_err(read_failure)?;
+        if !lagging.is_empty() {
+            self.inbox.announce(lagging, 0, None);
+        }
         Ok(())
     }
 
     /// Takes the new frames of these jobs in. Answers the jobs whose journals it could not read.
+    ///
+    /// Many jobs share a transaction: a commit writes a page of every table and index, however little has changed.
     fn project(&mut self, jobs: &[JobId]) -> rusqlite::Result<Vec<JobId>> {
-        let mut given_up = Vec::new();
-        for job_id in jobs {
-            let job_id = *job_id;
-            loop {
-                match self.project_job(job_id)? {
-                    Ok(true) => {}
-                    Ok(false) => break,
+        let (mut given_up, mut left, mut fresh) = (Vec::new(), jobs, self.inbox.take_fresh());
+        while !left.is_empty() {
+            let (journal, views) = (
+                self.journal.unchecked_transaction()?,
+                self.views.unchecked_transaction()?,
+            );
+            let mut frames = 0;
+            while let Some((&job_id, rest)) = left.split_first().filter(|_| frames < ROUND_FRAMES_MAX) {
+                let job = (job_id, fresh.remove(&job_id).unwrap_or_default());
+                match project_job((&journal, &views), job, (&mut self.kept, &mut frames))? {
+                    Ok(true) => continue,
+                    Ok(false) => {}
                     Err(error) => {
                         tracing::error!(%job_id, %error, "failed to update `views.db` from a journal");
-                        self.kept.remove(&job_id);
                         given_up.push(job_id);
-                        break;
                     }
                 }
+                left = rest;
             }
+            drop(journal);
+            views.commit()?;
         }
         self.forget_surplus();
         Ok(given_up)
-    }
-
-    /// Takes one transaction's worth of frames in; the answer says whether there are more.
-    fn project_job(&mut self, job_id: JobId) -> rusqlite::Result<Result<bool, StoreError>> {
-        let kept = self.kept.remove(&job_id);
-        let tx = self.journal.unchecked_transaction()?;
-        let lease = match leases::load(&tx, job_id) {
-            Ok(Some(lease)) => lease,
-            // It was removed.
-            Ok(None) => return views::forget(&self.views, job_id).map(|()| Ok(false)),
-            Err(error) => return Ok(Err(error)),
-        };
-        let cursor = views::cursor(&self.views, job_id)?;
-        let mut round = Round::new(kept, cursor, &lease);
-        let walked = frames::walk(&tx, &lease, round.fold.seq() + 1, |frame| Ok(round.take(frame)));
-        if let Err(error) = walked {
-            return Ok(Err(error.of(job_id)));
-        }
-        // It is outside of the seal, and a damaged one must not keep the job from its tables.
-        let bytes = leases::bytes(&tx, lease.job_no).unwrap_or_default();
-        drop(tx);
-        if round.diverged {
-            views::forget(&self.views, job_id)?;
-            return Ok(Ok(true));
-        }
-        let has_more = round.fold.seq() < lease.head.last_seq;
-        if round.frames > 0 {
-            let tx = self.views.transaction()?;
-            views::write(&tx, (job_id, bytes), &round.fold, &round.delta)?;
-            tx.commit()?;
-            ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
-        }
-        self.keep(job_id, round.fold);
-        Ok(Ok(has_more))
-    }
-
-    fn keep(&mut self, job_id: JobId, fold: JobFold) {
-        if fold.status().is_terminal() {
-            return;
-        }
-        self.kept.insert(job_id, fold);
     }
 
     fn forget_surplus(&mut self) {
@@ -341,6 +383,57 @@ impl Projector {
             self.kept.clear();
         }
     }
+}
+
+/// Projects frames of a job, and adds the number of folded frames to `frames`. Returns whether more frames remain.
+fn project_job(
+    (journal, views): (&Connection, &Connection),
+    (job_id, fresh): (JobId, Vec<Appended>),
+    (folds, frames): (&mut HashMap<JobId, JobFold>, &mut u64),
+) -> rusqlite::Result<Result<bool, StoreError>> {
+    let kept = folds.remove(&job_id);
+    let lease = match leases::load(journal, job_id) {
+        Ok(Some(lease)) => lease,
+        // It was removed.
+        Ok(None) => return views::forget(views, job_id).map(|()| Ok(false)),
+        Err(error) => return Ok(Err(error)),
+    };
+    let cursor = views::cursor(views, job_id)?;
+    if cursor.is_some_and(|cursor| (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)) {
+        // An earlier round has read ahead.
+        folds.extend(kept.map(|fold| (job_id, fold)));
+        return Ok(Ok(false));
+    }
+    let mut round = Round::new(kept, cursor, &lease);
+    let first_seq = round.fold.seq();
+    for frame in fresh {
+        if frame.header.seq == round.fold.seq() + 1 && !round.diverged {
+            // They are in memory already, so the limit on frames does not matter.
+            let _ = round.take(frame.frame());
+        }
+    }
+    let walked = frames::walk(journal, &lease, round.fold.seq() + 1, |frame| {
+        Ok(round.take(frame))
+    });
+    if let Err(error) = walked {
+        return Ok(Err(error.of(job_id)));
+    }
+    if round.diverged {
+        views::forget(views, job_id)?;
+        return Ok(Ok(true));
+    }
+    if round.frames > 0 {
+        // It is outside of the seal, and a damaged one must not keep the job from its tables.
+        let bytes = leases::bytes(journal, lease.job_no).unwrap_or_default();
+        views::write(views, (job_id, bytes), &round.fold, &round.delta)?;
+        ::metrics::counter!(metrics::PROJECTED).increment(round.frames);
+    }
+    *frames += round.fold.seq() - first_seq;
+    let has_more = round.fold.seq() < lease.head.last_seq;
+    if !round.fold.status().is_terminal() {
+        folds.insert(job_id, round.fold);
+    }
+    Ok(Ok(has_more))
 }
 
 /// Whether the folds of these jobs, with these tasks together, are too many to be kept. A job alone is kept at any size.

@@ -452,7 +452,7 @@ impl Reader {
     }
 
     /// Jobs with a journal. A damaged lease row is passed over; a caller who asks for that job is told.
-    fn with_frames(&self) -> Result<Vec<LeaseRow>, StoreError> {
+    pub(crate) fn with_frames(&self) -> Result<Vec<LeaseRow>, StoreError> {
         let leases = leases::load_all(&self.journal)?
             .into_iter()
             .filter_map(Result::ok);

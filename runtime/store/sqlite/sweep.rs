@@ -192,14 +192,20 @@ impl Sweep {
     /// What would be given back if these jobs were removed as well.
     pub(crate) fn weigh(mut self, jobs: &[JobId]) -> Result<Freed, StoreError> {
         let mut without: BTreeSet<i64> = self.removed.iter().copied().collect();
-        for job_id in jobs {
+        let jobs: BTreeSet<&JobId> = jobs.iter().collect();
+        if !jobs.is_empty() {
             // One with a damaged row is not removed.
-            if let Ok(Some(lease)) = leases::load(&self.conn, *job_id) {
-                without.insert(lease.job_no);
-            }
+            let leases = leases::load_all(&self.conn)?.into_iter().flatten();
+            without.extend(
+                leases
+                    .filter(|lease| jobs.contains(&lease.job_id))
+                    .map(|lease| lease.job_no),
+            );
         }
-        for job_no in &without {
-            let mut keys = keys_of(*job_no);
+        // Old jobs have consecutive numbers, and their frames are read in one pass.
+        let numbers: Vec<i64> = without.iter().copied().collect();
+        for run in numbers.chunk_by(|one, next| one + 1 == *next) {
+            let mut keys = keys_of(run[0]).start..keys_of(run[run.len() - 1]).end;
             loop {
                 let page = self.page(keys.clone(), &BTreeSet::new())?;
                 self.freed.bytes += page.bytes;

@@ -112,14 +112,13 @@ pub(crate) fn are_known(conn: &Connection) -> bool {
     user_version(conn).is_ok_and(|format| format == VIEWS_FORMAT)
 }
 
-/// Forgets a job, in a transaction of its own: without its cursor the rest would never be found again.
+/// Forgets a job, within the caller's transaction: without its cursor the rest would never be found again.
 pub(crate) fn forget(conn: &Connection, job_id: JobId) -> rusqlite::Result<()> {
-    let tx = conn.unchecked_transaction()?;
     for table in TABLES {
-        tx.prepare_cached(&format!("DELETE FROM {table} WHERE job_id = ?1"))?
+        conn.prepare_cached(&format!("DELETE FROM {table} WHERE job_id = ?1"))?
             .execute([job_id.as_bytes()])?;
     }
-    tx.commit()
+    Ok(())
 }
 
 /// Every cursor.

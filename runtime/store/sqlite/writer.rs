@@ -27,12 +27,12 @@ use crate::metrics;
 use crate::sqlite::blobs::{FileHold, PreparedBlob};
 use crate::sqlite::directory::{JOURNAL_FILE, OpenFile};
 use crate::sqlite::failure::{Health, read_failure, write_failure};
-use crate::sqlite::growth::NewFrame;
 use crate::sqlite::leases::LeaseRow;
 use crate::sqlite::options::StoreOptions;
 use crate::sqlite::projector::Inbox;
 use crate::sqlite::schema;
 use crate::sqlite::sweep::{self, Piece};
+use crate::sqlite::tail::Appended;
 use crate::sqlite::views::HourlyCosts;
 
 mod group;
@@ -59,8 +59,8 @@ pub(crate) struct PreparedAppend {
     pub(crate) header: FrameHeader,
     /// The encoded events.
     pub(crate) body: Vec<u8>,
-    /// The events themselves, where something follows all journals.
-    pub(crate) events: Option<Arc<[JobEvent]>>,
+    /// The events themselves, for readers in this process.
+    pub(crate) events: Arc<[JobEvent]>,
     /// Bodies that become durable with it.
     pub(crate) blobs: Vec<PreparedBlob>,
     /// Outputs of other jobs that it takes over, and whose bodies must be there.
@@ -392,12 +392,10 @@ impl Writer {
             works.push(command.work);
         }
         match self.commit(works) {
-            Ok((answers, mut report)) => {
+            Ok((answers, report)) => {
                 self.log_bytes += report.log_bytes();
                 // Before the answers, so that a caller who hears of a frame also finds it in the tables.
-                self.inbox.announce(report.jobs.iter().copied(), report.frames);
-                let followed = std::mem::take(&mut report.followed);
-                self.inbox.growth.note(report.jobs.iter().copied(), followed);
+                self.publish(&report);
                 report.count(size);
                 for (reply, answer) in replies.into_iter().zip(answers) {
                     // A caller that went away finds the frame in the journal.
@@ -414,6 +412,19 @@ impl Writer {
                 Err(Stopped)
             }
         }
+    }
+
+    /// Notifies the projector and the readers of this process of durable frames.
+    fn publish(&self, report: &Report) {
+        let jobs = report.jobs.iter().copied();
+        if report.has_removed {
+            self.inbox.tails.clear();
+        } else {
+            self.inbox.tails.keep(&report.appended);
+        }
+        let appended = (!report.has_removed).then_some(&*report.appended);
+        self.inbox.announce(jobs.clone(), report.frames, appended);
+        self.inbox.growth.note(jobs, &report.appended);
     }
 
     fn commit(&mut self, works: Vec<Work>) -> Result<(Vec<Answer>, Report), StoreError> {
@@ -470,8 +481,9 @@ struct Stopped;
 #[derive(Debug, Default)]
 struct Report {
     jobs: Vec<JobId>,
-    /// Frames for what follows all journals, each with its job and its encoded length.
-    followed: Vec<(JobId, usize, NewFrame)>,
+    appended: Vec<Appended>,
+    /// Whether it has removed a job.
+    has_removed: bool,
     frames: u64,
     refused: u64,
     frame_bytes: u64,

@@ -1,5 +1,7 @@
 //! Arguments of tools: a JSON Schema from their type, and a check that tells a model what to mend.
 
+use std::sync::OnceLock;
+
 use jsonschema::Validator;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
@@ -12,10 +14,10 @@ const FLAWS_MAX: usize = 4;
 /// Longest description of one flaw, in characters; the checker repeats the value that it refuses.
 const FLAW_CHARS_MAX: usize = 200;
 
-/// The schema of a tool's arguments, compiled.
+/// The schema of a tool's arguments, compiled on first use.
 pub(super) struct Arguments {
     schema: Value,
-    validator: Validator,
+    validator: OnceLock<Validator>,
 }
 
 impl Arguments {
@@ -29,9 +31,10 @@ impl Arguments {
         // The name and doc comment of a Rust type mean nothing to a model.
         schema.remove("title");
         schema.remove("description");
-        let schema = schema.to_value();
-        let validator = jsonschema::validator_for(&schema).expect("a generated schema is a valid schema");
-        Self { schema, validator }
+        Self {
+            schema: schema.to_value(),
+            validator: OnceLock::new(),
+        }
     }
 
     /// The schema, for a model.
@@ -41,7 +44,9 @@ impl Arguments {
 
     /// Checks what a model gave and takes it apart.
     pub(super) fn take<T: DeserializeOwned>(&self, given: &Value) -> Result<T, String> {
-        if let Some(flaws) = flaws(&self.validator, given) {
+        let compile =
+            || jsonschema::validator_for(&self.schema).expect("a generated schema is a valid schema");
+        if let Some(flaws) = flaws(self.validator.get_or_init(compile), given) {
             return Err(format!("the arguments do not fit: {flaws}"));
         }
         serde_json::from_value(given.clone()).map_err(|error| flaw("", &error.to_string()))

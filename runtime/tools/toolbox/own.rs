@@ -5,13 +5,15 @@
 //! was lost counts as unknown, because it may have done its work. One that lacks a secret or a program is no failure of
 //! its agent: a person has to set or install that, and the job pauses until then.
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::ports::program::{Exit, Heard, Program, Programs, Told, Variables};
 use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun};
 use anthill_contracts::secret::Vault;
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
+use jsonschema::Validator;
 use serde_json::Value;
 
 use self::pages::Pages;
@@ -26,6 +28,9 @@ pub const RESULT_BYTES_MAX: usize = 1024 * 1024;
 /// Most characters of what a tool says of its failure.
 const FAILURE_CHARS_MAX: usize = 2000;
 
+/// Maximum number of cached validators.
+const VALIDATORS_MAX: usize = 256;
+
 /// What tools of bundles are carried out with.
 #[derive(Clone)]
 pub struct OwnToolPorts {
@@ -39,6 +44,8 @@ pub struct OwnToolPorts {
 pub(super) struct OwnToolRunner {
     ports: OwnToolPorts,
     pages: Pages,
+    /// The tools' schemas, compiled.
+    validators: Mutex<HashMap<Value, Arc<Validator>>>,
 }
 
 impl OwnToolRunner {
@@ -46,6 +53,7 @@ impl OwnToolRunner {
         Self {
             ports,
             pages: Pages::default(),
+            validators: Mutex::default(),
         }
     }
 
@@ -73,7 +81,7 @@ impl OwnToolRunner {
         (tool, call): (&OwnTool, &ToolCall),
     ) -> Result<String, ToolOutput> {
         let (name, args) = (&call.tool, &call.args);
-        if let Some(flaws) = misfit(&tool.arguments, args) {
+        if let Some(flaws) = self.misfit(&tool.arguments, args) {
             return Err(ToolOutput::failure(format!("the arguments do not fit: {flaws}")));
         }
         let running = async {
@@ -99,7 +107,7 @@ impl OwnToolRunner {
             return Ok(text);
         };
         let flaws = match serde_json::from_str(&text) {
-            Ok(value) => misfit(schema, &value),
+            Ok(value) => self.misfit(schema, &value),
             Err(error) => Some(format!("expected JSON ({error})")),
         };
         match flaws {
@@ -108,6 +116,26 @@ impl OwnToolRunner {
             ))),
             None => Ok(text),
         }
+    }
+
+    /// Returns the schema violations of a value, if any.
+    fn misfit(&self, schema: &Value, value: &Value) -> Option<String> {
+        let lock = || self.validators.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = lock().get(schema).cloned();
+        if let Some(validator) = known {
+            return flaws(&validator, value);
+        }
+        let validator = match jsonschema::validator_for(schema) {
+            Ok(validator) => Arc::new(validator),
+            Err(error) => return Some(format!("invalid schema: {error}")),
+        };
+        let found = flaws(&validator, value);
+        let mut validators = lock();
+        if validators.len() >= VALIDATORS_MAX {
+            validators.clear();
+        }
+        validators.insert(schema.clone(), validator);
+        found
     }
 
     /// Has a program read the arguments and write its result.
@@ -198,14 +226,6 @@ fn beginning(text: &str) -> String {
     let end = text.floor_char_boundary(OUTPUT_BYTES_MAX);
     let (shown, all) = (&text[..end], text.len());
     format!("{shown}\n[cut: {end} of {all} bytes shown; ask for less to see all]\n")
-}
-
-/// What is wrong with a value by a schema; nothing where it fits.
-fn misfit(schema: &Value, value: &Value) -> Option<String> {
-    match jsonschema::validator_for(schema) {
-        Ok(validator) => flaws(&validator, value),
-        Err(error) => Some(format!("invalid schema: {error}")),
-    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use anthill_policy::ledger::{LimitOwner, Refusal};
 
 use super::ending::LeadState;
 use super::messages::LeadStep;
+use super::record::Held;
 use super::shares::Room;
 use super::{Bugs, Lead};
 
@@ -51,6 +52,22 @@ impl<B: Bugs> Lead<B> {
                     self.exhaust(Some((from.task_id, wanted.floor.unwrap_or(amount))), dimension);
                 }
             }
+        }
+    }
+
+    /// Reserves a local read. If it fits, its agent takes it at once, and the reservation is written with the job's next frame:
+    /// usually the one that records the step, which then costs one sync instead of two.
+    pub(super) fn on_reserve_read(&mut self, from: AgentKey, wanted: Reservation) {
+        let (events, held) = (self.record.outbox.events.len(), self.record.outbox.held.len());
+        self.on_reserve(from, wanted);
+        let outbox = &mut self.record.outbox;
+        if let (
+            [JobEvent::BudgetReserved { .. }],
+            [Held::Step(LeadStep::Tell(_, AgentCommand::Granted(_)))],
+        ) = (&outbox.events[events..], &outbox.held[held..])
+        {
+            outbox.ready.extend(outbox.held.pop());
+            outbox.buffered += 1;
         }
     }
 

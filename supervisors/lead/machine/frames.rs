@@ -93,9 +93,12 @@ impl<B: Bugs> Lead<B> {
             self.release(held, out);
             self.release_ready(out);
         }
-        if self.record.outbox.in_flight.len() >= FRAMES_AHEAD_MAX {
+        let outbox = &mut self.record.outbox;
+        let can_wait = outbox.events.len() == outbox.buffered && outbox.held.is_empty();
+        if can_wait || outbox.in_flight.len() >= FRAMES_AHEAD_MAX {
             return;
         }
+        outbox.buffered = 0;
         self.record.seq += 1;
         let held = std::mem::take(&mut self.record.outbox.held);
         let events = std::mem::take(&mut self.record.outbox.events);

@@ -158,6 +158,8 @@ pub enum LeadInput {
     },
     /// The wall time that the budget allows is over.
     WallOver,
+    /// Events that were waiting for the next frame have waited long enough.
+    Flush,
     /// A person asks something of the job. [`LeadStep::Reply`] follows, in the order of the requests; none comes from a
     /// lead that is about to end.
     Request(JobRequest),

@@ -54,6 +54,8 @@ pub(super) enum ReceiptPhase {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Outbox {
     pub(super) events: Vec<JobEvent>,
+    /// How many of the events need no frame of their own.
+    pub(super) buffered: usize,
     pub(super) blobs: Vec<Blob>,
     pub(super) held: Vec<Held>,
     /// Steps that wait for nothing: what they bring about is recorded behind what they build on.

@@ -26,6 +26,7 @@ impl<B: Bugs> Lead<B> {
         }
         match report.news {
             AgentEvent::Reserve(wanted) => self.on_reserve(from, wanted),
+            AgentEvent::ReserveRead(wanted) => self.on_reserve_read(from, wanted),
             // Agents that are about to be stopped ask nothing more.
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),

@@ -111,6 +111,9 @@ fn resume(place: &Workplace, name: &str, flags: &[&str]) {
     let command = ["--config", "anthill.toml", "job", "resume", &job, "--out", name];
     place.run(command.iter().chain(flags)).ok();
     assert_resumed(place, name);
+    // The fixtures learned something after the job had begun.
+    let cuts = fields(&events(place, name), "knowledge_cut", "/cut/digest");
+    assert!(cuts.len() <= 1, "{name} lost its snapshot of the knowledge");
     assert_cites_both(&place.read(format!("{name}/brief.md")));
 }
 

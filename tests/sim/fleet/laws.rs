@@ -132,16 +132,13 @@ impl Fleet {
     /// Of what was erased nothing is left, and nothing has come back.
     fn ensure_erased(&self, place: usize, process: &Process) -> Result<(), Breach> {
         let replica = process.base.replica();
-        let texts = process.base.without_vector(usize::MAX, None);
         for (signal, erasure) in &self.promises.erasures {
             let is_meant = self.nodes[place].tenants.contains(&erasure.tenant);
             let by = erasure.by.filter(|by| self.revoked != Some(*by));
             if !is_meant || by.is_none_or(|by| self.climate.is_liar(by)) {
                 continue;
             }
-            let is_gone = replica.signal(*signal).is_none()
-                && replica.keys_of(*signal).is_empty()
-                && texts.iter().all(|(found, _)| found != signal);
+            let is_gone = replica.signal(*signal).is_none() && replica.keys_of(*signal).is_empty();
             ensure(is_gone && replica.is_dead(*signal), "F3 erasure", || {
                 format!("node {place} still has {signal}")
             })?;

@@ -11,8 +11,8 @@ use anthill_contracts::ports::store::{Append, Close as _, JobFilter, JournalStor
 use futures::{TryStreamExt as _, stream};
 use serde::Serialize;
 
-use super::daemon::Daemon;
 use super::{Pair, ServeOptions};
+use crate::bench::child::Daemon;
 use crate::bench::{Spread, noop_job};
 use crate::boot::{self, random};
 use crate::config::{Config, Overrides};

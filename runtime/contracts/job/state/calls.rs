@@ -46,7 +46,7 @@ impl TaskState {
     }
 
     /// Whether a fallback or a truncated prompt makes its work unrepresentative of the model that was chosen.
-    pub const fn is_impaired(&self) -> bool {
+    pub fn is_impaired(&self) -> bool {
         self.is_truncated || !self.fallbacks.is_empty()
     }
 }

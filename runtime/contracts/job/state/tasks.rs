@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::ops::{Index, IndexMut};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::TaskState;
 use crate::id::TaskId;
 
 /// Tasks by id and by position. A position never changes, so projections use it as their key.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[serde(from = "Vec<(TaskId, TaskState)>", into = "Vec<(TaskId, TaskState)>")]
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(from = "Vec<(TaskId, TaskState)>")]
 pub struct Tasks {
     list: Vec<(TaskId, TaskState)>,
     positions: HashMap<TaskId, usize>,
@@ -117,8 +117,8 @@ impl From<Vec<(TaskId, TaskState)>> for Tasks {
     }
 }
 
-impl From<Tasks> for Vec<(TaskId, TaskState)> {
-    fn from(tasks: Tasks) -> Self {
-        tasks.list
+impl Serialize for Tasks {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.list.serialize(serializer)
     }
 }

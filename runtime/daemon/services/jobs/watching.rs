@@ -35,7 +35,7 @@ impl Watching {
     pub(super) fn new(job: VisibleJob, from_seq: u64) -> Self {
         let next_seq = from_seq.max(1);
         // Taken at once where there is one, for its pieces of answers are told to none who comes later.
-        let run = job.leads().run(job.id(), next_seq);
+        let run = job.leads().run(job.id(), next_seq).map(JobWatch::paced);
         Self {
             job,
             next_seq,
@@ -75,7 +75,7 @@ impl Watching {
                 return Ok(JobUpdate::Ended(self.end().await?));
             }
             match self.job.following(self.next_seq, self.looks).await? {
-                Following::Run(run) => self.run = Some(run),
+                Following::Run(run) => self.run = Some(run.paced()),
                 Following::More => self.looks = self.looks.wrapping_add(1),
                 // What was written before it stopped is read first.
                 Following::Nothing => self.is_over = true,

@@ -98,16 +98,10 @@ impl Control {
 
     /// Of these signals, those that the caller may read.
     async fn seen_of(&self, signals: Vec<SignalId>) -> Result<Vec<SignalId>, UserError> {
-        if self.caller.tenant.is_none() || signals.is_empty() {
-            return Ok(signals);
+        match &self.caller.tenant {
+            Some(tenant) if !signals.is_empty() => Ok(self.handle.readable(signals, tenant).await?),
+            _ => Ok(signals),
         }
-        let tenant = self.caller.tenant.clone();
-        let look = self.shared.look(tenant, move |look| {
-            let mut seen = signals;
-            seen.retain(|signal| look.report.base.replica().signal(*signal).is_some());
-            Ok(seen)
-        });
-        look.await
     }
 
     async fn revoke(&self, request: RevocationRequest) -> Result<Reach, UserError> {
@@ -180,8 +174,8 @@ impl Control {
             return Ok(Revoking { what, seen: None });
         }
         let (tenant, name) = (self.tenant_number(), self.caller.name.clone());
-        let look = self.shared.look(None, move |look: &mut Look| {
-            own_alone(&look.report.base, &what, (tenant, &name))
+        let look = self.shared.look(None, None, move |look: &mut Look| {
+            own_alone(&mut look.report.base, &what, (tenant, &name))
         });
         look.await
     }
@@ -235,7 +229,7 @@ impl KnowledgeControl for Control {
 
 /// What a tenant revokes of its own, among everything that is held. Refused where another tenant would lose something by
 /// it.
-fn own_alone(base: &KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Result<Revoking, UserError> {
+fn own_alone(base: &mut KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Result<Revoking, UserError> {
     let (tenant, name) = by;
     let is_meant = |signal: &Signal| match what {
         Revoked::Signal(id) => signal.id == *id,
@@ -261,7 +255,9 @@ fn own_alone(base: &KnowledgeBase, what: &Revoked, by: (u128, &str)) -> Result<R
         }
     }
     let (mut seen, mut is_of_others) = (BTreeSet::new(), false);
-    for fact in base.readable(tenant) {
+    let mut readable = base.for_reading(None);
+    readable.restrict(tenant);
+    for fact in readable.facts() {
         if let Fact::Signal { signal, .. } = fact {
             is_of_others |= is_meant(&signal);
             seen.insert(signal.id);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_actors::prompts::{bundle_class, model_family};
-use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ScopePath, SignalId, TenantId};
@@ -56,7 +55,7 @@ impl Reads {
     ) -> Result<T, UserError> {
         let tenant = Origin::tenant_number(&self.acts_for);
         let for_tenant = move |look: &mut Look| read(look, tenant);
-        self.shared.look(self.sees.clone(), for_tenant).await
+        self.shared.look(self.sees.clone(), None, for_tenant).await
     }
 }
 
@@ -86,33 +85,35 @@ impl KnowledgeReads for Reads {
 
     fn query(&self, query: KnowledgeQuery) -> Answer<'_, QueryAnswer> {
         let (shared, tenant) = (Arc::clone(&self.shared), self.acts_for.clone());
-        Box::pin(self.look(move |look, _| {
-            let usual = Arc::new(shared.arguments.usual.clone());
-            let roles = Roles::new(usual).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
-            let KnowledgeQuery {
-                scope,
-                text,
-                mut state,
-                model,
-                quality_min,
-                run,
-            } = query;
-            let family = model_family(&model);
-            state.entry("model_family".to_owned()).or_insert(family);
-            let base = &mut look.report.base;
-            let asked = Query {
-                models: models(&*shared.arguments.models, base, &scope),
-                quality_min,
-                judge: EvidenceClass::Verifier,
-                bundle: bundle_class(&model, roles.working_on(&scope), &[]),
-                tenant,
-                scope,
-                text,
-                state,
-                run,
-            };
-            Ok(base.query(&asked, look.now))
-        }))
+        Box::pin(
+            self.shared
+                .look(self.sees.clone(), Some(query.scope.clone()), move |look| {
+                    let roles = &shared.arguments.usual;
+                    let KnowledgeQuery {
+                        scope,
+                        text,
+                        mut state,
+                        model,
+                        quality_min,
+                        run,
+                    } = query;
+                    let family = model_family(&model);
+                    state.entry("model_family".to_owned()).or_insert(family);
+                    let base = &mut look.report.base;
+                    let asked = Query {
+                        models: models(&*shared.arguments.models, base, &scope),
+                        quality_min,
+                        judge: EvidenceClass::Verifier,
+                        bundle: bundle_class(&model, roles.working_on(&scope), &[]),
+                        tenant,
+                        scope,
+                        text,
+                        state,
+                        run,
+                    };
+                    Ok(base.query(&asked, look.now))
+                }),
+        )
     }
 
     fn stats(&self) -> Answer<'_, KnowledgeStats> {
@@ -127,7 +128,7 @@ impl KnowledgeReads for Reads {
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {
         let tenant = Origin::tenant_number(&self.acts_for);
         // The facts are chosen one by one here, for a reader on another node, so they are looked for among all.
-        Box::pin(self.shared.look(None, move |look| {
+        Box::pin(self.shared.look(None, None, move |look| {
             let known = stamps_in(&known)?;
             let mut facts = look.report.base.shared(tenant);
             facts.retain(|fact| !known.contains(&(fact.stream(), fact.stamp().seq)));

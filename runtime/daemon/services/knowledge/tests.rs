@@ -52,13 +52,14 @@ impl Rig {
         let _started = handle.spawn(arguments).await.expect("it starts");
         let service = KnowledgeService::new(KnowledgeServiceArguments {
             store,
+            live: Some(handle.clone()),
             jobs: None,
             builtins: Arc::from([]),
             params: Params::default(),
             groups: BTreeSet::new(),
             guards: GuardMode::Block,
             models: Arc::new(NoModels),
-            usual: anthill_brief::bundle(),
+            usual: Arc::clone(crate::bundles::own()),
             fleet: None,
             control: None,
             clock,

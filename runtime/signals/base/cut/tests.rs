@@ -8,7 +8,7 @@ use anthill_contracts::knowledge::signal::{
 };
 
 use super::*;
-use crate::base::{Contribution, Revocation};
+use crate::base::{Builtin, Contribution, Opening, Revocation};
 use crate::facts::fact::Why;
 
 const NOW: u64 = 1_790_000_000_000;
@@ -101,15 +101,6 @@ fn taught(node: u64, now: u64, runs: u32) -> KnowledgeBase {
     base
 }
 
-fn cut(base: &KnowledgeBase, at: u64) -> (KnowledgeBase, Cut) {
-    let bytes = base.freeze(at).encode();
-    let frozen = Frozen::decode(&bytes).expect("it is whole");
-    let then = frozen.open(builtins(), Params::default());
-    let digest = then.known();
-    let at = Timestamp(at);
-    (then, Cut { digest, at })
-}
-
 /// What a receipt shows; ids and times apart.
 fn shown(receipt: &Receipt) -> (anthill_contracts::knowledge::signal::Arm, Vec<(SignalId, bool)>) {
     let exposures = receipt.exposures.iter();
@@ -122,32 +113,14 @@ fn shown(receipt: &Receipt) -> (anthill_contracts::knowledge::signal::Arm, Vec<(
 }
 
 #[test]
-fn what_was_frozen_reads_the_same_bit_for_bit() {
-    let mut base = taught(7, NOW, 60);
-    let later = NOW + 3_600_000;
-    let (then, cut) = cut(&base, later);
-    assert_eq!(then.known(), base.known());
-    assert_eq!(then.freeze(later), base.freeze(later));
-    let tenant = Origin::tenant_number(&TenantId::default());
-    assert_eq!(then.list(tenant, later), base.list(tenant, later));
-    let mut opened = then;
-    for document in 0..50 {
-        let receipt = base.recall_at((&mut opened, cut), &ask(2, document, Some(cut)), None, later);
-        // The same question to what was not frozen, at the same moment.
-        let direct = base.recall(&ask(3, document, Some(cut)), later);
-        assert_eq!(shown(&receipt), shown(&direct), "document {document}");
-    }
-}
-
-#[test]
 fn neither_the_order_of_ends_nor_what_others_teach_changes_what_a_job_is_shown() {
     let run = |order: &[u32], teaches: bool| {
         let mut base = taught(7, NOW, 30);
-        let (mut then, cut) = cut(&base, NOW);
+        let then = base.snapshot(NOW);
         let mut all = BTreeMap::new();
         for (step, document) in order.iter().enumerate() {
             let now = NOW + step as u64 * 1000;
-            let receipt = base.recall_at((&mut then, cut), &ask(2, *document, Some(cut)), None, now);
+            let receipt = base.recall_at(&then, &ask(2, *document, Some(then.cut)), None, now);
             all.insert(*document, shown(&receipt));
             if teaches {
                 end(&mut base, &receipt, 100, now);
@@ -168,24 +141,23 @@ fn neither_the_order_of_ends_nor_what_others_teach_changes_what_a_job_is_shown()
 fn equal_knowledge_is_told_by_neither_node_nor_day() {
     const DAY: u64 = 24 * 3_600_000;
     assert_eq!(base(1, NOW).known(), base(2, NOW + 90 * DAY).known());
-    let (one, other) = (taught(1, NOW, 40), taught(2, NOW + 90 * DAY, 40));
+    let (mut one, mut other) = (taught(1, NOW, 40), taught(2, NOW + 90 * DAY, 40));
     assert_eq!(one.known(), other.known());
-    let draws = |taught: &KnowledgeBase, now: u64| {
-        let (mut then, cut) = cut(taught, now);
-        let mut live = base(9, now);
+    let draws = |mut live: KnowledgeBase, now: u64| {
+        let then = live.snapshot(now);
         (0..40)
             .map(|document| {
-                let ask = ask(2, document, Some(cut));
-                shown(&live.recall_at((&mut then, cut), &ask, None, now))
+                let ask = ask(2, document, Some(then.cut));
+                shown(&live.recall_at(&then, &ask, None, now))
             })
             .collect::<Vec<_>>()
     };
-    assert_eq!(draws(&one, NOW), draws(&other, NOW + 90 * DAY));
+    assert_eq!(draws(one, NOW), draws(other, NOW + 90 * DAY));
 }
 
 #[test]
 fn more_knowledge_another_document_and_another_goal_draw_otherwise() {
-    let less = taught(1, NOW, 40);
+    let mut less = taught(1, NOW, 40);
     let mut more = taught(1, NOW, 40);
     let receipt = more.recall(&ask(1, 1_000, None), NOW);
     end(&mut more, &receipt, 500, NOW);
@@ -220,24 +192,24 @@ fn more_knowledge_another_document_and_another_goal_draw_otherwise() {
 #[test]
 fn a_revocation_binds_although_the_cut_knew_nothing_of_it() {
     let mut base = taught(7, NOW, 60);
-    let (mut then, cut) = cut(&base, NOW);
+    let then = base.snapshot(NOW);
     let tenant = Origin::tenant_number(&TenantId::default());
-    let of = |base: &mut KnowledgeBase, then: &mut KnowledgeBase, job: u64| {
+    let of = |base: &mut KnowledgeBase, job: u64| {
         (0..60)
             .map(|document| {
-                let ask = ask(job, document, Some(cut));
-                shown(&base.recall_at((then, cut), &ask, None, NOW))
+                let ask = ask(job, document, Some(then.cut));
+                shown(&base.recall_at(&then, &ask, None, NOW))
             })
             .collect::<Vec<_>>()
     };
-    let before = of(&mut base, &mut then, 2);
+    let before = of(&mut base, 2);
     let signal = before
         .iter()
         .find_map(|(_, shown)| shown.first())
         .expect("something is shown")
         .0;
     base.revoke(&Revocation::Signal(signal), Why::Quarantine, tenant, NOW);
-    let after = of(&mut base, &mut then, 3);
+    let after = of(&mut base, 3);
     assert!(
         after
             .iter()
@@ -276,28 +248,175 @@ fn a_new_signal_is_tried_by_few_of_many_tasks_beside_each_other() {
         .contribute(&contribution, NOW)
         .expect("it is taken in")
         .signal;
-    let (mut then, cut) = cut(&base, NOW);
+    let then = base.snapshot(NOW);
     let mut tried = 0;
     for document in 0..4_000 {
         let ask = RecallRequest {
             schemas: vec!["another_schema".to_owned()],
-            ..ask(2, document, Some(cut))
+            ..ask(2, document, Some(then.cut))
         };
-        let receipt = base.recall_at((&mut then, cut), &ask, None, NOW);
+        let receipt = base.recall_at(&then, &ask, None, NOW);
         tried += u32::from(shown(&receipt).1.iter().any(|(id, _)| *id == new));
     }
     // A hundred nodes of forty tasks, of which each tries it about twice, if it is drawn at all.
     assert!((40..=240).contains(&tried), "{tried} of 4000 runs were shown it");
 }
 
+fn say(base: &mut KnowledgeBase, (scope, tenant): (&str, &str), text: &str) -> SignalId {
+    let contribution = Contribution {
+        scope: scope.parse().expect("a scope"),
+        proposal: Proposal {
+            polarity: Polarity::Do,
+            body: SignalBody::Text {
+                text: text.to_owned(),
+            },
+            trigger: Trigger::default(),
+            parents: Vec::new(),
+            source: "a person".to_owned(),
+        },
+        tenant: Origin::tenant_number(&tenant.parse().expect("a tenant")),
+        share: Visibility::Tenant,
+        born_in: None,
+        bundle: BundleClass::default(),
+    };
+    base.contribute(&contribution, NOW)
+        .expect("it is accepted")
+        .signal
+}
+
+/// Returns every candidate of 30 tasks, with its relevance, posterior and draw.
+fn considered(base: &mut KnowledgeBase, snapshot: &Snapshot) -> Vec<Vec<crate::base::Considered>> {
+    let vector = Vector::new(vec![1, 2, 3]);
+    let decide = |document| {
+        let ask = ask(2, document, Some(snapshot.cut));
+        base.held.index_tree(&ask.scope);
+        base.decide_at(snapshot, &ask, vector.as_ref(), &BTreeSet::new())
+            .choice
+            .considered
+    };
+    (0..30).map(decide).collect()
+}
+
+/// Runs tasks of many sibling scopes, which leaves more evidence than a snapshot estimates on its own.
+fn teach_widely(base: &mut KnowledgeBase, runs: std::ops::Range<u32>) {
+    for number in runs {
+        let scope = if number % 5 == 0 {
+            "text".to_owned()
+        } else {
+            format!("kind{}", number % 99)
+        };
+        let scope = format!("read/{scope}").parse().expect("a scope");
+        let receipt = base.recall(
+            &RecallRequest {
+                scope,
+                ..ask(1, number, None)
+            },
+            NOW,
+        );
+        end(base, &receipt, if number % 3 == 0 { 900 } else { 400 }, NOW);
+    }
+}
+
 #[test]
-fn damaged_bytes_are_refused() {
-    let bytes = taught(7, NOW, 10).freeze(NOW).encode();
-    assert!(Frozen::decode(&bytes).is_ok());
-    assert!(Frozen::decode(&bytes[..bytes.len() - 1]).is_err());
-    let mut other = bytes;
-    let middle = other.len() / 2;
-    other[middle] ^= 1;
-    assert!(Frozen::decode(&other).is_err());
-    assert!(Frozen::decode(b"").is_err());
+fn a_snapshot_reads_the_same_after_every_kind_of_change_and_after_a_restart() {
+    let tenant = TenantId::default();
+    let (ours, theirs) = (("read", tenant.as_str()), ("read", "other"));
+    let mut live = base(7, NOW);
+    let early = say(
+        &mut live,
+        ours,
+        "Look for what caused the outage in the timeline first.",
+    );
+    say(&mut live, ours, "The outage is often caused by a deployment.");
+    say(&mut live, theirs, "Ask what caused the earlier outage.");
+    teach_widely(&mut live, 0..400);
+    let first = live.snapshot(NOW);
+    teach_widely(&mut live, 400..402);
+    let second = live.snapshot(NOW + 1);
+    assert_eq!(second.view, first.view, "the estimates are shared");
+    assert_ne!(second.cut.digest, first.cut.digest);
+    let expected = [first, second].map(|snapshot| considered(&mut live, &snapshot));
+    assert!(expected[0][0].iter().any(|known| known.signal == early));
+
+    teach_widely(&mut live, 402..600);
+    say(
+        &mut live,
+        ours,
+        "Look for what caused the outage in the timeline first of the report.",
+    );
+    say(&mut live, ours, "Ask what caused the earlier outage.");
+    assert!(live.set_vector(early, Vector::new(vec![-1, -2, -3]).expect("a vector")));
+    let third = live.snapshot(NOW + 2);
+    assert_ne!(third.view, first.view, "many changes renew the estimates");
+    assert_eq!(considered(&mut live, &third)[0].len(), expected[0][0].len() + 2);
+    assert_eq!(
+        [first, second].map(|snapshot| considered(&mut live, &snapshot)),
+        expected
+    );
+
+    let mut restarted = KnowledgeBase::open(Opening {
+        facts: live.facts(),
+        node: 7,
+        builtins: builtins(),
+        now: NOW,
+        ..Opening::default()
+    });
+    restarted.set_vector(early, Vector::new(vec![-1, -2, -3]).expect("a vector"));
+    assert!(restarted.pin(&second));
+    let stored = live.history().take_unsaved().into_iter();
+    restarted.history().restore(
+        stored
+            .filter_map(|(key, earlier)| Some((key, earlier?)))
+            .collect(),
+    );
+    assert_eq!(considered(&mut restarted, &second), expected[1]);
+}
+
+#[test]
+fn signals_of_other_tenants_and_trees_change_no_relevance() {
+    let tenant = TenantId::default();
+    let relevance = |others: &[(&str, &str)]| {
+        let mut live = base(7, NOW);
+        say(
+            &mut live,
+            ("read", tenant.as_str()),
+            "The outage is in the timeline.",
+        );
+        say(&mut live, ("read", tenant.as_str()), "Find what caused it.");
+        for (number, place) in others.iter().cycle().take(20).enumerate() {
+            say(
+                &mut live,
+                *place,
+                &format!("What caused it is in table {number}."),
+            );
+        }
+        let snapshot = live.snapshot(NOW);
+        let first = considered(&mut live, &snapshot).remove(0).into_iter();
+        first
+            .map(|known| (known.signal, known.relevance))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        relevance(&[("read", "other"), ("write", tenant.as_str())]),
+        relevance(&[])
+    );
+}
+
+#[test]
+fn the_undo_log_empties_when_no_job_reads_it() {
+    let mut live = taught(7, NOW, 10);
+    let snapshot = live.snapshot(NOW);
+    assert_eq!(live.snapshot(NOW + REUSE_MS_MAX - 1), snapshot);
+    teach_widely(&mut live, 0..10);
+    live.release(&snapshot);
+    live.release(&snapshot);
+    assert!(live.history().record_count() > 0);
+    live.tick(NOW + VIEW_MS);
+    assert_eq!(live.history().record_count(), 0);
+    let later = live.snapshot(NOW + VIEW_MS);
+    assert_ne!(
+        live.snapshot(NOW + VIEW_MS + REUSE_MS_MAX),
+        later,
+        "evidence decays"
+    );
 }

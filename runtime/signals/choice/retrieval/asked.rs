@@ -3,12 +3,12 @@
 //! A text is cut and its terms are weighed once for each question; the rankings read the result. Rejected: cutting it
 //! anew for each ranking.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::id::ScopePath;
+use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
 
-use super::postings::{Found, query_terms};
+use super::postings::{Corpus, Found, query_terms};
 use super::{Entry, Index, Vector, is_within, words};
 use crate::facts::visibility::Audience;
 
@@ -33,6 +33,15 @@ pub struct Query<'a> {
     pub schemas: &'a [String],
     /// Whether words can be followed.
     pub reads_text: bool,
+}
+
+/// Parts of the index that a query must not see, because they are newer than its snapshot.
+#[derive(Debug, Clone, Default)]
+pub struct Hidden {
+    /// Signals.
+    pub signals: BTreeSet<SignalId>,
+    /// Signals whose embedding is ignored.
+    pub vectors: BTreeSet<SignalId>,
 }
 
 impl Query<'_> {
@@ -77,10 +86,13 @@ pub(super) struct Asked<'a> {
     pub(super) grams: Vec<Found<'a>>,
     /// By word, sorted: what it says to hold it, as a share of all words.
     shares: Vec<(u32, f64)>,
+    pub(super) word_corpus: Corpus<'a>,
+    pub(super) gram_corpus: Corpus<'a>,
 }
 
 impl<'a> Asked<'a> {
-    pub(super) fn of(index: &'a Index, query: &Query<'_>) -> Self {
+    pub(super) fn of(index: &'a Index, query: &Query<'_>, absent: &'a [bool]) -> Self {
+        let (word_corpus, gram_corpus) = (index.words.without(absent), index.grams.without(absent));
         let text = beginning(query.text);
         let lower = text.to_lowercase();
         let named = words::named(&lower);
@@ -92,21 +104,23 @@ impl<'a> Asked<'a> {
         let mut terms = query_terms(words, 1.0);
         let mut shares: Vec<(u32, f64)> = terms
             .iter()
-            .map(|term| (term.term, f64::from(term.weight * index.words.idf(term.term))))
+            .map(|term| (term.term, f64::from(term.weight * word_corpus.idf(term.term))))
             .collect();
         let grams = telling_grams(&named, text, &shares, index.tuning.grams_max);
         let sum: f64 = shares.iter().map(|(_, share)| share).sum();
         for (_, share) in &mut shares {
             *share /= sum.max(f64::MIN_POSITIVE);
         }
-        shares.retain(|(word, _)| index.words.frequency(*word) > 0);
+        shares.retain(|(word, _)| word_corpus.frequency(*word) > 0);
         terms.extend(query_terms(pairs, index.tuning.pair_weight));
         let visits_max = index.tuning.visits_max;
         Self {
             all,
-            words: index.words.rarest(terms, visits_max),
-            grams: index.grams.rarest(query_terms(grams, 1.0), visits_max),
+            words: word_corpus.rarest(terms, visits_max),
+            grams: gram_corpus.rarest(query_terms(grams, 1.0), visits_max),
             shares,
+            word_corpus,
+            gram_corpus,
         }
     }
 

@@ -42,6 +42,8 @@ pub(super) struct QueryTerm {
 pub(super) struct Found<'a> {
     /// As in [`Postings::lists`].
     list: &'a [u32],
+    /// The number of texts in the list that exist for the query.
+    frequency: usize,
     /// How much it says that a text holds it, by its weight in the query.
     gain: f32,
 }
@@ -120,9 +122,48 @@ impl Postings {
         }
     }
 
+    /// Returns the lists without the texts whose places are marked in `absent`.
+    pub(super) fn without<'a>(&'a self, absent: &'a [bool]) -> Corpus<'a> {
+        let (mut texts, mut length_sum) = (self.texts, self.length_sum);
+        for (length, _) in self
+            .lengths
+            .iter()
+            .zip(absent)
+            .filter(|(_, is_absent)| **is_absent)
+        {
+            texts -= 1;
+            length_sum -= u64::from(*length);
+        }
+        Corpus {
+            postings: self,
+            absent,
+            texts,
+            length_sum,
+        }
+    }
+}
+
+/// The texts that exist for one query.
+pub(super) struct Corpus<'a> {
+    postings: &'a Postings,
+    absent: &'a [bool],
+    texts: usize,
+    length_sum: u64,
+}
+
+impl<'a> Corpus<'a> {
     /// In how many texts a term stands.
     pub(super) fn frequency(&self, term: u32) -> usize {
-        self.lists.get(&term).map_or(0, Vec::len)
+        self.postings.lists.get(&term).map_or(0, |list| self.count(list))
+    }
+
+    fn count(&self, list: &[u32]) -> usize {
+        if self.absent.is_empty() {
+            return list.len();
+        }
+        list.iter()
+            .filter(|posting| !self.absent[(**posting >> 8) as usize])
+            .count()
     }
 
     /// How much it says that a text holds a term; never negative.
@@ -137,18 +178,27 @@ impl Postings {
 
     /// The terms that some text holds, the rarest first, as many as keep the number of postings to visit within a bound;
     /// the rarest term is always among them.
-    pub(super) fn rarest(&self, terms: Vec<QueryTerm>, visits_max: usize) -> Vec<Found<'_>> {
-        let mut known: Vec<(u32, Found<'_>)> = Vec::with_capacity(terms.len());
+    pub(super) fn rarest(&self, terms: Vec<QueryTerm>, visits_max: usize) -> Vec<Found<'a>> {
+        let mut known: Vec<(u32, Found<'a>)> = Vec::with_capacity(terms.len());
         for QueryTerm { term, weight } in terms {
-            if let Some(list) = self.lists.get(&term) {
-                let gain = weight * self.idf_of(list.len());
-                known.push((term, Found { list, gain }));
+            let list = self.postings.lists.get(&term).map_or(&[][..], Vec::as_slice);
+            let frequency = self.count(list);
+            if frequency > 0 {
+                let gain = weight * self.idf_of(frequency);
+                known.push((
+                    term,
+                    Found {
+                        list,
+                        frequency,
+                        gain,
+                    },
+                ));
             }
         }
-        known.sort_unstable_by_key(|(term, found)| (found.list.len(), *term));
+        known.sort_unstable_by_key(|(term, found)| (found.frequency, *term));
         let mut visits = 0;
         let within = known.iter().take_while(|(_, found)| {
-            visits += found.list.len();
+            visits += found.frequency;
             visits <= visits_max
         });
         let count = within.count().max(1);
@@ -157,15 +207,16 @@ impl Postings {
 
     /// BM25 of every text for these terms, by place; 0 where none of them stands.
     pub(super) fn scores(&self, terms: &[Found<'_>]) -> Vec<f32> {
-        let mut scores = vec![0.0_f32; self.lengths.len()];
-        let Saturation { k1, b } = self.saturation;
+        let mut scores = vec![0.0_f32; self.postings.lengths.len()];
+        let Saturation { k1, b } = self.postings.saturation;
         let average = (self.length_sum as f32 / self.texts.max(1) as f32).max(1.0);
         let norms: Vec<f32> = self
+            .postings
             .lengths
             .iter()
             .map(|length| k1 * (1.0 - b + b * *length as f32 / average))
             .collect();
-        for Found { list, gain } in terms {
+        for Found { list, gain, .. } in terms {
             let gain = gain * (k1 + 1.0);
             for posting in *list {
                 let place = (posting >> 8) as usize;

@@ -8,9 +8,8 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::SignalBody;
 
-use super::asked::{Asked, Query};
+use super::asked::{Asked, Hidden, Query};
 use super::postings::full;
 use super::{ACTIONS_MAX, CANDIDATES_MAX, Entry, Index, Vector};
 
@@ -47,33 +46,44 @@ impl Index {
     /// The signals that fit a task, the most relevant first, with their relevance from 0 to 1: every action that fits
     /// with 1, and at most [`CANDIDATES_MAX`] texts, a quarter of them from one node where others have said enough.
     pub fn candidates(&self, query: &Query<'_>) -> Vec<(SignalId, f64)> {
-        let asked = Asked::of(self, query);
-        let mut found = self.fitting_actions(query, &asked);
+        self.candidates_without(query, &Hidden::default())
+    }
+
+    /// Returns the candidates of an index that lacks the hidden parts.
+    pub fn candidates_without(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
+        let absent = self.absent(query, hidden);
+        let asked = Asked::of(self, query, &absent);
+        let mut found = self.fitting_actions(query, &asked, hidden);
         if query.reads_text {
-            found.extend(self.fitting_texts(query, &asked));
+            found.extend(self.fitting_texts(query, &asked, &self.open(query, &absent), hidden));
         }
         found
     }
 
-    fn fitting_actions(&self, query: &Query<'_>, asked: &Asked<'_>) -> Vec<(SignalId, f64)> {
+    fn fitting_actions(&self, query: &Query<'_>, asked: &Asked<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
         let of_lineage = query.scope.lineage().filter_map(|scope| self.actions.get(&scope));
-        let entries = of_lineage.flatten().filter_map(|id| self.entry(*id));
-        entries
+        let ids = of_lineage.flatten().filter(|id| !hidden.signals.contains(id));
+        ids.filter_map(|id| self.entry(*id))
             .filter(|entry| query.admits(entry) && asked.has_any_of(&entry.terms))
             .map(|entry| (entry.signal.id, 1.0))
             .take(ACTIONS_MAX)
             .collect()
     }
 
-    fn fitting_texts(&self, query: &Query<'_>, asked: &Asked<'_>) -> Vec<(SignalId, f64)> {
+    fn fitting_texts(
+        &self,
+        query: &Query<'_>,
+        asked: &Asked<'_>,
+        open: &[bool],
+        hidden: &Hidden,
+    ) -> Vec<(SignalId, f64)> {
         if asked.all.is_empty() && query.vector.is_none() {
-            return self.admitted_texts(query);
+            return self.admitted_texts(open);
         }
-        let open = self.open(query);
-        let word_scores = self.words.scores(&asked.words);
-        let gram_scores = self.grams.scores(&asked.grams);
-        let first = self.ranked(&word_scores, &open);
-        let second = self.second_vote(&gram_scores, &open, query.vector);
+        let word_scores = asked.word_corpus.scores(&asked.words);
+        let gram_scores = asked.gram_corpus.scores(&asked.grams);
+        let first = self.ranked(&word_scores, open);
+        let second = self.second_vote(&gram_scores, open, query.vector, hidden);
         let weight = self.tuning.second_weight;
         let mut fused: BTreeMap<u32, f32> = BTreeMap::new();
         for (weight, ranking) in [(1.0, &first), (weight, &second)] {
@@ -91,7 +101,10 @@ impl Index {
         let fits = |entry: &Entry| {
             let place = self.places[&entry.signal.id] as usize;
             let grams = gram_scores.get(place).map_or(0.0, |score| score / gram_full);
-            let nearness = query.vector.map_or(0.0, |vector| self.nearness(entry, vector));
+            let nearness = query
+                .vector
+                .and_then(|vector| self.nearness(entry, vector, hidden))
+                .unwrap_or(0.0);
             asked.match_with(entry).max(f64::from(grams.max(nearness))) >= self.relevance_min
         };
         in_turn(found, |(_, entry)| entry.signal.author.node)
@@ -102,17 +115,18 @@ impl Index {
     }
 
     /// How near an embedding is to that of a task; nothing where the signal has none, or one of another model.
-    fn nearness(&self, entry: &Entry, vector: &Vector) -> f32 {
-        let held = entry.vector.as_ref();
-        held.and_then(|held| held.similarity(vector, self.similarity_min))
-            .unwrap_or(0.0)
+    fn nearness(&self, entry: &Entry, vector: &Vector, hidden: &Hidden) -> Option<f32> {
+        let held = entry
+            .vector
+            .as_ref()
+            .filter(|_| !hidden.vectors.contains(&entry.signal.id));
+        held?.similarity(vector, self.similarity_min)
     }
 
     /// Every text that the gate lets through, for a task without words.
-    fn admitted_texts(&self, query: &Query<'_>) -> Vec<(SignalId, f64)> {
-        let is_text = |entry: &&Entry| matches!(entry.signal.body, SignalBody::Text { .. });
-        let texts = self.entries.iter().flatten().filter(is_text);
-        let mut found: Vec<&Entry> = texts.filter(|entry| query.admits(entry)).collect();
+    fn admitted_texts(&self, open: &[bool]) -> Vec<(SignalId, f64)> {
+        let texts = self.entries.iter().zip(open).filter(|(_, is_open)| **is_open);
+        let mut found: Vec<&Entry> = texts.filter_map(|(entry, _)| entry.as_ref()).collect();
         found.sort_unstable_by_key(|entry| entry.signal.id);
         in_turn(found, |entry| entry.signal.author.node)
             .take(CANDIDATES_MAX)
@@ -121,7 +135,13 @@ impl Index {
     }
 
     /// Runs of characters rank what has no embedding; embeddings the rest. A text has a rank in one of the two only.
-    fn second_vote(&self, gram_scores: &[f32], open: &[bool], vector: Option<&Vector>) -> Vec<u32> {
+    fn second_vote(
+        &self,
+        gram_scores: &[f32],
+        open: &[bool],
+        vector: Option<&Vector>,
+        hidden: &Hidden,
+    ) -> Vec<u32> {
         let Some(vector) = vector else {
             return self.ranked(gram_scores, open);
         };
@@ -129,8 +149,10 @@ impl Index {
         let mut without = gram_scores.to_vec();
         without.resize(self.entries.len(), 0.0);
         for (place, entry) in self.entries.iter().enumerate().filter(|(place, _)| open[*place]) {
-            let held = entry.as_ref().and_then(|entry| entry.vector.as_ref());
-            if let Some(nearness) = held.and_then(|held| held.similarity(vector, self.similarity_min)) {
+            if let Some(nearness) = entry
+                .as_ref()
+                .and_then(|entry| self.nearness(entry, vector, hidden))
+            {
                 cosines[place] = nearness;
                 without[place] = 0.0;
             }

@@ -269,11 +269,11 @@ fn embeddings_take_the_second_vote() {
     let (near, far) = (text("read", "Sum the columns"), text("read", "Sum the lines"));
     let mut index = index(&[near.clone(), far.clone()]);
     let vector = |numbers: [i8; 3]| Vector::new(numbers.to_vec()).expect("a direction");
-    assert_eq!(index.without_vector(9).len(), 2);
+    assert_eq!(index.without_vector().count(), 2);
     assert!(
         index.set_vector(near.id, vector([127, 10, 0])) && index.set_vector(far.id, vector([0, 10, 127]))
     );
-    assert!(index.without_vector(9).is_empty());
+    assert_eq!(index.without_vector().count(), 0);
     for (asked, first) in [([100, 0, 1], near.id), ([1, 0, 100], far.id)] {
         // Words and their characters say nothing of it.
         let mut task = Task::new("read", "xyz");
@@ -360,7 +360,7 @@ fn crowded(tuning: Tuning) -> Index {
 /// Runs of characters that are looked for, and the postings that the two votes visit.
 fn work(index: &Index, text: &str) -> (usize, usize, usize) {
     let task = Task::new("read", text);
-    let asked = Asked::of(index, &task.query());
+    let asked = Asked::of(index, &task.query(), &[]);
     let visits = |terms: &[postings::Found<'_>]| terms.iter().map(postings::Found::visits).sum();
     (asked.grams.len(), visits(&asked.words), visits(&asked.grams))
 }

@@ -83,7 +83,12 @@ impl<T: Stamped> Claims<T> {
 
     /// One origin's claim.
     pub(super) fn get(&self, origin: Origin) -> Option<&T> {
-        Some(&self.0[self.place(origin).ok()?].1)
+        self.get_key_value(origin).map(|(_, value)| value)
+    }
+
+    /// Returns one origin's claim with the origin.
+    pub(super) fn get_key_value(&self, origin: Origin) -> Option<&(Origin, T)> {
+        Some(&self.0[self.place(origin).ok()?])
     }
 
     /// Puts a value in place of its origin's where it is the newer; of two in one place the one with the larger hash.
@@ -92,6 +97,8 @@ impl<T: Stamped> Claims<T> {
         let held = match self.place(origin) {
             Ok(place) => &mut self.0[place].1,
             Err(place) => {
+                // Most entries have a single claim.
+                self.0.reserve_exact(self.0.len() / 2 + 1);
                 self.0.insert(place, (origin, value));
                 return Order::Newer(None);
             }

@@ -198,6 +198,21 @@ impl Logs {
         Some(number)
     }
 
+    /// Returns a copy with the streams' names and heads only.
+    pub(super) fn without_entries(&self) -> Self {
+        let empty = |log: &Log| Log {
+            cells: BTreeMap::new(),
+            rest: BTreeMap::new(),
+            proofs: BTreeMap::new(),
+            ..*log
+        };
+        Self {
+            all: self.all.iter().map(empty).collect(),
+            numbers: self.numbers.clone(),
+            last: None,
+        }
+    }
+
     /// A stream by its name, to be read.
     pub(super) fn find(&self, stream: Stream) -> Option<&Log> {
         self.numbers.get(&stream).map(|number| self.at(*number))

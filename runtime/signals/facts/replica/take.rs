@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Origin, Signal};
+use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody};
 
 use super::claims::{Claims, Order, Stamped, content_hash};
 use super::{Entry, Item, Merged, Proof, Replica, Stream};
@@ -100,7 +100,11 @@ impl Replica {
             self.refused += 1;
             return Merged::Full;
         }
-        let merged = self.insert(fact, number, now);
+        let mut merged = Merged::Known;
+        self.tracked(fact, |replica| {
+            merged = replica.insert(fact, number, now);
+            matches!(merged, Merged::News | Merged::Equivocation)
+        });
         if merged == Merged::Equivocation && self.holds(fact) {
             // What vouched for the value before it says nothing of this one.
             self.logs.at_mut(number).drop_proof(fact.stamp().seq);
@@ -115,6 +119,10 @@ impl Replica {
             Fact::Cell { key, cell, .. } => return self.insert_cell(*key, number, *cell, now),
             Fact::Signal { stamp, signal } => {
                 let value = (*stamp, Arc::new(Signal::clone(signal)));
+                self.trees.insert((ScopeId::tree_of(&signal.scope), signal.id));
+                if matches!(signal.body, SignalBody::Action { .. }) {
+                    self.actions.insert(signal.id);
+                }
                 let held = self.signals.entry(signal.id).or_default();
                 held.seen = held.seen.max(now);
                 held.claims.settle(origin, value)
@@ -128,11 +136,13 @@ impl Replica {
                 .entry(*scope)
                 .or_default()
                 .settle(origin, cell.clone()),
-            Fact::Alias { alias, .. } => self
-                .aliases
-                .entry(*alias)
-                .or_default()
-                .settle(origin, (stamp, ())),
+            Fact::Alias { alias, .. } => {
+                self.followers.insert((alias.follows, alias.stands));
+                self.aliases
+                    .entry(*alias)
+                    .or_default()
+                    .settle(origin, (stamp, ()))
+            }
             Fact::Tomb { tomb, .. } => self
                 .tombs
                 .entry(tomb.target)
@@ -363,8 +373,8 @@ impl Replica {
     }
 
     /// Drops an entry. Answers the stamp that it had.
-    pub(super) fn remove(&mut self, entry: Entry) -> Option<Stamp> {
-        let origin = entry.origin();
+    pub fn remove(&mut self, entry: Entry) -> Option<Stamp> {
+        let (origin, fact) = (entry.origin(), self.fact(entry)?);
         let stamp = match entry {
             Entry::Cell(key, _) => {
                 let slot = self.cells.slot(&key)?;
@@ -386,6 +396,17 @@ impl Replica {
             Entry::Other(id, _) => self.others.remove(id, origin),
         };
         self.forget(origin, stamp, Item::Entry(entry));
+        match &fact {
+            Fact::Signal { signal, .. } if !self.signals.contains_key(&signal.id) => {
+                self.trees.remove(&(ScopeId::tree_of(&signal.scope), signal.id));
+                self.actions.remove(&signal.id);
+            }
+            Fact::Alias { alias, .. } if !self.aliases.contains_key(alias) => {
+                self.followers.remove(&(alias.follows, alias.stands));
+            }
+            _ => {}
+        }
+        self.track_removal(fact);
         stamp
     }
 }
@@ -500,11 +521,14 @@ impl Replica {
         }
         let mut dropped = 0;
         for slot in self.cells.slots() {
-            let params = &self.params;
+            let (params, key) = (&self.params, *self.cells.key_of(slot));
             let gone = self
                 .cells
                 .drop_from(slot, &mut self.logs, |_, cell| cell.is_faded(now, params));
             dropped += gone.len();
+            for (origin, cell) in gone {
+                self.track_removal(Fact::Cell { origin, key, cell });
+            }
         }
         for entry in self.faded_entries(now) {
             dropped += usize::from(self.remove(entry).is_some());
@@ -572,9 +596,9 @@ impl Replica {
             return false;
         }
         let lives = |signal: &&Arc<Signal>| !self.is_dead(signal.id) && !self.is_retired(signal.id, now);
-        let of_tenant = self.signals().filter(|signal| signal.author.tenant == tenant);
-        let of_tree = of_tenant.filter(|signal| top(&signal.scope) == top(scope));
-        of_tree.filter(lives).take(SIGNALS_PER_TREE_MAX).count() == SIGNALS_PER_TREE_MAX
+        let of_tree = self.tree(ScopeId::tree_of(scope));
+        let of_tenant = of_tree.filter(|signal| signal.author.tenant == tenant);
+        of_tenant.filter(lives).take(SIGNALS_PER_TREE_MAX).count() == SIGNALS_PER_TREE_MAX
     }
 }
 
@@ -594,10 +618,4 @@ impl Replica {
     pub fn other_count(&self) -> usize {
         self.others.all().count()
     }
-}
-
-/// The first level of a scope.
-fn top(scope: &ScopePath) -> &str {
-    let path = scope.as_str();
-    path.split_once('/').map_or(path, |(top, _)| top)
 }

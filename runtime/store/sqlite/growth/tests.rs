@@ -1,6 +1,7 @@
 //! What is left to a follower that falls behind.
 
 use super::*;
+use crate::journal::{FrameHeader, GENESIS};
 
 #[test]
 fn frames_beyond_the_bound_are_left_to_the_journal() {
@@ -9,7 +10,19 @@ fn frames_beyond_the_bound_are_left_to_the_journal() {
     let note = |number, seq, bytes| {
         let (job_id, at) = (JobId::new(1, number), Timestamp(seq));
         let events = Arc::from([JobEvent::JobCancelled { wall_ms: seq }]);
-        growth.note([job_id], vec![(job_id, bytes, NewFrame { seq, at, events })]);
+        let header = FrameHeader {
+            job_id,
+            seq,
+            epoch: 1,
+            at,
+        };
+        let frame = Appended {
+            header,
+            hash: GENESIS,
+            events,
+            bytes,
+        };
+        growth.note([job_id], &[frame]);
     };
     let check = |expected: &[&[u64]]| {
         let seqs = |frames: Vec<NewFrame>| frames.iter().map(|frame| frame.seq).collect();

@@ -53,6 +53,10 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, Sto
     schema::set_limit(&conn, options).map_err(refused)?;
     if found == 0 {
         make_tables(&mut conn).map_err(refused)?;
+    } else if found < FORMAT {
+        // Format 2 has the same tables. Older programs would change facts without recording them in its undo log.
+        conn.pragma_update(None, "user_version", FORMAT)
+            .map_err(refused)?;
     }
     Ok(conn)
 }

@@ -14,7 +14,7 @@ fn job() -> JobId {
 async fn a_reader_waits_for_a_round_that_began_after_it() {
     let inbox = Inbox::new(Duration::from_hours(1));
     assert!(inbox.caught_up(Wanted::All).await, "nothing was announced");
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::Job(job())));
     assert!(futures::poll!(&mut waiting).is_pending());
     let (jobs, waiters) = inbox.next_round().expect("a waiter ends the lingering");
@@ -30,9 +30,9 @@ async fn a_reader_waits_for_a_round_that_began_after_it() {
 #[tokio::test]
 async fn a_reader_that_comes_during_a_round_waits_for_the_next() {
     let inbox = Inbox::new(Duration::ZERO);
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     let (_, waiters) = inbox.next_round().expect("a round");
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::Job(job())));
     assert!(futures::poll!(&mut waiting).is_pending());
     inbox.end_round(&[], waiters);
@@ -46,7 +46,7 @@ async fn a_reader_that_comes_during_a_round_waits_for_the_next() {
 #[tokio::test]
 async fn a_job_that_was_given_up_is_read_from_its_journal() {
     let inbox = Inbox::new(Duration::ZERO);
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     let (_, waiters) = inbox.next_round().expect("a round");
     inbox.end_round(&[job()], waiters);
     assert!(!inbox.caught_up(Wanted::Job(job())).await);
@@ -57,7 +57,7 @@ async fn a_job_that_was_given_up_is_read_from_its_journal() {
 #[tokio::test]
 async fn a_dead_projector_keeps_no_caller_waiting() {
     let inbox = Arc::new(Inbox::new(Duration::ZERO));
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     let mut waiting = std::pin::pin!(inbox.caught_up(Wanted::All));
     assert!(futures::poll!(&mut waiting).is_pending());
     let thread = std::thread::Builder::new().spawn({
@@ -87,7 +87,7 @@ async fn a_projector_without_work_says_that_it_lives() {
 #[test]
 fn a_closed_inbox_ends_after_what_was_announced() {
     let inbox = Inbox::new(Duration::from_hours(1));
-    inbox.announce([job()], 1);
+    inbox.announce([job()], 1, None);
     inbox.close();
     let (jobs, waiters) = inbox.next_round().expect("what was announced comes first");
     assert_eq!(jobs, [job()]);
@@ -127,4 +127,40 @@ fn frames_above_the_bound_wait_for_the_next_transaction() {
     assert_eq!(round.take(frame(1)), ControlFlow::Continue(()));
     assert_eq!(round.take(frame(2)), ControlFlow::Break(()));
     assert_eq!(round.frames, ROUND_FRAMES_MAX);
+}
+
+#[tokio::test]
+async fn a_memo_lookup_waits_only_for_its_own_key() {
+    let inbox = Inbox::new(Duration::ZERO);
+    let [key, other] = [b"a", b"b"].map(|name| Digest::of(name));
+    let waits = |key| {
+        let asker = JobId::new(1, 2);
+        !inbox.lock().is_caught_up(Wanted::Memo { asker, key })
+    };
+    let task_id = anthill_contracts::id::TaskId::planning(job());
+    let frame = Appended {
+        header: crate::journal::FrameHeader {
+            job_id: job(),
+            seq: 1,
+            epoch: 1,
+            at: Timestamp(1),
+        },
+        hash: key,
+        events: Arc::new([JobEvent::TaskSucceeded {
+            task_id,
+            output: None,
+            reused: None,
+            memo: Some(key),
+        }]),
+        bytes: 1,
+    };
+    inbox.announce([job()], 1, Some(&[frame]));
+    assert_eq!([waits(key), waits(other)], [true, false]);
+    let (_, waiters) = inbox.next_round().expect("a round");
+    assert!(waits(key), "the round is under way");
+    inbox.end_round(&[], waiters);
+    inbox.announce([job()], 1, Some(&[]));
+    assert!(!waits(key));
+    inbox.announce([job()], 1, None);
+    assert!(waits(other), "a removal may change any memo");
 }

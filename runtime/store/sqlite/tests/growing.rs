@@ -39,3 +39,33 @@ async fn a_follower_hears_of_each_job_that_grows_and_of_those_that_have_grown_be
     assert_eq!(grown(), [(job(1), vec![2, 3]), (job(3), vec![1])]);
     assert!(store.grown().is_empty());
 }
+
+#[tokio::test]
+async fn a_reader_at_the_end_gets_from_memory_what_the_database_has() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let store = open(folder.path());
+    let epoch = store.take_lease(job(1), node()).await.expect("a lease").epoch;
+    let append = async |seq| {
+        store
+            .append(result_frame(job(1), epoch, seq))
+            .await
+            .expect("it is durable");
+    };
+    let read = async |from_seq, frames_max| {
+        store
+            .frames(job(1), from_seq, frames_max)
+            .await
+            .expect("it is read")
+    };
+    append(1).await;
+    assert_eq!(read(1, 10).await.len(), 1);
+    for seq in 2..=5 {
+        append(seq).await;
+    }
+    let tails = &store.owner.as_ref().expect("it may write").inbox.tails;
+    let from_memory = tails.take(job(1), 3, 2).expect("they are in memory");
+    assert!(tails.take(job(1), 3, 2).is_none(), "each is handed out once");
+    assert_eq!(from_memory, read(3, 2).await);
+    store.remove(job(1), 5).await.expect("it is removed");
+    assert_eq!(read(5, 10).await, []);
+}

@@ -16,10 +16,10 @@ use super::{Answer, PreparedAppend, Report, Work, Written, snapshot_hash};
 use crate::journal::{JournalHead, Verdict, chain};
 use crate::sqlite::blobs::{self, PreparedBlob};
 use crate::sqlite::failure::write_failure;
-use crate::sqlite::growth::NewFrame;
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::removed;
 use crate::sqlite::sweep::{self, Piece};
+use crate::sqlite::tail::Appended;
 use crate::sqlite::views::HourlyCosts;
 
 /// About what a row takes beside its body, with its part of the indexes.
@@ -132,15 +132,12 @@ impl<'a> Group<'a> {
             .expect("it was remembered above")
             .bytes += size;
         self.keep_bodies(append).map_err(|error| write_failure(&error))?;
-        if let Some(events) = &append.events {
-            let frame = NewFrame {
-                seq: header.seq,
-                at: header.at,
-                events: Arc::clone(events),
-            };
-            let bytes = append.body.len();
-            self.report.followed.push((header.job_id, bytes, frame));
-        }
+        self.report.appended.push(Appended {
+            header: *header,
+            hash,
+            events: Arc::clone(&append.events),
+            bytes: append.body.len(),
+        });
         self.report.frames += 1;
         self.report.frame_bytes += append.body.len() as u64;
         Ok(Ok(Written::Done))
@@ -186,7 +183,7 @@ impl<'a> Group<'a> {
         self.heads.remove(&job_id);
         // A lease that was taken in the same group has no row any more that could be moved on.
         self.moved.remove(&job_id);
-        *self.has_removed = true;
+        (*self.has_removed, self.report.has_removed) = (true, true);
         self.report.jobs.push(job_id);
         Ok(Ok(Written::Done))
     }

@@ -73,7 +73,7 @@ fn append(number: u128, seq: u64) -> Work {
     Work::Append(PreparedAppend {
         header,
         body,
-        events: None,
+        events: Arc::default(),
         blobs: Vec::new(),
         taken_over: Vec::new(),
     })

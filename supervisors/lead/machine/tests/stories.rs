@@ -208,6 +208,48 @@ fn the_record_of_a_step_and_the_reservation_of_the_next_share_a_frame() {
     assert_eq!(orders.collect::<Vec<_>>(), expected);
 }
 
+#[test]
+fn a_local_read_takes_one_frame_unless_it_is_slow() {
+    for (is_slow, frames_per_step) in [(false, 1), (true, 2)] {
+        let mut told = Told::over(&[]);
+        told.begin(Limits::default(), None);
+        told.hear(templated(vec![node("answer", NodeKind::Agent, &[])]));
+        let (from, amount) = (
+            worker("answer"),
+            Amount {
+                steps: 1,
+                ..Amount::ZERO
+            },
+        );
+        let (step_id, frames) = (StepId::derive(from.task_id, 0), told.lead.seq());
+        told.report(
+            from,
+            AgentEvent::ReserveRead(Reservation {
+                step_id,
+                amount,
+                floor: None,
+            }),
+        );
+        let granted = told.steps.last();
+        assert!(matches!(granted, Some(LeadStep::Tell(_, AgentCommand::Granted(id))) if *id == step_id));
+        assert_eq!((told.lead.seq(), told.lead.has_buffered_events()), (frames, true));
+        if is_slow {
+            told.hear(LeadInput::Flush);
+        }
+        let (step, body) = taken(from, amount);
+        told.report(
+            from,
+            AgentEvent::StepTaken {
+                step: Box::new(step),
+                bodies: vec![body],
+                next: None,
+            },
+        );
+        assert_eq!(told.lead.seq(), frames + frames_per_step);
+        assert!(told.lead.is_settled() && !told.lead.has_buffered_events());
+    }
+}
+
 /// The quota was used up while another worker's call was under way; the call was paid for and its answer lost.
 #[test]
 fn what_is_paid_for_is_recorded_though_the_account_is_empty() {

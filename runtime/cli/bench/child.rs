@@ -7,7 +7,11 @@ use std::time::Duration;
 use anthill_api::{Address, Client};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::run::{JobEnd, JobUpdate};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::colony::{Colony, Submission};
+use futures::StreamExt as _;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::TcpStream;
@@ -89,8 +93,13 @@ impl Daemon {
 
     /// What its admin can do over HTTP.
     pub(super) fn colony(&self) -> Result<Colony, UserError> {
+        self.colony_for(&self.key)
+    }
+
+    /// Returns its API for the holder of a key.
+    pub(super) fn colony_for(&self, key: &str) -> Result<Colony, UserError> {
         let address = Address::Url(format!("http://{}", self.http()));
-        Ok(Client::new(&address, Some(&self.key))?.colony(None))
+        Ok(Client::new(&address, Some(key))?.colony(None))
     }
 
     /// Its number among the processes.
@@ -125,4 +134,25 @@ async fn is_ready(health: &str) -> bool {
 
 fn broken(error: &dyn std::fmt::Display) -> UserError {
     UserError::new(&codes::DEFECT, format!("benchmark daemon: {error}"))
+}
+
+/// Hands a job in at a daemon.
+pub(super) async fn submit(colony: &Colony, spec: JobSpec) -> Result<JobId, UserError> {
+    let submission = Submission { spec, key: None };
+    colony.control.submit(submission).await
+}
+
+/// Waits for the end of a job of a daemon.
+pub(super) async fn end_of(colony: &Colony, job_id: JobId) -> Result<JobEnd, UserError> {
+    // No journal is as long, so nothing is sent but the end.
+    let mut updates = colony.jobs.watch(job_id, u64::MAX).await?;
+    while let Some(update) = updates.next().await {
+        if let JobUpdate::Ended(end) = update? {
+            return Ok(end);
+        }
+    }
+    Err(UserError::new(
+        &codes::DEFECT,
+        "the daemon did not report a job's final status",
+    ))
 }

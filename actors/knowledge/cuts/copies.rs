@@ -1,0 +1,56 @@
+//! Reads the snapshots of knowledge format 1, which stored a compressed copy of all facts for running jobs.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::JobId;
+use anthill_contracts::knowledge::recall::Cut;
+use anthill_signals::facts::codec::read_snapshot;
+use anthill_signals::facts::fact::Fact;
+use serde::de::IgnoredAny;
+use serde_bytes::ByteBuf;
+
+use crate::kept::CopyReader;
+
+/// Most bytes of a copy after decompression.
+const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+/// The fields of a copy: version, time, node, incarnation, groups, stream versions, facts and embeddings.
+type Encoded = (
+    u8,
+    IgnoredAny,
+    IgnoredAny,
+    IgnoredAny,
+    IgnoredAny,
+    IgnoredAny,
+    ByteBuf,
+    IgnoredAny,
+);
+
+/// A copy's reference in journals, the jobs that read it, and its facts or why they cannot be read.
+type Opened = (Cut, Vec<JobId>, Result<Vec<Fact>, String>);
+
+/// Opens the copies that jobs read, oldest first.
+pub(super) fn open(readers: &BTreeMap<JobId, CopyReader>, copies: &BTreeMap<Digest, Vec<u8>>) -> Vec<Opened> {
+    let mut by_copy = BTreeMap::new();
+    for (job_id, CopyReader { cut, copy }) in readers {
+        let (_, jobs) = by_copy.entry((cut.at, *copy)).or_insert((*cut, Vec::new()));
+        jobs.push(*job_id);
+    }
+    let open = |((_, copy), (cut, jobs))| {
+        let bytes = copies.get(&copy).ok_or("the copy is missing or corrupt".into());
+        let facts = bytes.and_then(|bytes| facts(bytes));
+        (cut, jobs, facts.map_err(|error| error.to_string()))
+    };
+    by_copy.into_iter().map(open).collect()
+}
+
+fn facts(compressed: &[u8]) -> Result<Vec<Fact>, Box<dyn std::error::Error>> {
+    let mut plain = Vec::new();
+    zstd::Decoder::new(compressed)?
+        .take(COPY_BYTES_MAX)
+        .read_to_end(&mut plain)?;
+    let (.., facts, _): Encoded = rmp_serde::from_slice(&plain)?;
+    Ok(read_snapshot(&facts)?)
+}

@@ -1,0 +1,253 @@
+//! `bench daemon`: small jobs on a real daemon, with and without many signals.
+//!
+//! Two daemons run as children of the bench, and one of them is given the signals over HTTP. They take turns running the same
+//! jobs, one at a time, for a tenant with a budget. Each job recalls knowledge, calls a model twice, runs a sandboxed tool of its
+//! bundle, and passes a check, which is evidence for the signals that it was shown. The CPU time is the daemon's own, without the
+//! programs' processes and the client.
+
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::knowledge::report::SignalFilter;
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
+use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::store::JobFilter;
+use futures::{StreamExt as _, TryStreamExt as _};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::chat::{ChatServer, OWN_TOOL};
+use super::child::{Daemon, end_of, submit};
+use super::process::{CpuTimes, resident_bytes_of};
+use super::{BenchOptions, Spread, demand_success, lay_out};
+
+/// The scope of the jobs' tasks.
+const SCOPE: &str = "work/agent";
+
+/// Concurrent requests that contribute signals.
+const CONTRIBUTORS: usize = 32;
+
+/// Number of distinct words in signals and goals.
+const VOCABULARY: f64 = 4096.0;
+
+const MIB: f64 = 1024.0 * 1024.0;
+
+/// Options of the bench.
+#[derive(Debug, Clone)]
+pub struct DaemonOptions {
+    /// Jobs per repetition, and the options of all benches.
+    pub common: BenchOptions,
+    /// The program to run as a daemon.
+    pub program: PathBuf,
+    /// Number of signals.
+    pub signals: usize,
+    /// Whether the signals are in the jobs' scope, and not about other work.
+    pub same_scope: bool,
+}
+
+/// The cost of jobs and reads on a daemon with many signals.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct DaemonCost {
+    /// `daemon`.
+    pub bench: &'static str,
+    /// Jobs per repetition.
+    pub n: usize,
+    /// Counted repetitions.
+    pub repetitions: usize,
+    /// Signals contributed.
+    pub signals: usize,
+    /// Whether they are in the jobs' scope.
+    pub same_scope: bool,
+    /// Signals shown to the jobs that reported an outcome, in total.
+    pub exposures: u64,
+    /// The daemon's CPU time per job, in milliseconds.
+    pub cpu_ms_per_job: Spread,
+    /// The same without signals.
+    pub empty_cpu_ms_per_job: Spread,
+    /// The first over the second, repetition by repetition.
+    pub ratio_to_empty: Spread,
+    /// The daemon's resident memory at the end.
+    pub memory_mib: f64,
+    /// The same without signals.
+    pub empty_memory_mib: f64,
+    /// Signals contributed per second.
+    pub signals_per_second: f64,
+    /// Response time of `knowledge stats`.
+    pub stats_ms: Spread,
+    /// Response time of `knowledge query`.
+    pub query_ms: Spread,
+    /// Response time of the first page of `knowledge list`.
+    pub list_ms: Spread,
+}
+
+/// Runs the bench.
+pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
+    let BenchOptions { n, repetitions, .. } = options.common;
+    let folder = tempfile::Builder::new()
+        .prefix("anthill-bench-")
+        .tempdir_in(&options.common.dir)
+        .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
+    let server = ChatServer::start(2).await?;
+    lay_out_files(folder.path(), &server)?;
+    let empty = Subject::start(&options.program, folder.path(), "empty").await?;
+    let learned = Subject::start(&options.program, folder.path(), "learned").await?;
+    let contributing_ms = elapsed_ms(learned.contribute(options)).await?;
+    let mut turns = Vec::new();
+    for repetition in 0..=repetitions {
+        let jobs = repetition * n..(repetition + 1) * n;
+        let [with, without] = [learned.cpu_ms(jobs.clone()).await?, empty.cpu_ms(jobs).await?];
+        let knowledge = &learned.colony.knowledge;
+        let query = parse(json!({ "scope": SCOPE, "text": goal(repetition) }))?;
+        turns.push([
+            with,
+            without,
+            with / without,
+            elapsed_ms(knowledge.stats()).await?,
+            elapsed_ms(knowledge.query(query)).await?,
+            elapsed_ms(knowledge.signals(SignalFilter::default())).await?,
+        ]);
+    }
+    // The first repetition is a warm-up.
+    let [
+        cpu_ms_per_job,
+        empty_cpu_ms_per_job,
+        ratio_to_empty,
+        stats_ms,
+        query_ms,
+        list_ms,
+    ] = std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+    let cost = DaemonCost {
+        bench: "daemon",
+        n,
+        repetitions,
+        signals: options.signals,
+        same_scope: options.same_scope,
+        exposures: learned.colony.knowledge.stats().await?.stats.exposures,
+        cpu_ms_per_job,
+        empty_cpu_ms_per_job,
+        ratio_to_empty,
+        memory_mib: resident_bytes_of(&learned.daemon.process()) / MIB,
+        empty_memory_mib: resident_bytes_of(&empty.daemon.process()) / MIB,
+        signals_per_second: options.signals as f64 * 1e3 / contributing_ms.max(1e-3),
+        stats_ms,
+        query_ms,
+        list_ms,
+    };
+    learned.daemon.end().await?;
+    empty.daemon.end().await?;
+    Ok(cost)
+}
+
+/// A daemon, and its API as a developer of one tenant sees it.
+struct Subject {
+    daemon: Daemon,
+    colony: Colony,
+}
+
+impl Subject {
+    async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
+        let daemon = Daemon::start(program, (&folder.join("anthill.json"), &folder.join(name))).await?;
+        daemon.wait_ready().await?;
+        let request = parse(json!({ "name": "bench", "role": "developer", "tenant": "bench" }))?;
+        let key = daemon.colony()?.keys.create(request).await?.key;
+        let colony = daemon.colony_for(&key)?;
+        Ok(Self { daemon, colony })
+    }
+
+    async fn contribute(&self, options: &DaemonOptions) -> Result<(), UserError> {
+        let contribute = |number: usize| async move {
+            let other = format!("other{}/task{}", number % 20, number % 200);
+            let contribution = parse(json!({
+                "scope": if options.same_scope { SCOPE } else { &other },
+                "proposal": { "polarity": "do", "body": { "text": { "text": sentence(2 * number, 16) } } },
+            }))?;
+            self.colony.teaching.contribute(contribution).await.map(drop)
+        };
+        let requests = futures::stream::iter(0..options.signals).map(contribute);
+        requests.buffer_unordered(CONTRIBUTORS).try_collect().await
+    }
+
+    /// Runs jobs one after the other, and returns the daemon's CPU time per job.
+    async fn cpu_ms(&self, jobs: std::ops::Range<usize>) -> Result<f64, UserError> {
+        let (count, before) = (jobs.len(), CpuTimes::beside(&self.daemon.process()));
+        for number in jobs {
+            let spec =
+                json!({ "name": "bench", "goal": goal(number), "bundle": "bench", "model": "loopback/m" });
+            let job_id = submit(&self.colony, parse(spec)?).await?;
+            demand_success(end_of(&self.colony, job_id).await?)?;
+        }
+        // Listing waits for the read models, whose cost belongs to the jobs.
+        let newest = JobFilter {
+            rows_max: 1,
+            ..JobFilter::default()
+        };
+        self.colony.jobs.list(newest).await?;
+        Ok(CpuTimes::beside(&self.daemon.process()).of_other_since(&before) * 1e3 / count as f64)
+    }
+}
+
+/// Writes the daemons' configuration and the jobs' bundle.
+fn lay_out_files(folder: &Path, server: &ChatServer) -> Result<(), UserError> {
+    let config = json!({
+        "telemetry": { "metrics_addr": "127.0.0.1:0" },
+        "models": {
+            "providers": { "loopback": { "kind": "openai", "base_url": server.base_url(), "proxy": "none" } },
+            "prices": { "loopback/*": { "usd_per_million_in": 1.0, "usd_per_million_out": 1.0 } },
+        },
+        "serve": {
+            "listen": "127.0.0.1:0",
+            "requests_per_second_max": 1_000_000,
+            "bundles": { "bench": "bundle" },
+            "tenants": { "bench": { "budget": { "day": { "usd": 10_000.0 } } } },
+        },
+    });
+    let role = format!(
+        "---\ntools: [{OWN_TOOL}]\nanthill:\n  input: none\n  output: text\n  checks: [{{program: [\"true\"]}}]\n---\nLook things up.\n"
+    );
+    let tool = "description = \"Looks a key up.\"\neffect = \"read\"\narguments = \"key\"\nresult = \"text\"\nprogram = [\"cat\"]\n";
+    let files = [
+        ("anthill.json", &*config.to_string()),
+        ("bundle/bundle.toml", "name = \"bench\"\n"),
+        ("bundle/roles/agent.md", &role),
+        (&format!("bundle/tools/{OWN_TOOL}.toml"), tool),
+        ("bundle/contracts/key.json", r#"{"type": "object"}"#),
+    ];
+    lay_out(folder, &files)
+}
+
+fn goal(number: usize) -> String {
+    sentence(2 * number + 1, 10)
+}
+
+/// Returns a reproducible sentence of invented words, whose frequencies are skewed like those of real ones.
+fn sentence(seed: usize, words: usize) -> String {
+    const SYLLABLES: [&str; 16] = [
+        "ba", "co", "du", "fe", "gi", "ha", "jo", "ku", "le", "mi", "no", "pa", "re", "su", "ti", "vo",
+    ];
+    let mut random = StdRng::seed_from_u64(seed as u64);
+    let mut word = || {
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "at most the vocabulary"
+        )]
+        let rank = (VOCABULARY * random.random::<f64>().powi(3)) as usize;
+        [0, 4, 8].map(|shift| SYLLABLES[(rank >> shift) % 16]).concat()
+    };
+    (0..words).map(|_| word()).collect::<Vec<_>>().join(" ")
+}
+
+async fn elapsed_ms<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<f64, UserError> {
+    let clock = SystemClock::new();
+    let began = clock.mono();
+    work.await?;
+    Ok(clock.mono().saturating_sub(began).as_secs_f64() * 1e3)
+}
+
+fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
+    serde_json::from_value(value).map_err(|error| UserError::new(&codes::DEFECT, error))
+}

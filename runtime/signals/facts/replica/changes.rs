@@ -1,0 +1,111 @@
+//! Change tracking for a node that stores the replica and takes snapshots of it, so that neither has to scan all facts.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::Origin;
+
+use super::{Entry, Replica, Subject};
+use crate::facts::fact::{Fact, Target};
+
+/// Tracked changes of a replica.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Changes {
+    count: u64,
+    removals: u64,
+    /// Facts that were removed and not yet reported; `None` while nobody asks for them.
+    removed: Option<Vec<Fact>>,
+    /// See [`Replica::fingerprint`]; `None` if it must be recomputed.
+    fingerprint: Option<u128>,
+}
+
+impl Replica {
+    /// Returns the number of changes so far, and how many of them removed or revoked something.
+    pub const fn change_counts(&self) -> (u64, u64) {
+        (self.changes.count, self.changes.removals)
+    }
+
+    /// Returns the facts that were removed since the last call. The first call starts the tracking.
+    pub fn take_removed(&mut self) -> Vec<Fact> {
+        self.changes.removed.replace(Vec::new()).unwrap_or_default()
+    }
+
+    /// Returns a hash of the signals and their numbers of runs; 0 if there is nothing beyond the built-in signals.
+    ///
+    /// It is a sum over entries, so a new fact updates it in constant time. It seeds random choices and is not collision-resistant.
+    /// Origins, times and decaying sums are left out, so that nodes that learned the same on different days choose alike.
+    pub fn fingerprint(&mut self) -> u128 {
+        let sum = self.changes.fingerprint.unwrap_or_else(|| {
+            let signals = self.signals.keys().map(|id| self.signal_term(*id));
+            let cells = self.cells.keys().flat_map(|key| {
+                let origins = self.cells(key).map(|(origin, _)| origin);
+                origins.map(|origin| self.term(Entry::Cell(*key, origin)))
+            });
+            signals.chain(cells).fold(0, u128::wrapping_add)
+        });
+        *self.changes.fingerprint.insert(sum)
+    }
+
+    /// Applies `change`, which may insert this fact and returns whether it did, and tracks the result.
+    pub(super) fn tracked(&mut self, fact: &Fact, change: impl FnOnce(&mut Self) -> bool) {
+        let undo = self.undo_for(fact);
+        let before = self.changes.fingerprint.map(|_| self.term(fact.entry()));
+        if !change(self) {
+            return;
+        }
+        self.changes.count += 1;
+        if let Some((subject, earlier)) = undo {
+            self.history.record(subject, earlier);
+        }
+        if let Fact::Tomb { tomb, .. } = fact {
+            self.changes.removals += u64::from(!matches!(tomb.target, Target::Signal(_)));
+            self.changes.fingerprint = None;
+        }
+        if let Some((sum, before)) = self.changes.fingerprint.zip(before) {
+            let after = self.term(fact.entry());
+            self.changes.fingerprint = Some(sum.wrapping_sub(before).wrapping_add(after));
+        }
+    }
+
+    /// Tracks the removal of a fact.
+    pub(super) fn track_removal(&mut self, fact: Fact) {
+        self.history.forget(Subject::of(&fact));
+        self.changes.count += 1;
+        self.changes.removals += 1;
+        self.changes.fingerprint = None;
+        if let Some(removed) = &mut self.changes.removed {
+            removed.push(fact);
+        }
+    }
+
+    /// Returns the part of the fingerprint that depends on an entry.
+    fn term(&self, entry: Entry) -> u128 {
+        match entry {
+            Entry::Signal(id, _) => self.signal_term(id),
+            Entry::Cell(key, origin) => {
+                let runs = self.cell(&key, origin).map_or(0, |cell| cell.total);
+                let (scope, bundle) = (key.scope.0.to_le_bytes(), key.bundle);
+                let (family, exact) = (bundle.family.to_le_bytes(), bundle.exact.to_le_bytes());
+                let id = SignalId::of_parts(&[key.signal.as_bytes(), &scope, &family, &exact]);
+                odd(id).wrapping_mul(runs.into())
+            }
+            _ => 0,
+        }
+    }
+
+    fn signal_term(&self, id: SignalId) -> u128 {
+        // An outage is temporary and changes no choice. A second tenant's claim is news to that tenant's jobs.
+        let claims = self.claims(id).filter(|claim| !claim.body.is_outage());
+        let authors = claims
+            .map(|claim| claim.author)
+            .filter(|author| *author != Origin::BUILTIN);
+        let tenants: BTreeSet<u128> = authors.map(|author| author.tenant).collect();
+        let is_dead = self.signal(id).is_some_and(|signal| !signal.body.is_outage()) && self.is_dead(id);
+        odd(id).wrapping_mul(tenants.len() as u128 + (u128::from(is_dead) << 32))
+    }
+}
+
+/// Returns the ID as an odd number, whose multiples are all distinct.
+const fn odd(id: SignalId) -> u128 {
+    u128::from_le_bytes(*id.as_bytes()) | 1
+}

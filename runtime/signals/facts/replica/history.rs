@@ -1,0 +1,280 @@
+//! Earlier versions of a replica, kept as an undo log: the cost of a version is what has changed since, not what is known.
+//!
+//! While a version is pinned, the first change of each entry records the entry's previous value. Reading at a version takes the
+//! first record from that version on, or the current value if there is none. Removals are not undone: what was erased or revoked
+//! must disappear at once, and what has faded no longer counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::Origin;
+use serde::{Deserialize, Serialize};
+
+use super::{Entry, FIRST_ID, Replica};
+use crate::facts::fact::{Cell, Fact, ScopeCell, ScopeId};
+
+/// The thing whose earlier value is recorded. Signals and embeddings are ordered by their scope tree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    /// One origin's claim of a signal.
+    Signal(ScopeId, SignalId, Origin),
+    /// The embedding of a signal.
+    Embedding(ScopeId, SignalId),
+    /// Any other entry.
+    Entry(Entry),
+}
+
+/// The value of a subject before a change. Only evidence is overwritten; everything else is either present or absent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Earlier {
+    /// The subject did not exist.
+    Absent,
+    /// Evidence of a signal.
+    Cell(Cell),
+    /// Evidence of a scope.
+    ScopeCell((Origin, ScopeCell)),
+}
+
+/// A subject, and the newest version for which its record applies.
+pub type RecordKey = (Subject, u64);
+
+/// The undo log.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// The number of readers of each version.
+    pins: BTreeMap<u64, usize>,
+    records: BTreeMap<RecordKey, Earlier>,
+    by_version: BTreeMap<u64, BTreeSet<Subject>>,
+    /// Records that were added or dropped since [`History::take_unsaved`].
+    unsaved: BTreeSet<RecordKey>,
+    last_version: u64,
+    /// The version that readings see; `None` for the current one.
+    reading: Option<u64>,
+}
+
+impl History {
+    /// Returns an unused number for the current state.
+    pub const fn new_version(&mut self) -> u64 {
+        self.last_version += 1;
+        self.last_version
+    }
+
+    /// Keeps a version readable until the matching [`History::unpin`].
+    pub fn pin(&mut self, version: u64) {
+        self.last_version = self.last_version.max(version);
+        *self.pins.entry(version).or_default() += 1;
+    }
+
+    /// Releases a version, and drops the records that no other version needs.
+    pub fn unpin(&mut self, version: u64) {
+        match self.pins.get_mut(&version) {
+            Some(readers) if *readers > 1 => *readers -= 1,
+            _ => {
+                self.pins.remove(&version);
+                let next = self.pins.range(version..).next();
+                self.prune(version..next.map_or(u64::MAX, |(next, _)| *next));
+            }
+        }
+    }
+
+    /// Returns whether a version has readers.
+    pub fn is_pinned(&self, version: u64) -> bool {
+        self.pins.contains_key(&version)
+    }
+
+    /// Loads stored records. Their versions must be pinned first; records that none of them needs are dropped.
+    pub fn restore(&mut self, records: Vec<(RecordKey, Earlier)>) {
+        for ((subject, version), earlier) in records {
+            self.last_version = self.last_version.max(version);
+            self.by_version.entry(version).or_default().insert(subject);
+            self.records.insert((subject, version), earlier);
+        }
+        self.prune(0..u64::MAX);
+    }
+
+    /// Returns the records that changed since the last call; `None` for one that was dropped.
+    pub fn take_unsaved(&mut self) -> Vec<(RecordKey, Option<Earlier>)> {
+        let keys = std::mem::take(&mut self.unsaved).into_iter();
+        keys.map(|key| (key, self.records.get(&key).cloned())).collect()
+    }
+
+    /// Returns the number of records.
+    pub fn record_count(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Records the value that a subject had before a change, unless the pinned versions have a record of it.
+    pub fn record(&mut self, subject: Subject, earlier: Earlier) {
+        if let Some(newest) = self.unrecorded(subject) {
+            self.insert((subject, newest), earlier);
+        }
+    }
+
+    /// Returns the signals of a tree that have a claim, and those that have an embedding, newer than the version being read.
+    pub fn added_to(&self, tree: ScopeId) -> (BTreeSet<SignalId>, BTreeSet<SignalId>) {
+        let Some(version) = self.reading else {
+            return Default::default();
+        };
+        let since = |first: Subject| {
+            let keys = self.records.range((first, 0)..).map(|(key, _)| *key);
+            let of_tree = keys.map_while(move |(subject, at)| match (first, subject) {
+                (Subject::Signal(..), Subject::Signal(of, id, _))
+                | (Subject::Embedding(..), Subject::Embedding(of, id)) => (of == tree).then_some((id, at)),
+                _ => None,
+            });
+            of_tree
+                .filter(|(_, at)| *at >= version)
+                .map(|(id, _)| id)
+                .collect()
+        };
+        let (id, origin) = (FIRST_ID, Origin { tenant: 0, node: 0 });
+        (
+            since(Subject::Signal(tree, id, origin)),
+            since(Subject::Embedding(tree, id)),
+        )
+    }
+
+    /// Makes readings see this version, or the current state. Nothing may be written while a version is selected.
+    pub const fn select(&mut self, version: Option<u64>) {
+        self.reading = version;
+    }
+
+    /// Returns whether readings see an earlier version.
+    pub(super) const fn is_selected(&self) -> bool {
+        self.reading.is_some()
+    }
+
+    /// Returns the subject's value in the version being read, if it has changed since.
+    pub(super) fn earlier(&self, subject: impl FnOnce() -> Subject) -> Option<&Earlier> {
+        let version = self.reading.filter(|_| !self.records.is_empty())?;
+        self.first(subject(), version..u64::MAX)
+    }
+
+    /// Returns whether an entry exists in the version being read, given that it exists now.
+    pub(super) fn has(&self, entry: Entry) -> bool {
+        self.earlier(|| Subject::Entry(entry)) != Some(&Earlier::Absent)
+    }
+
+    /// Drops the records of a subject that was removed.
+    pub(super) fn forget(&mut self, subject: Subject) {
+        let records = self.records.range((subject, 0)..(subject, u64::MAX));
+        for key in records.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove(key);
+        }
+    }
+
+    /// Returns the newest pinned version if a change of this subject would be lost to it.
+    fn unrecorded(&self, subject: Subject) -> Option<u64> {
+        let (newest, _) = self.pins.last_key_value()?;
+        self.first(subject, *newest..u64::MAX)
+            .is_none()
+            .then_some(*newest)
+    }
+
+    fn first(&self, subject: Subject, versions: std::ops::Range<u64>) -> Option<&Earlier> {
+        let mut records = self
+            .records
+            .range((subject, versions.start)..(subject, versions.end));
+        records.next().map(|(_, earlier)| earlier)
+    }
+
+    /// Drops the records of these versions that are not the first one for any pinned version.
+    fn prune(&mut self, versions: std::ops::Range<u64>) {
+        let mut unneeded = Vec::new();
+        for (version, subjects) in self.by_version.range(versions) {
+            let reader = self.pins.range(..=version).next_back().map(|(reader, _)| *reader);
+            let is_unneeded = |subject: &&Subject| {
+                reader.is_none_or(|reader| self.first(**subject, reader..*version).is_some())
+            };
+            unneeded.extend(
+                subjects
+                    .iter()
+                    .filter(is_unneeded)
+                    .map(|subject| (*subject, *version)),
+            );
+        }
+        for key in unneeded {
+            self.remove(key);
+        }
+    }
+
+    fn insert(&mut self, key: RecordKey, earlier: Earlier) {
+        self.by_version.entry(key.1).or_default().insert(key.0);
+        self.records.insert(key, earlier);
+        self.unsaved.insert(key);
+    }
+
+    fn remove(&mut self, key: RecordKey) {
+        self.records.remove(&key);
+        self.unsaved.insert(key);
+        let subjects = self.by_version.entry(key.1).or_default();
+        subjects.remove(&key.0);
+        if subjects.is_empty() {
+            self.by_version.remove(&key.1);
+        }
+    }
+}
+
+impl Subject {
+    /// Returns the subject that a fact changes.
+    pub fn of(fact: &Fact) -> Self {
+        match fact {
+            Fact::Signal { signal, .. } => {
+                Self::Signal(ScopeId::tree_of(&signal.scope), signal.id, signal.author)
+            }
+            _ => Self::Entry(fact.entry()),
+        }
+    }
+}
+
+impl Earlier {
+    /// Returns the record for an entry that had this value; `None` if changes of such a value are not undone.
+    fn of(value: Option<&Fact>) -> Option<Self> {
+        match value {
+            None => Some(Self::Absent),
+            Some(Fact::Cell { cell, .. }) => Some(Self::Cell(*cell)),
+            Some(Fact::ScopeCell { origin, cell, .. }) => Some(Self::ScopeCell((*origin, cell.clone()))),
+            Some(_) => None,
+        }
+    }
+}
+
+impl Replica {
+    /// Returns the undo log.
+    pub const fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// Returns the undo log, to pin, select or store versions.
+    pub const fn history_mut(&mut self) -> &mut History {
+        &mut self.history
+    }
+
+    /// Returns the record to make if this fact turns out to change its entry.
+    pub(super) fn undo_for(&self, fact: &Fact) -> Option<(Subject, Earlier)> {
+        if self.history.pins.is_empty() || matches!(fact, Fact::Tomb { .. } | Fact::Other { .. }) {
+            return None;
+        }
+        let subject = Subject::of(fact);
+        self.history.unrecorded(subject)?;
+        Some((subject, Earlier::of(self.fact(fact.entry()).as_ref())?))
+    }
+
+    /// Makes a version read like a full copy of the facts. Call it for the newest version first.
+    pub fn record_copy(&mut self, version: u64, copy: Vec<Fact>) {
+        let copy: BTreeMap<Entry, Fact> = copy.into_iter().map(|fact| (fact.entry(), fact)).collect();
+        let is_versioned = |fact: &Fact| {
+            fact.origin() != Origin::BUILTIN && !matches!(fact, Fact::Tomb { .. } | Fact::Other { .. })
+        };
+        for fact in self.facts().filter(is_versioned).collect::<Vec<_>>() {
+            let (subject, then) = (Subject::of(&fact), copy.get(&fact.entry()));
+            let differs = then != Some(&fact) || self.history.first(subject, version..u64::MAX).is_some();
+            if let Some(earlier) = Earlier::of(then).filter(|_| differs) {
+                self.history.insert((subject, version), earlier);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
