@@ -35,7 +35,7 @@ const ROUND_FRAMES_MAX: u64 = 20_000;
 /// Frames after which the projector does not linger any more.
 const EAGER_FRAMES: u64 = 10_000;
 
-/// Most encoded bytes of the frames that wait in memory.
+/// Maximum memory of the frames that wait. At half of it, the projector stops lingering.
 const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Tasks of all jobs whose folds are kept between rounds. A job beyond that is folded again from its first frame.
@@ -104,13 +104,17 @@ struct ChangedMemos {
 }
 
 impl InboxState {
+    const fn is_filling_up(&self) -> bool {
+        self.frames >= EAGER_FRAMES || self.fresh_bytes >= FRESH_BYTES_MAX / 2
+    }
+
     fn take_in(&mut self, frame: &Appended) {
         let keys = frame.events.iter().filter_map(|event| match event {
             JobEvent::TaskSucceeded { memo, .. } => *memo,
             _ => None,
         });
         self.memos[0].keys.extend(keys);
-        self.fresh_bytes += frame.bytes;
+        self.fresh_bytes += frame.weight();
         if self.fresh_bytes <= FRESH_BYTES_MAX {
             self.fresh
                 .entry(frame.header.job_id)
@@ -167,7 +171,7 @@ impl Inbox {
         let was_idle = state.pending.is_empty();
         state.pending.extend(jobs);
         state.frames += frames;
-        if was_idle || state.frames >= EAGER_FRAMES {
+        if was_idle || state.is_filling_up() {
             self.changed.notify_all();
         }
     }
@@ -227,9 +231,8 @@ impl Inbox {
         while state.pending.is_empty() && state.waiters.is_empty() && !state.closing {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        let in_no_hurry = |state: &mut InboxState| {
-            state.waiters.is_empty() && !state.closing && state.frames < EAGER_FRAMES
-        };
+        let in_no_hurry =
+            |state: &mut InboxState| state.waiters.is_empty() && !state.closing && !state.is_filling_up();
         let lingered = self.changed.wait_timeout_while(state, self.linger, in_no_hurry);
         let (mut state, _) = lingered.unwrap_or_else(PoisonError::into_inner);
         if state.closing && state.pending.is_empty() && state.waiters.is_empty() {

@@ -13,8 +13,8 @@ use anthill_contracts::job::event::{Frame, JobEvent};
 
 use crate::journal::FrameHeader;
 
-/// Most encoded bytes of all frames together.
-const BYTES_MAX: usize = 1024 * 1024;
+/// Maximum memory of all frames together.
+const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Most jobs.
 const JOBS_MAX: usize = 4096;
@@ -30,6 +30,11 @@ pub(crate) struct Appended {
 }
 
 impl Appended {
+    /// Estimates the memory that its events hold.
+    pub(crate) fn weight(&self) -> usize {
+        self.bytes + size_of_val(&*self.events)
+    }
+
     /// Returns the frame as a reader would decode it.
     pub(crate) fn frame(&self) -> Frame {
         Frame {
@@ -70,7 +75,7 @@ impl Tails {
         for frame in frames {
             if let Some(tail) = kept.jobs.get_mut(&frame.header.job_id) {
                 tail.push_back(frame.clone());
-                kept.bytes += frame.bytes;
+                kept.bytes += frame.weight();
             }
         }
         if kept.bytes > BYTES_MAX {
@@ -86,7 +91,7 @@ impl Tails {
         let first = tail.iter().position(|frame| frame.header.seq == from_seq)?;
         let end = tail.len().min(first.saturating_add(frames_max));
         let taken: Vec<Appended> = tail.drain(..end).collect();
-        kept.bytes -= taken.iter().map(|frame| frame.bytes).sum::<usize>();
+        kept.bytes -= taken.iter().map(Appended::weight).sum::<usize>();
         drop(guard);
         Some(taken[first..].iter().map(Appended::frame).collect())
     }
