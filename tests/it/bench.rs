@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anthill_kit::extent::check_speed;
+use anthill_kit::wait::wait_for;
 use serde_json::Value;
 
 use crate::cli::workplace;
@@ -192,4 +193,20 @@ fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
     for name in ["exposures", "memory_mib", "stats_ms", "query_ms", "list_ms"] {
         assert!(figure(&figures, name) > 0.0, "{name}: {figures}");
     }
+}
+
+#[test]
+fn an_interrupted_daemon_bench_leaves_nothing_behind() {
+    let path = anthill::config::environment().remove("PATH").unwrap_or_default();
+    let place = workplace().with_variable("PATH", &path.to_string_lossy());
+    let missing = place.run(["bench", "daemon", "--program", "missing"]);
+    assert_eq!(missing.exit(), Some(2));
+    let bench = place.launch(["bench", "daemon", "--signals", "0", "--n", "10000"]);
+    let folder = wait_for("both daemons", || {
+        let mut entries = std::fs::read_dir(place.path("")).ok()?.flatten();
+        entries.find(|entry| entry.path().join("learned/anthill.sock").exists())
+    });
+    bench.interrupt();
+    assert_eq!(bench.end().exit(), Some(130));
+    assert!(!folder.path().exists());
 }

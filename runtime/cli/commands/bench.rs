@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use comfy_table::Table;
 use serde::Serialize;
@@ -10,6 +11,7 @@ use serde_json::Value;
 use crate::bench::{self, BenchOptions, DaemonOptions, ServeOptions};
 use crate::commands::{BenchArguments, BenchCommand, Common, DaemonBenchArguments};
 use crate::console::{Console, Failure};
+use crate::signals::Signals;
 use crate::{blocking, tables};
 
 mod lab;
@@ -57,9 +59,10 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             let options = options(arguments, TASKS_AT_ONCE);
             show(&measured(bench::programs(&options))?, console)
         }
-        BenchCommand::Daemon(arguments) => {
-            show(&measured(bench::daemon(&daemon_options(arguments)?))?, console)
-        }
+        BenchCommand::Daemon(arguments) => show(
+            &measured(until_signal(bench::daemon(&daemon_options(arguments)?)))?,
+            console,
+        ),
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
                 common: options(&arguments.common, TASKS_AT_ONCE),
@@ -68,7 +71,7 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
                 watchers: arguments.watchers as usize,
                 open_jobs: arguments.open_jobs as usize,
             };
-            show(&measured(bench::serve(&options))?, console)
+            show(&measured(until_signal(bench::serve(&options)))?, console)
         }
         BenchCommand::Watched { common, agents } => {
             let options = options(common, TASKS_AT_ONCE);
@@ -101,11 +104,21 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
 
 /// This program, for benches that start it as a child.
 fn program() -> Result<PathBuf, UserError> {
-    std::env::current_exe().map_err(|error| UserError::new(&anthill_contracts::codes::DEFECT, error))
+    std::env::current_exe().map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
 fn measured<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, Failure> {
     blocking::block_on_all_cores(async { work.await.map_err(Failure::from) })
+}
+
+/// Drops a bench when a signal arrives, which kills its daemons and removes their data.
+async fn until_signal<T>(work: impl Future<Output = Result<T, UserError>>) -> Result<T, UserError> {
+    let mut signals = Signals::listen()?;
+    tokio::select! {
+        biased;
+        () = signals.next() => Err(UserError::new(&codes::INTERRUPTED, "the benchmark was interrupted")),
+        outcome = Box::pin(work) => outcome,
+    }
 }
 
 fn options(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
@@ -117,6 +130,14 @@ fn options(arguments: &BenchArguments, at_once: u32) -> BenchOptions {
 }
 
 fn daemon_options(arguments: &DaemonBenchArguments) -> Result<DaemonOptions, UserError> {
+    if let Some(program) = arguments.program.as_ref().filter(|program| !program.is_file()) {
+        let message = format!("invalid `--program`: `{}` is not a file", program.display());
+        return Err(UserError::new(&codes::USAGE, message));
+    }
+    if let Some(dir) = arguments.dir.as_ref().filter(|dir| !dir.is_dir()) {
+        let message = format!("invalid `--dir`: `{}` is not a directory", dir.display());
+        return Err(UserError::new(&codes::USAGE, message));
+    }
     Ok(DaemonOptions {
         common: sized([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref()),
         program: arguments.program.clone().map_or_else(program, Ok)?,
@@ -144,8 +165,7 @@ fn show(figures: &impl Serialize, console: &mut Console) -> Result<u8, Failure> 
         console.document(figures)?;
         return Ok(0);
     }
-    let value = serde_json::to_value(figures)
-        .map_err(|error| UserError::new(&anthill_contracts::codes::DEFECT, error))?;
+    let value = serde_json::to_value(figures).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     let mut table = tables::table(["FIGURE", "MEDIAN", "SPREAD"]);
     rows(&mut table, "", &value);
     console.line(tables::rows(&table))?;
@@ -169,7 +189,10 @@ fn rows(table: &mut Table, name: &str, value: &Value) {
         }
         Value::Array(items) => items.iter().for_each(|item| rows(table, name, item)),
         Value::Number(number) => {
-            let text = number.as_f64().map_or_else(|| number.to_string(), rounded);
+            let text = number
+                .as_f64()
+                .filter(|_| number.is_f64())
+                .map_or_else(|| number.to_string(), rounded);
             table.add_row([name.to_owned(), text, String::new()]);
         }
         other => {
