@@ -14,7 +14,7 @@ use anthill_contracts::job::plan::Item;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
 use anthill_contracts::ports::native::TaskView;
-use anthill_contracts::ports::tool::{EffectClass, HttpRead, OwnTool, ToolCall, ToolOutput, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, OwnTool, ToolCall, ToolOutput, ToolRun};
 use serde_json::{Value, json};
 
 use super::*;
@@ -644,7 +644,7 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
         effect: EffectClass::Read,
         arguments: json!({ "type": "object" }).into(),
         result: None,
-        run: ToolRun::Http(HttpRead {
+        run: ToolRun::Http(HttpCall {
             url: "https://weather.example/now".to_owned(),
             hosts: vec!["weather.example".to_owned()],
             headers: BTreeMap::new(),

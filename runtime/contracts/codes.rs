@@ -8,7 +8,7 @@
 //! | 0 | the job succeeded, or the question was answered |
 //! | 1 | the job failed or was cancelled |
 //! | 2 | wrong input: command line, job file, configuration, input files |
-//! | 3 | the job can go on: the budget is used up, documents could not be read, or a person has to answer a question |
+//! | 3 | the job can go on: the budget is used up, documents could not be read, or a person has to answer, approve or resolve something |
 //! | 4 | the data directory, the disk, the output folder, a limit of the operating system, or a program or secret that is missing |
 //! | 5 | a model's provider |
 //! | 6 | what was asked for does not exist |
@@ -94,6 +94,10 @@ codes! {
     LAB_MISSING = "AH0122", 4, "the lab is not installed", "in a checkout of anthill, run `cargo install --path tests/lab --locked`";
     /// A price table cannot be imported.
     PRICES_INVALID = "AH0123", 2, "cannot import the price table", "pass the raw model_prices_and_context_window.json from LiteLLM's repository";
+    /// A policy file cannot be used.
+    POLICY_INVALID = "AH0124", 2, "invalid policy", "fix the reported rule; `anthill policy check` checks every rule";
+    /// A draft would run a program with an open network.
+    DRAFT_UNSAFE = "AH0125", 2, "a draft cannot run a program with an open network", "list its hosts in `may.network`, or ask the operator to add it to `policy.draft_safe`";
     /// A certificate cannot be used with its key.
     CERTIFICATE_INVALID = "AH0130", 2, "invalid TLS certificate or key", "fix the reported problem with the files in `serve.tls`";
     /// A certificate has ended.
@@ -160,6 +164,8 @@ codes! {
     TASK_NOT_FOUND = "AH0406", 6, "no such task", "list them with `anthill job show JOB`";
     /// No such step.
     STEP_NOT_FOUND = "AH0407", 6, "no such step", "choose another task from `anthill job show JOB`";
+    /// No such approval or effect.
+    CALL_NOT_FOUND = "AH0408", 6, "no such approval or effect", "list them with `anthill approval list` or `anthill effect list`";
     /// The job failed.
     JOB_FAILED = "AH0501", 1, "the job failed", "see why with `anthill job show JOB`";
     /// The budget is used up; the result is partial.
@@ -176,6 +182,14 @@ codes! {
     JOB_HINDERED = "AH0507", 4, "a program cannot be started, or a secret is missing", "fix the reported problem, then `anthill job resume JOB`";
     /// The job waits for the answer of a person.
     JOB_ASKS = "AH0509", 3, "the job is waiting for a person to answer", "see the question with `anthill job show JOB`, and answer it with `anthill job answer JOB TASK TEXT`";
+    /// The job waits for approval.
+    JOB_NEEDS_APPROVAL = "AH0510", 3, "the job is waiting for approval", "see the calls with `anthill approval list`, then `anthill approval approve ID` or `anthill approval deny ID`";
+    /// A write of the job is in doubt.
+    JOB_IN_DOUBT = "AH0511", 3, "a write may or may not have taken effect", "see it with `anthill effect list --state in_doubt`, check the other system, then `anthill effect resolve ID`";
+    /// Some writes were not undone.
+    COMPENSATION_INCOMPLETE = "AH0512", 1, "some writes were not undone", "see them with `anthill effect list --job JOB`";
+    /// Tests of a policy have failed.
+    POLICY_TEST_FAILED = "AH0513", 1, "policy tests failed", "fix the rules or the tests; `anthill policy explain` shows how a call is decided";
     /// The knowledge does not answer.
     KNOWLEDGE_AWAY = "AH0601", 70, "the knowledge service is unavailable", "try again; the log has the cause";
     /// The knowledge cannot be kept.
@@ -218,6 +232,8 @@ codes! {
     BUNDLE_NOT_FOUND = "AH0713", 6, "no such bundle or bundle version", "list them with `anthill bundle list`";
     /// The jobs of a tenant have filled what they may take on the disk.
     TENANT_FULL = "AH0714", 7, "the tenant's jobs use too much disk space", "ask the operator to run `anthill gc`, shorten `keep` or raise `jobs_bytes_max`";
+    /// The call does not wait for this answer.
+    CALL_CLOSED = "AH0715", 6, "the call is not waiting for this answer", "see its state with `anthill approval show ID` or `anthill effect show ID`";
     /// The daemon's certificate is not trusted.
     SERVER_UNTRUSTED = "AH0720", 7, "the daemon's certificate is not trusted", "set SSL_CERT_FILE to the certificate of its CA, and use a host name listed in the certificate";
     /// This node belongs to no fleet.

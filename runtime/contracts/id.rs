@@ -12,6 +12,8 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use ulid::Ulid;
 
+use crate::digest::Digest;
+
 /// A text that is no id of the wanted kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {kind} id `{text}`: expected `{kind}_` and 26 characters")]
@@ -142,6 +144,21 @@ id!(
     ReceiptId,
     "receipt"
 );
+
+id!(
+    /// A request to approve one tool call, with exact arguments, under one rule.
+    ApprovalId,
+    "approval"
+);
+
+impl ApprovalId {
+    /// Hashes all that an approval covers. `earlier` is the call's previous request.
+    pub fn derive(call_id: ToolCallId, earlier: Option<Self>, binding: Digest, arguments: Digest) -> Self {
+        let earlier = earlier.map_or([0; 16], |earlier| earlier.0);
+        let parts: [&[u8]; 3] = [&earlier, binding.as_bytes(), arguments.as_bytes()];
+        Self(derive("approval", call_id.as_bytes(), &parts))
+    }
+}
 
 impl JobId {
     /// Makes the id of a new job from milliseconds since the epoch and a random number.

@@ -3,6 +3,7 @@
 pub mod artifact;
 pub mod budget;
 pub mod bundle;
+pub mod call;
 pub mod comparison;
 pub mod coverage;
 pub mod document;

@@ -1,6 +1,7 @@
 //! The ports between the parts: traits that one crate implements and another one uses, wired by the composition root.
 
 pub mod answers;
+pub mod calls;
 pub mod clock;
 pub mod colony;
 pub mod control;
@@ -11,6 +12,7 @@ pub mod knowledge;
 pub mod model;
 pub mod native;
 pub mod operations;
+pub mod policy;
 pub mod program;
 pub mod sources;
 pub mod store;

@@ -6,6 +6,7 @@ mod cases;
 mod cli;
 mod compat;
 mod counterparts;
+mod effects;
 mod evals;
 mod first_run;
 mod guards;

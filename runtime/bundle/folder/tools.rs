@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anthill_contracts::job::bundle::{JSON, RoleSpec, Run, TEXT, role_of_tool};
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{EffectClass, HttpRead, OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, OwnTool, ToolRun};
 use anthill_contracts::secret::SecretRef;
 use anthill_text::page_url;
 use schemars::JsonSchema;
@@ -214,7 +214,7 @@ impl Reader<'_> {
                 Some(ToolRun::Program(program))
             }
             (None, Some(url)) if !is_of_program => {
-                let page = HttpRead {
+                let page = HttpCall {
                     url,
                     hosts: file.hosts,
                     headers: file.headers,
@@ -250,7 +250,7 @@ impl Reader<'_> {
     }
 
     /// Whether a page can be asked for.
-    fn page(&mut self, page: &HttpRead, arguments: Option<&Value>, at: &dyn Fn(&str) -> usize) {
+    fn page(&mut self, page: &HttpCall, arguments: Option<&Value>, at: &dyn Fn(&str) -> usize) {
         self.seconds_max(at("seconds_max"), page.seconds_max);
         let has_host = |host: &String| {
             let url = page_url::filled(&format!("https://{host}/"), &Map::new());

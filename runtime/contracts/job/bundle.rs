@@ -20,7 +20,7 @@ use crate::ports::model::ModelSettings;
 use crate::ports::program::Program;
 use crate::ports::tool::OwnTool;
 
-/// What stands in [`RoleSpec::tools`] for every tool that there is.
+/// The wildcard in [`RoleSpec::tools`]. It does not cover `claim` or tools that write: a role must name those.
 pub const EVERY_TOOL: &str = "*";
 
 /// The tool with which a task claims work, so that no other task of its job does it too. A role has it only where it names it: what
@@ -67,6 +67,9 @@ pub struct Bundle {
     /// The files that its programs need: their paths in its folder, and the addresses of what they hold.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, Digest>,
+    /// The text of its `policy.toml`: rules that tighten the operator's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
 }
 
 /// A lesson shipped with a bundle. It is treated as a human contribution and needs evidence like any other.

@@ -3,15 +3,17 @@
 //! Events are encoded with `MessagePack` as arrays. A variant or field is only ever added, fields at the end and with
 //! a default; `tests/golden/` holds one encoded frame per version of the format, and every version must decode.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
-use crate::id::{JobId, ModelName, NodeId, ReceiptId, StepId, TaskId};
+use crate::id::{ApprovalId, JobId, ModelName, NodeId, ReceiptId, StepId, TaskId, ToolCallId};
 use crate::job::artifact::{ArtifactVersion, Review};
 use crate::job::budget::{Amount, Dimension, Limits};
+use crate::job::call::{CallDecision, CallState, DeferredEnd, Verdict, arguments_blob};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanPatch};
@@ -24,8 +26,8 @@ use crate::ports::clock::Timestamp;
 
 /// Version of the encoding of events. Raise it when an event, a field or an enum value is added: `tests/compat/` lists those of
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
-/// and fallbacks.
-pub const EVENT_FORMAT: u8 = 3;
+/// and fallbacks; format 4 adds the effect ledger.
+pub const EVENT_FORMAT: u8 = 4;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -289,6 +291,9 @@ pub enum JobEvent {
         task_id: TaskId,
         /// Deadline for the answer, if any. A restart does not extend it.
         until: Option<Timestamp>,
+        /// The rendered question and its subject; absent if the plan node says it all.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        wording: Option<Box<Wording>>,
     },
     /// A task's question was answered, which completes the task.
     QuestionAnswered {
@@ -351,6 +356,87 @@ pub enum JobEvent {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         critic: bool,
     },
+    /// Policy decided on a tool call. It decides again each time the call is about to be sent.
+    CallDecided {
+        /// The task.
+        task_id: TaskId,
+        /// The call and the decision.
+        call: Box<CallDecision>,
+    },
+    /// An approver answered a request for approval.
+    ApprovalAnswered {
+        /// The task.
+        task_id: TaskId,
+        /// The call.
+        call_id: ToolCallId,
+        /// The request that was answered.
+        approval_id: ApprovalId,
+        /// The approver.
+        by: String,
+        /// The answer.
+        verdict: Verdict,
+    },
+    /// A write is about to be sent. It may take effect from this point.
+    EffectPrepared {
+        /// The task.
+        task_id: TaskId,
+        /// The call.
+        call_id: ToolCallId,
+        /// The time, from which the lifetime of its key counts.
+        at: Timestamp,
+    },
+    /// A call entered a new state: it has an outcome, is in doubt, has expired, or may be sent again.
+    CallSettled {
+        /// The task.
+        task_id: TaskId,
+        /// The call.
+        call_id: ToolCallId,
+        /// The new state.
+        state: CallState,
+        /// Digest of the tool's result, as text.
+        result: Option<Digest>,
+        /// Human-readable detail, truncated.
+        detail: String,
+        /// The caller who resolved it, if a person did.
+        by: Option<String>,
+    },
+    /// A write was not sent, because an equal earlier one supplied its outcome.
+    EffectReplayed {
+        /// The task.
+        task_id: TaskId,
+        /// The call.
+        call_id: ToolCallId,
+        /// Sequence number of its step within the task.
+        seq: u32,
+        /// The earlier call.
+        of: ToolCallId,
+    },
+    /// A task released its agent and its reservations to wait for a person.
+    TaskParked {
+        /// The task.
+        task_id: TaskId,
+    },
+    /// A parked task continues its attempt.
+    TaskResumed {
+        /// The task.
+        task_id: TaskId,
+    },
+    /// The job started to undo its effects, the latest first.
+    CompensationStarted {
+        /// The caller who asked for it; null if the plan's `on_failure` did.
+        by: Option<String>,
+        /// The end to record afterwards.
+        then: Box<DeferredEnd>,
+    },
+}
+
+/// A question as a person sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Wording {
+    /// The question, with its template rendered.
+    pub text: String,
+    /// The outputs that it is about, by node; long ones are truncated.
+    pub about: BTreeMap<String, String>,
 }
 
 /// The escalation of a task to a larger model.
@@ -423,10 +509,19 @@ impl JobEvent {
             Self::WorkClaimed { .. } => "work_claimed",
             Self::ModelChosen { .. } => "model_chosen",
             Self::ModelFellBack { .. } => "model_fell_back",
+            Self::CallDecided { .. } => "call_decided",
+            Self::ApprovalAnswered { .. } => "approval_answered",
+            Self::EffectPrepared { .. } => "effect_prepared",
+            Self::CallSettled { .. } => "call_settled",
+            Self::EffectReplayed { .. } => "effect_replayed",
+            Self::TaskParked { .. } => "task_parked",
+            Self::TaskResumed { .. } => "task_resumed",
+            Self::CompensationStarted { .. } => "compensation_started",
         }
     }
 
-    /// Whether the job has ended. Nothing may follow, unless a person calls a part of its work wrong. A pause is no end.
+    /// Whether the job has ended. Nothing may follow, unless a person invalidates work, resolves an effect or asks for
+    /// compensation. A pause is no end.
     pub const fn ends_job(&self) -> bool {
         matches!(
             self,
@@ -443,6 +538,12 @@ impl JobEvent {
                 output.iter().copied().collect()
             }
             Self::JobPaused { partial, .. } => partial.iter().copied().collect(),
+            Self::CallDecided { call, .. } => call.reason.into_iter().chain([call.arguments]).collect(),
+            Self::ApprovalAnswered {
+                verdict: Verdict::Edit(arguments),
+                ..
+            } => vec![arguments_blob(arguments).digest()],
+            Self::CallSettled { result, .. } => result.iter().copied().collect(),
             _ => Vec::new(),
         }
     }

@@ -15,12 +15,23 @@ use serde_json::{Map, Number, Value};
 use crate::job::budget::{Limits, Millis};
 use crate::job::document::{DocumentKind, DocumentSlice};
 
-/// A plan's nodes in display order; only `deps` determines the execution order.
+/// A plan's nodes in display order; only `deps` and `after` determine the execution order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
     /// The nodes; 1 to 256 of them.
     pub nodes: Vec<Arc<PlanNode>>,
+    /// Action to take if the job fails; by default, its effects remain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_failure: Option<OnFailure>,
+}
+
+/// Action to take if a job fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum OnFailure {
+    /// Undoes the job's writes, the latest first, with the tools that their files name in `undo`.
+    Compensate,
 }
 
 impl Plan {
@@ -37,7 +48,7 @@ impl Plan {
     /// Whether the agent of a node is handed nothing that others have made, and reads the documents by itself.
     pub fn finds_own_way(&self, node: &PlanNode) -> bool {
         let condition = node.when.as_ref().map(|when| &when.of);
-        let hands_on = |dep: &&String| Some(*dep) != condition;
+        let hands_on = |dep: &&String| Some(*dep) != condition && !node.after.contains(dep);
         // What a subplan is given says only when its agents begin.
         let is_agents = |dep: &String| {
             let maker = self.node(dep).filter(|maker| maker.hands_on());
@@ -102,9 +113,13 @@ pub fn refuse_questions(schema: &mut Value) {
     leave_out(schema, NodeKind::Ask, &[]);
 }
 
-/// Leaves these nodes out of the schema altogether, as a model is shown it.
+/// Leaves these nodes out of the schema altogether, as a model is shown it, and the keys for plans that write.
 pub fn leave_out_questions(schema: &mut Value) {
-    leave_out(schema, NodeKind::Ask, &["choices", "wait", "otherwise"]);
+    leave_out(
+        schema,
+        NodeKind::Ask,
+        &["choices", "wait", "otherwise", "after", "on_failure"],
+    );
 }
 
 /// Leaves a kind of node out of a schema, with the fields that no other kind has.
@@ -163,6 +178,7 @@ impl FromIterator<PlanNode> for Plan {
     fn from_iter<T: IntoIterator<Item = PlanNode>>(nodes: T) -> Self {
         Self {
             nodes: nodes.into_iter().map(Arc::new).collect(),
+            on_failure: None,
         }
     }
 }
@@ -245,6 +261,9 @@ pub struct PlanNode {
     /// For `ask` with `wait`: the answer to use on timeout; without it the task fails.
     #[serde(default)]
     pub otherwise: Option<String>,
+    /// Nodes that must finish first, although this node does not use their outputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<String>,
 }
 
 /// Most rounds of a subplan.
@@ -276,7 +295,7 @@ pub enum NodeKind {
     Subplan,
     /// One tool call, without a model.
     Tool,
-    /// Asks a person the question in `instructions`. Its output is the answer text.
+    /// Asks a person the question in `instructions`, which is a template. Its output is the answer text.
     Ask,
 }
 
@@ -409,6 +428,7 @@ impl PlanNode {
             choices: Vec::new(),
             wait: None,
             otherwise: None,
+            after: Vec::new(),
         }
     }
 
@@ -418,6 +438,7 @@ impl PlanNode {
         let mut node = self.clone();
         node.id = name(&self.id);
         node.deps = self.deps.iter().map(&name).collect();
+        node.after = self.after.iter().map(&name).collect();
         node.over = self.over.as_ref().map(&name);
         node.within = self.within.as_ref().map(&name);
         if let Some(when) = &mut node.when {
@@ -452,7 +473,7 @@ impl PlanNode {
     pub fn is_given(&self, maker: &Self) -> bool {
         let decides =
             maker.kind == NodeKind::Ask && self.when.as_ref().is_some_and(|when| when.of == maker.id);
-        maker.hands_on() && !decides
+        maker.hands_on() && !decides && !self.after.contains(&maker.id)
     }
 
     /// Whether it lists the job's documents.

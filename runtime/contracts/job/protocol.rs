@@ -38,6 +38,20 @@ pub struct Begin {
     /// Also set in the `TRACEPARENT` environment variable.
     #[serde(default)]
     pub traceparent: String,
+    /// Writes that earlier attempts or rounds of the task have made. An equal call returns the recorded result.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<EarlierEffect>,
+}
+
+/// A write that an earlier attempt made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EarlierEffect {
+    /// Tool name.
+    pub name: String,
+    /// The arguments that were sent.
+    pub args: Value,
+    /// The tool's result.
+    pub result: String,
 }
 
 /// The task that a program runs.
@@ -152,6 +166,9 @@ pub struct Call {
     /// Tool arguments.
     #[serde(default)]
     pub args: Map<String, Value>,
+    /// The reason for the call, shown to an approver.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
 }
 
 /// A failure reported by a program.
@@ -185,6 +202,9 @@ pub enum Answer {
         /// Whether the call's effect is unknown because its result was lost or timed out.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         unknown: bool,
+        /// A remark by the runtime: the call was edited by an approver, recorded as a draft, or not repeated.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        note: Option<String>,
     },
     /// The result does not match the role's contract; the program may send `finish` again.
     Rejected(Vec<Violation>),

@@ -74,9 +74,12 @@ pub struct JobSpec {
     #[schemars(skip)]
     pub submitter: Option<String>,
     /// The span that has asked for the job: the header or the variable `traceparent` of its submitter, whatever a file says.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     #[schemars(skip)]
     pub trace: Option<TraceParent>,
+    /// Whether writes are only recorded, and never executed. A draft asks no approver and uses no knowledge.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub draft: bool,
 }
 
 impl JobSpec {

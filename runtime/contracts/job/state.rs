@@ -15,10 +15,11 @@ use crate::digest::Digest;
 use crate::id::{ArtifactId, JobId, ModelName, ReceiptId, TaskId};
 use crate::job::artifact::{ArtifactVersion, Review, Violation};
 use crate::job::budget::Amount;
+use crate::job::call::DeferredEnd;
 use crate::job::event::{JobEvent, Reuse};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
-use crate::job::plan::{Item, NodeKind, Plan, PlanNode};
+use crate::job::plan::{Item, Plan, PlanNode};
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
@@ -29,22 +30,29 @@ use crate::ports::model::{Billing, ModelWarning};
 use crate::ports::store::JobStatus;
 
 pub use claims::Claims;
+pub use ledger::{Compensation, EffectLedger, LedgerEntry};
 pub use nodes::{NodeStanding, NodeState};
 pub use questions::{Question, Questions};
+pub use reopening::Base;
 pub use scores::Scores;
 pub use tasks::Tasks;
 pub use tiers::RefusedTier;
 
 mod calls;
 mod claims;
+mod ledger;
 mod nodes;
 mod questions;
+mod reopening;
 mod scores;
 mod tasks;
 mod tiers;
 
 /// The name under which the planning task is listed; no node of a plan may have it.
 pub const PLANNING: &str = "#plan";
+
+/// The name under which the tasks of a compensation are listed.
+pub const UNDOING: &str = "#undo";
 
 /// The fold of a job's journal.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -117,6 +125,12 @@ pub struct JobState {
     /// Problems with its model calls.
     #[serde(default)]
     pub warnings: BTreeSet<ModelWarning>,
+    /// Its writes, and the other calls that rules applied to.
+    #[serde(default)]
+    pub calls: EffectLedger,
+    /// The compensation in progress.
+    #[serde(default)]
+    pub compensation: Option<Box<Compensation>>,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -203,6 +217,9 @@ pub struct TaskState {
     /// Whether a server truncated one of its prompts.
     #[serde(default)]
     is_truncated: bool,
+    /// Whether its attempt was suspended to wait for a person.
+    #[serde(default)]
+    pub is_parked: bool,
 }
 
 impl TaskState {
@@ -233,6 +250,7 @@ impl TaskState {
             level: Level::Usual,
             fallbacks: ThinVec::new(),
             is_truncated: false,
+            is_parked: false,
         }
     }
 
@@ -318,6 +336,8 @@ impl JobState {
             billing: Billing::default(),
             warnings: BTreeSet::new(),
             claims: Claims::default(),
+            calls: EffectLedger::default(),
+            compensation: None,
         }
     }
 
@@ -369,6 +389,7 @@ impl JobState {
 
     /// Takes one event in. Answers with the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
+        self.calls.begin_event();
         match event {
             JobEvent::JobSubmitted { spec } => {
                 self.scores.begin(spec);
@@ -399,6 +420,17 @@ impl JobState {
             }
             JobEvent::InputsChanged { paths } => self.set_aside.extend(paths.iter().cloned()),
             JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
+            JobEvent::CallDecided { .. }
+            | JobEvent::ApprovalAnswered { .. }
+            | JobEvent::EffectPrepared { .. }
+            | JobEvent::CallSettled { .. }
+            | JobEvent::EffectReplayed { .. } => self.calls.apply(event),
+            JobEvent::CompensationStarted { then, .. } => {
+                self.compensation = Some(Box::new(Compensation {
+                    then: DeferredEnd::clone(then),
+                    tasks_before: self.tasks.len(),
+                }));
+            }
             // What is set aside and what is allowed stands in the lead's ledger.
             JobEvent::BudgetReserved { .. }
             | JobEvent::BudgetReleased { .. }
@@ -476,6 +508,11 @@ impl JobState {
     fn apply_to_task(&mut self, event: &JobEvent) -> Option<usize> {
         match event {
             JobEvent::TaskStarted { task_id, attempt } => Some(self.start_task(*task_id, *attempt)),
+            JobEvent::TaskParked { task_id } => self.park(*task_id),
+            JobEvent::TaskResumed { task_id } => {
+                let position = self.tasks.position(task_id)?;
+                Some(self.run(position, self.tasks[position].attempt))
+            }
             JobEvent::StepRecorded { task_id, step } => Some(self.record_step(*task_id, step)),
             JobEvent::StepLost { task_id, cost, .. } => Some(self.lose_step(*task_id, *cost)),
             JobEvent::ModelFellBack {
@@ -498,17 +535,13 @@ impl JobState {
             JobEvent::TaskRetried {
                 task_id,
                 detail,
-                reason,
+                reason: Some(_),
                 ..
             } => {
-                let position = self.tasks.position(task_id)?;
-                let task = &mut self.tasks[position];
-                match reason {
-                    None => task.crashes += 1,
-                    Some(_) => task.begin_anew(detail),
-                }
-                Some(position)
+                self.calls.close_task(*task_id);
+                self.change_task(*task_id, |task| task.begin_anew(detail))
             }
+            JobEvent::TaskRetried { task_id, .. } => self.change_task(*task_id, |task| task.crashes += 1),
             JobEvent::SignalExposed { task_id, receipt } => self.expose(*task_id, receipt),
             JobEvent::SignalsProposed { task_id, proposals } => {
                 let receipt_id = self.tasks.get(task_id)?.worker_receipt(*task_id);
@@ -523,6 +556,7 @@ impl JobState {
             }
             JobEvent::TaskReopened { task_id, item } => Some(self.reopen(*task_id, item.as_ref())),
             JobEvent::TaskEscalated { task_id, escalation } => {
+                self.calls.close_task(*task_id);
                 let position = self.tasks.position(task_id)?;
                 let task = &mut self.tasks[position];
                 let was_running = task.status == TaskStatus::Running;
@@ -557,11 +591,27 @@ impl JobState {
             };
             self.spend(task_id, agent);
         }
+        self.run(position, attempt)
+    }
+
+    fn park(&mut self, task_id: TaskId) -> Option<usize> {
+        let position = self.tasks.position(&task_id)?;
+        let task = &mut self.tasks[position];
+        if task.status == TaskStatus::Running {
+            (task.status, task.is_parked) = (TaskStatus::Pending, true);
+            if let Some(node) = task.node.and_then(|index| self.nodes.get_mut(index)) {
+                node.running -= 1;
+            }
+        }
+        Some(position)
+    }
+
+    fn run(&mut self, position: usize, attempt: u32) -> usize {
         let task = &mut self.tasks[position];
         if !task.status.may_become(TaskStatus::Running) {
             return position;
         }
-        task.attempt = attempt;
+        (task.attempt, task.is_parked) = (attempt, false);
         let was_running = std::mem::replace(&mut task.status, TaskStatus::Running) == TaskStatus::Running;
         if let Some(node) = task.node.and_then(|index| self.nodes.get_mut(index)) {
             node.running += usize::from(!was_running);
@@ -580,6 +630,9 @@ impl JobState {
 
     /// A check of the whole reviews what another task has posted: the score is that task's.
     fn review(&mut self, task_id: TaskId, review: &Review) -> Option<usize> {
+        if review.is_by_person() {
+            self.calls.acknowledge();
+        }
         if self.keeps_history
             && let Some(task) = self.tasks.get_mut(&task_id)
         {
@@ -656,6 +709,9 @@ impl JobState {
             JobEvent::JobFailed { wall_ms, .. } | JobEvent::JobCancelled { wall_ms } => (None, *wall_ms),
             _ => (None, 0),
         };
+        if status.is_terminal() {
+            self.compensation = None;
+        }
         self.retry_due |= status == JobStatus::Paused && reason == Some(ReasonCode::DocumentsUnread);
         (self.status, self.reason, self.output) = (status, reason, output);
         (self.until, self.obstacle, self.provider) = match event {
@@ -732,6 +788,7 @@ impl JobState {
             node.skipped += usize::from(status == TaskStatus::Skipped);
             node.failed += usize::from(matches!(status, TaskStatus::Failed | TaskStatus::Cancelled));
         }
+        self.calls.close_task(self.tasks.id_at(position));
         Some(position)
     }
 
@@ -751,7 +808,9 @@ impl JobState {
     /// Takes the end of a task back. Answers with the output that it had.
     pub(super) fn undo_end(&mut self, position: usize) -> Option<Digest> {
         self.judge(position, None);
+        self.calls.close_task(self.tasks.id_at(position));
         let task = &mut self.tasks[position];
+        task.is_parked = false;
         let before = std::mem::replace(&mut task.status, TaskStatus::Pending);
         let reused = task.reused.take();
         (task.crashes, task.reason, task.detail) = (0, None, None);
@@ -771,198 +830,6 @@ impl JobState {
             node.failed -= usize::from(matches!(before, TaskStatus::Failed | TaskStatus::Cancelled));
         }
         output
-    }
-}
-
-/// Where the present work of a task begins in what is on record of it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Base {
-    /// How often it was reopened.
-    pub times: u32,
-    /// Attempts before.
-    pub attempt: u32,
-    /// Steps before.
-    pub steps: usize,
-    /// Versions before.
-    pub versions: usize,
-    /// Reviews before.
-    pub reviews: usize,
-    /// What was spent before; its own limits begin beyond that.
-    pub spent: Amount,
-}
-
-impl TaskState {
-    /// The steps of its present work.
-    pub fn own_steps(&self) -> &[StepRecord] {
-        self.steps.get(self.base().steps..).unwrap_or_default()
-    }
-
-    /// The versions of its present work.
-    pub fn own_versions(&self) -> &[Arc<ArtifactVersion>] {
-        self.versions.get(self.base().versions..).unwrap_or_default()
-    }
-
-    /// The reviews of its present work.
-    pub fn own_reviews(&self) -> &[Review] {
-        self.reviews.get(self.base().reviews..).unwrap_or_default()
-    }
-
-    /// Whether an attempt of its present work has begun.
-    pub fn has_begun(&self) -> bool {
-        self.attempt > self.base().attempt
-    }
-
-    /// Where its present work begins in what is on record.
-    pub fn base(&self) -> Base {
-        self.base.as_deref().copied().unwrap_or_default()
-    }
-}
-
-impl JobState {
-    /// Documents of which a part was not read because of a failure, each with the first reason; those that were set
-    /// aside without a reader are among them. What a dropped node did not read counts no more.
-    pub fn unread(&self) -> BTreeMap<&str, ReasonCode> {
-        let mut unread: BTreeMap<&str, ReasonCode> = BTreeMap::new();
-        let is_needed = |task: &&TaskState| {
-            let node = task.node.and_then(|index| self.nodes.get(index));
-            node.is_none_or(|node| !node.is_dropped())
-        };
-        for task in self.tasks.values().filter(is_needed) {
-            if let (TaskStatus::Failed, Some(path), Some(reason)) = (task.status, task.path(), task.reason) {
-                unread.entry(path).or_insert(reason);
-            }
-        }
-        for path in &self.set_aside {
-            unread.entry(path).or_insert(ReasonCode::InputChanged);
-        }
-        unread
-    }
-
-    /// Whether the agent of a task is handed nothing that others have made of the documents, and reads them by itself.
-    pub fn finds_own_way(&self, task_id: TaskId) -> bool {
-        let node = self.node_of(task_id).map(|(_, node)| node);
-        node.zip(self.plan.as_ref())
-            .is_some_and(|(node, plan)| Plan::finds_own_way(plan, node))
-    }
-
-    /// Whether the list of a map is known, or an attempt of another node's tasks has begun.
-    pub fn has_node_begun(&self, index: usize) -> bool {
-        let plan = self.plan.as_ref();
-        if plan.is_some_and(|plan| plan.nodes[index].kind == NodeKind::Map) {
-            return self.nodes[index].expanded;
-        }
-        self.nodes.get(index).is_some_and(|node| {
-            let mut tasks = node.tasks.iter().filter_map(|task_id| self.tasks.get(task_id));
-            tasks.any(|task| task.has_begun() || task.status.is_terminal())
-        })
-    }
-
-    /// Begins a task anew. Answers with its position.
-    pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<&Arc<Item>>) -> usize {
-        self.retry_due = false;
-        let position = self.tasks.open(task_id);
-        let finds_own_way = self.finds_own_way(task_id);
-        let before = &self.tasks[position];
-        // What builds on it has been skipped or has failed with it.
-        let took_along =
-            before.status == TaskStatus::Skipped || before.reason == Some(ReasonCode::DependencyFailed);
-        let had_output = self.undo_end(position).is_some();
-        let task = &mut self.tasks[position];
-        task.base = Some(Box::new(Base {
-            times: task.base().times.saturating_add(1),
-            attempt: task.attempt,
-            steps: task.steps.len(),
-            versions: task.versions.len(),
-            reviews: task.reviews.len(),
-            spent: task.spent,
-        }));
-        task.fallbacks.clear();
-        task.is_truncated = false;
-        let was_outdated = std::mem::take(&mut task.outdated);
-        if let Some(item) = item {
-            if let Some(document) = &item.document {
-                self.set_aside.remove(&document.path);
-            }
-            task.item = Some(Arc::clone(item));
-        }
-        if finds_own_way {
-            // It begins on the inputs as they are now.
-            self.set_aside.clear();
-        }
-        if let Some(index) = task.node {
-            if let Some(node) = self.nodes.get_mut(index) {
-                node.outdated -= usize::from(was_outdated);
-                if node.is_skipped() {
-                    node.standing = NodeStanding::Needed;
-                }
-            }
-            if took_along || (had_output && self.is_maker(index)) {
-                self.outdate_builders(index);
-            }
-        }
-        position
-    }
-
-    /// Takes note that a task which was tried again has brought something.
-    pub(super) fn note_new_output(&mut self, position: usize) {
-        let task = &self.tasks[position];
-        let has_brought = task.base().times > 0 && task.output.is_some();
-        if let Some(index) = task.node.filter(|index| has_brought && self.is_maker(*index)) {
-            self.outdate_builders(index);
-        }
-    }
-
-    /// Whether what a node brings is work. Tasks that work on the documents are told what of them is new.
-    fn is_maker(&self, index: usize) -> bool {
-        let node = self.plan.as_ref().and_then(|plan| plan.nodes.get(index));
-        node.is_some_and(|node| !node.lists_inputs())
-    }
-
-    /// What builds on this node and has begun does not build on what is there now.
-    pub(super) fn outdate_builders(&mut self, index: usize) {
-        let Some(plan) = &self.plan else { return };
-        let Some(id) = plan.nodes.get(index).map(|node| &node.id) else {
-            return;
-        };
-        let builders: Vec<(usize, bool)> = plan
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| node.deps.contains(id))
-            .map(|(builder, node)| (builder, node.kind == NodeKind::List))
-            .collect();
-        for (builder, is_list) in builders {
-            if self.has_node_begun(builder) {
-                self.outdate(builder);
-            }
-            if is_list {
-                // It only says where the list stands: the maps over it read this node's output.
-                self.outdate_builders(builder);
-            }
-        }
-    }
-
-    /// Marks each task of a node, for they are begun anew one by one: a job that pauses half-way goes on with the rest. The
-    /// tasks of a map work on an item each, so only its list is looked up anew.
-    fn outdate(&mut self, index: usize) {
-        let is_map = self
-            .plan
-            .as_ref()
-            .is_some_and(|plan| plan.nodes[index].kind == NodeKind::Map);
-        let node = &mut self.nodes[index];
-        if is_map {
-            node.stale = !node.is_dropped();
-            return;
-        }
-        if node.outdated == node.tasks.len() || node.is_dropped() {
-            return;
-        }
-        node.outdated = node.tasks.len();
-        for task_id in &node.tasks {
-            if let Some(task) = self.tasks.get_mut(task_id) {
-                task.outdated = true;
-            }
-        }
     }
 }
 

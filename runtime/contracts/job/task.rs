@@ -165,6 +165,12 @@ reason_codes! {
     Held = "held",
     /// It waits for the answer of a person.
     Unanswered = "unanswered",
+    /// A tool call waits for approval.
+    AwaitingApproval = "awaiting_approval",
+    /// A write may or may not have taken effect, and a person must resolve it.
+    EffectInDoubt = "effect_in_doubt",
+    /// A task would have to start over after an irreversible write, which only a person may ask for.
+    IrreversibleEffect = "irreversible_effect",
 }
 
 impl ReasonCode {

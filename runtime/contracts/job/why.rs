@@ -64,6 +64,10 @@ pub enum Kind {
     Left,
     /// The job is queued for a slot among the running jobs.
     Place,
+    /// A write is in doubt until a person resolves it.
+    InDoubt,
+    /// A tool call is waiting for approval.
+    Approval,
     /// The job is waiting for a person's answer.
     Question,
     /// The model provider is not responding or is not yet accepting more requests.
@@ -93,6 +97,8 @@ impl Kind {
             Self::Fault => "fault",
             Self::Left => "left",
             Self::Place => "place",
+            Self::InDoubt => "in_doubt",
+            Self::Approval => "approval",
             Self::Question => "question",
             Self::Provider => "provider",
             Self::Turn => "turn",

@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::{Blob, Digest};
 use crate::fault::UserError;
-use crate::id::{JobId, SignalId, TaskId, TenantId};
+use crate::id::{ApprovalId, JobId, SignalId, TaskId, TenantId, ToolCallId};
 use crate::job::budget::Limits;
 use crate::job::bundle::Bundle;
+use crate::job::call::{Resolution, Verdict};
 use crate::job::comparison::Comparison;
 use crate::job::event::Frame;
 use crate::job::forecast::Forecast;
@@ -30,6 +31,7 @@ use crate::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
 use crate::ports::fleet::FleetControl;
 use crate::ports::identity::{Caller, KeyControl};
@@ -130,6 +132,12 @@ pub trait JobReads: Send + Sync {
         self.artifacts_at(job_id, ALL_ROWS)
     }
 
+    /// Entries of the effect ledgers of the caller's jobs. The filter narrows what the caller sees and never widens it.
+    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>>;
+
+    /// One page of all tool calls of the caller's jobs, reads included.
+    fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit>;
+
     /// Frames of its journal from number `from_seq` on, at most `frames_max`; none where there are none yet.
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>>;
 
@@ -196,6 +204,15 @@ pub trait JobControl: Send + Sync {
     /// Answers the question of a task that waits for a person, and answers itself when that is durable. The same answer
     /// once more changes nothing; another one is [`codes::QUESTION_CLOSED`](crate::codes::QUESTION_CLOSED).
     fn answer(&self, job_id: JobId, task_id: TaskId, text: String) -> Answer<'_, ()>;
+
+    /// Answers a request for approval. Returns the call as it is once the answer is durable.
+    fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView>;
+
+    /// Resolves an effect in doubt, also of a job that has ended. Returns the call as it is once that is durable.
+    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView>;
+
+    /// Starts to undo the writes of a job that has ended, the latest first. Returns when its lead has started.
+    fn compensate(&self, job_id: JobId) -> Answer<'_, ()>;
 
     /// Raises limits of a job that has not ended, running or not. A dimension without one keeps its own.
     fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()>;

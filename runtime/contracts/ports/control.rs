@@ -8,7 +8,7 @@
 use futures::future::BoxFuture;
 
 use crate::ports::operations::AuditEntry;
-use crate::ports::store::StoreError;
+use crate::ports::store::{StoreError, TrailReport};
 
 /// A kind of rows; names are unique within it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -117,4 +117,7 @@ pub trait ControlStore: Send + Sync {
         entry: AuditEntry,
         change: Option<ControlChange>,
     ) -> BoxFuture<'_, Result<bool, StoreError>>;
+
+    /// Verifies the hash chains of the audit log.
+    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>>;
 }

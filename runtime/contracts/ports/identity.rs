@@ -2,6 +2,7 @@
 //!
 //! The tenant of a request comes from here and from nowhere else. Roles are ordered, and each request needs at least one
 //! of them: a table of single permissions was rejected, because it is read by no person and is wrong in silence.
+//! Approving is the one permission beside the roles, because those who submit jobs must not have it by rank.
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -69,6 +70,8 @@ pub struct Caller {
     pub tenant: Option<TenantId>,
     /// Whether it is the user whose process holds the data directory. It may name any path, for it can read it anyway.
     pub is_owner: bool,
+    /// Whether it was granted the permission `approver`; see [`Self::may_approve`].
+    pub is_approver: bool,
 }
 
 impl Caller {
@@ -79,7 +82,13 @@ impl Caller {
             role: Role::Admin,
             tenant: None,
             is_owner: true,
+            is_approver: true,
         }
+    }
+
+    /// Whether it may answer requests for approval: an approver or an admin.
+    pub fn may_approve(&self) -> bool {
+        self.is_approver || self.role == Role::Admin
     }
 
     /// The same caller for one tenant; `None` where it belongs to another one.
@@ -135,6 +144,9 @@ pub struct KeyRequest {
     /// Expiry time, in milliseconds since the Unix epoch; if omitted, the key is valid until revoked.
     #[serde(default)]
     pub expires_at: Option<Timestamp>,
+    /// Whether the key may approve and deny tool calls, and resolve effects in doubt. Admin keys always may.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approver: bool,
 }
 
 /// An API key's metadata. The secret is never stored.
@@ -154,6 +166,9 @@ pub struct KeyRow {
     pub expires_at: Option<Timestamp>,
     /// Time of last use, to the minute; null if never used.
     pub used_at: Option<Timestamp>,
+    /// Whether the key was granted the permission `approver`.
+    #[serde(default)]
+    pub approver: bool,
 }
 
 /// A newly created API key.

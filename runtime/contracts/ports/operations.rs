@@ -17,7 +17,7 @@ use crate::job::level::Level;
 use crate::ports::clock::Timestamp;
 use crate::ports::identity::Caller;
 
-/// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`.
+/// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all` or `effects`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
     /// All work there is for the caller.
@@ -34,12 +34,15 @@ pub enum Scope {
     Tool(String),
     /// Calls of this provider's models.
     Provider(String),
+    /// Calls of all tools that write.
+    Effects,
 }
 
 impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::All => f.write_str("all"),
+            Self::Effects => f.write_str("effects"),
             Self::Tenant(tenant) => write!(f, "tenant:{tenant}"),
             Self::Job(job_id) => write!(f, "job:{job_id}"),
             Self::Bundle(name) => write!(f, "bundle:{name}"),
@@ -56,6 +59,7 @@ impl FromStr for Scope {
     fn from_str(text: &str) -> Result<Self, String> {
         let named = |name: &str| is_name(name).then(|| name.to_owned());
         let scope = match text.split_once(':') {
+            None if text == "effects" => Some(Self::Effects),
             None => (text == "all").then_some(Self::All),
             Some(("tenant", name)) => name.parse().ok().map(Self::Tenant),
             Some(("job", name)) => name.parse().ok().map(Self::Job),
@@ -68,7 +72,7 @@ impl FromStr for Scope {
         scope.ok_or_else(|| {
             let shown: String = text.chars().take(80).collect();
             format!(
-                "invalid scope `{shown}`: expected `all`, `tenant:NAME`, `job:ID`, `bundle:NAME`, \
+                "invalid scope `{shown}`: expected `all`, `effects`, `tenant:NAME`, `job:ID`, `bundle:NAME`, \
                  `role:NAME`, `tool:NAME` or `provider:NAME`"
             )
         })
@@ -96,7 +100,7 @@ impl JsonSchema for Scope {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         schemars::json_schema!({
             "type": "string",
-            "description": "A scope of work: `all`, `tenant:NAME`, `job:ID`, `bundle:NAME`, `role:NAME`, \
+            "description": "A scope of work: `all`, `effects`, `tenant:NAME`, `job:ID`, `bundle:NAME`, `role:NAME`, \
                             `tool:NAME` or `provider:NAME`."
         })
     }

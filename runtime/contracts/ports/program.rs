@@ -3,6 +3,7 @@
 //! A program runs in a process of its own, with nothing of the runtime's environment but what it is given. Dropping a
 //! [`Process`] ends it with all that it has started.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -49,8 +50,8 @@ pub struct Program {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Permits {
-    /// Whether it may open network connections.
-    pub network: bool,
+    /// Network access: `false`, `true`, or a list of hosts that it may reach through a proxy.
+    pub network: Network,
     /// Additional files and directories that it may read, as absolute paths.
     pub read: Vec<PathBuf>,
     /// Maximum memory, in MiB.
@@ -70,6 +71,40 @@ pub struct Permits {
     pub attributes: bool,
 }
 
+/// The network access of a program.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(
+    untagged,
+    expecting = "invalid `network`: expected `true`, `false` or a list of hosts"
+)]
+pub enum Network {
+    /// Access to all hosts, or to none.
+    All(bool),
+    /// Access to these hosts only, each as `HOST` or `HOST:PORT`.
+    Hosts(Vec<String>),
+}
+
+impl Network {
+    /// Whether every host can be reached.
+    pub const fn is_open(&self) -> bool {
+        matches!(self, Self::All(true))
+    }
+
+    /// Whether no host can be reached.
+    pub const fn is_off(&self) -> bool {
+        match self {
+            Self::All(is_open) => !*is_open,
+            Self::Hosts(hosts) => hosts.is_empty(),
+        }
+    }
+}
+
+impl Default for Network {
+    fn default() -> Self {
+        Self::All(false)
+    }
+}
+
 impl Permits {
     /// Whether nothing was said of them.
     fn are_usual(&self) -> bool {
@@ -80,7 +115,7 @@ impl Permits {
 impl Default for Permits {
     fn default() -> Self {
         Self {
-            network: false,
+            network: Network::default(),
             read: Vec::new(),
             memory_mib: 4096,
             disk_mib: 1024,
@@ -158,7 +193,7 @@ impl Default for ProgramFiles {
 }
 
 /// What a program is told in its environment: the [task](TASK_VARIABLE), the goal and the name of what it works on.
-pub type Variables = Vec<(&'static str, String)>;
+pub type Variables = Vec<(Cow<'static, str>, String)>;
 
 /// The variable that holds the id of the task, the same in every attempt.
 pub const TASK_VARIABLE: &str = "ANTHILL_TASK";

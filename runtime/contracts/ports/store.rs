@@ -17,6 +17,7 @@ use crate::fault::{Fault, UserError};
 use crate::id::{JobId, ModelName, NodeId, StepId, TaskId, TenantId};
 use crate::job::artifact::{ArtifactVersion, Review};
 use crate::job::budget::Amount;
+use crate::job::call::CallCounts;
 use crate::job::event::{Frame, JobEvent, Reuse};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
@@ -24,6 +25,7 @@ use crate::job::plan::Plan;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::knowledge::signal::{Arm, EvidenceClass, TaskScore};
+use crate::ports::calls::{CallFilter, CallRow, OpenCalls};
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Billing;
 
@@ -193,6 +195,12 @@ pub trait ReadModels: Close + Send + Sync {
         self.artifacts_at(job_id, ALL_ROWS)
     }
 
+    /// Entries of the effect ledgers that pass the filter.
+    fn calls(&self, filter: CallFilter) -> BoxFuture<'_, Result<Vec<CallRow>, StoreError>>;
+
+    /// The calls that wait for a person, by tenant. The latest changes may be missing.
+    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCalls>, StoreError>>;
+
     /// What models have cost the jobs of each tenant since the start of an hour; within this month, also those that were removed. A
     /// tenant that has spent nothing since is left out.
     fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>>;
@@ -360,6 +368,12 @@ pub struct JobRow {
     /// Problems with model calls that did not fail the job, such as a truncated prompt.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Whether the job is a draft, whose writes are recorded and not executed.
+    #[serde(default)]
+    pub draft: bool,
+    /// Numbers of its writes and of its calls that wait for a person.
+    #[serde(default)]
+    pub effects: CallCounts,
 }
 
 impl JobRow {
@@ -370,6 +384,8 @@ impl JobRow {
             (JobStatus::Paused, Some(ReasonCode::BudgetExhausted(_))) => Some(&codes::JOB_PARTIAL),
             (JobStatus::Paused, Some(ReasonCode::DocumentsUnread)) => Some(&codes::JOB_UNREAD),
             (JobStatus::Paused, Some(ReasonCode::Unanswered)) => Some(&codes::JOB_ASKS),
+            (JobStatus::Paused, Some(ReasonCode::AwaitingApproval)) => Some(&codes::JOB_NEEDS_APPROVAL),
+            (JobStatus::Paused, Some(ReasonCode::EffectInDoubt)) => Some(&codes::JOB_IN_DOUBT),
             (_, Some(ReasonCode::DescriptorsExhausted)) => Some(&codes::DESCRIPTORS_EXHAUSTED),
             (JobStatus::Paused | JobStatus::Running, Some(ReasonCode::Interrupted) | None) => {
                 Some(&codes::INTERRUPTED)
@@ -516,6 +532,9 @@ pub struct QuestionRow {
     pub until: Option<Timestamp>,
     /// The answer, once there is one.
     pub answer: Option<String>,
+    /// The outputs that the question is about, by node; long ones are truncated.
+    #[serde(default)]
+    pub about: BTreeMap<String, String>,
 }
 
 /// The work of one model from a list on a task.
@@ -617,6 +636,20 @@ pub struct AuditReport {
     pub blobs: u64,
     /// The first error in each job's chain, with its frame number.
     pub flaws: Vec<AuditFlaw>,
+    /// The result for the operators' audit log; absent if it was not verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trail: Option<TrailReport>,
+}
+
+/// The result of verifying the hash chains of the operators' audit log.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TrailReport {
+    /// Entries checked.
+    pub entries: u64,
+    /// Hash over the ends of all chains. Keep a copy elsewhere to detect a log that was rewritten as a whole.
+    pub head: Option<Digest>,
+    /// Descriptions of entries that were changed, inserted or removed.
+    pub flaws: Vec<String>,
 }
 
 /// The first error in a job's hash chain.

@@ -13,6 +13,7 @@ use serde_json::Value;
 use crate::digest::Digest;
 use crate::fault::AgentFailure;
 use crate::id::{JobId, ScopePath, TaskId, TenantId, ToolCallId};
+use crate::job::budget::Millis;
 use crate::job::document::Passage;
 use crate::job::task::ReasonCode;
 use crate::ports::program::{Program, ProgramFiles};
@@ -30,6 +31,28 @@ pub enum EffectClass {
     Read,
     /// Writes; repeating the call with the same key has no further effect.
     IdempotentWrite,
+    /// Writes; a probe can tell whether a call took effect.
+    ProbeableWrite,
+    /// Writes; a call must never be repeated.
+    Irreversible,
+}
+
+impl EffectClass {
+    /// Whether a call changes anything.
+    pub const fn writes(self) -> bool {
+        !matches!(self, Self::Pure | Self::Read)
+    }
+
+    /// The word used in tool files, rules and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pure => "pure",
+            Self::Read => "read",
+            Self::IdempotentWrite => "idempotent_write",
+            Self::ProbeableWrite => "probeable_write",
+            Self::Irreversible => "irreversible",
+        }
+    }
 }
 
 /// A tool as a model sees it.
@@ -52,9 +75,9 @@ impl ToolSpec {
         names.into_iter().flatten().filter_map(Value::as_str)
     }
 
-    /// Whether a plan may call it. Such a call is made again where its outcome is unknown, so it must not write.
+    /// Whether a call changes nothing.
     pub const fn only_reads(&self) -> bool {
-        matches!(self.effect, EffectClass::Pure | EffectClass::Read)
+        !self.effect.writes()
     }
 }
 
@@ -75,6 +98,99 @@ pub struct OwnTool {
     pub result: Option<Arc<Value>>,
     /// How it is carried out.
     pub run: ToolRun,
+    /// How the idempotency key reaches a tool that writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<ToolKey>,
+    /// How to find out whether a write took effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub probe: Option<Probe>,
+    /// How to undo a write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Undo>,
+}
+
+/// How the idempotency key reaches a tool and its probe.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ToolKey {
+    /// The header of an HTTP tool, or the environment variable of a program.
+    pub name: String,
+    /// How long the receiver remembers a key; set for the class `idempotent_write`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifetime: Option<Millis>,
+}
+
+/// A read that tells whether a write took effect. It receives the write's arguments and key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// How it runs.
+    pub run: ToolRun,
+    /// JSON pointer to the answer within its result; empty for the whole result.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub at: String,
+    /// The longest time that a write may take to become visible once its sender is gone.
+    pub settle: Millis,
+}
+
+/// The call that undoes a write.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undo {
+    /// A tool of the same bundle that writes.
+    pub tool: String,
+    /// Its arguments, each as `args#/POINTER` or `result#/POINTER` into the call that is undone.
+    pub take: BTreeMap<String, String>,
+}
+
+/// An HTTP method.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum HttpMethod {
+    /// `GET`.
+    #[default]
+    #[serde(alias = "get")]
+    Get,
+    /// `POST`.
+    #[serde(alias = "post")]
+    Post,
+    /// `PUT`.
+    #[serde(alias = "put")]
+    Put,
+    /// `PATCH`.
+    #[serde(alias = "patch")]
+    Patch,
+    /// `DELETE`.
+    #[serde(alias = "delete")]
+    Delete,
+}
+
+impl HttpMethod {
+    /// Whether it is `GET`.
+    pub const fn is_get(&self) -> bool {
+        matches!(self, Self::Get)
+    }
+}
+
+/// An operation on a write tool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteStep {
+    /// Sends the call, once.
+    Send,
+    /// Runs its probe.
+    Probe,
+}
+
+/// The outcome of sending or probing a write. Every text is redacted and limited in length.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WriteOutcome {
+    /// The write took effect, with this result.
+    Done(String),
+    /// The receiver rejected this send, or the probe found no trace of the write.
+    NoEffect(String),
+    /// This send did not reach the receiver, or was turned away unprocessed; another one may succeed.
+    NotSent(String),
+    /// Nothing is known: a timeout, a lost response, a server error, a crash.
+    Unknown(String),
+    /// Nothing was started, and nothing can be until a person fixes this, such as a missing secret.
+    Blocked(AgentFailure),
 }
 
 /// How a tool of a bundle is carried out.
@@ -83,13 +199,13 @@ pub struct OwnTool {
 pub enum ToolRun {
     /// A program reads the arguments as one JSON object from its input, and writes its result. Exit code 0 is success.
     Program(Program),
-    /// A page is read over HTTP.
-    Http(HttpRead),
+    /// An HTTP request.
+    Http(HttpCall),
 }
 
-/// A page that is read over HTTP, with `GET`.
+/// An HTTP request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HttpRead {
+pub struct HttpCall {
     /// Its address. `{name}` stands for the argument of that name.
     pub url: String,
     /// The hosts that may be asked, also when a page leads elsewhere.
@@ -99,6 +215,9 @@ pub struct HttpRead {
     pub headers: BTreeMap<String, SecretRef>,
     /// Longest wait, in seconds.
     pub seconds_max: u32,
+    /// Its method.
+    #[serde(default, skip_serializing_if = "HttpMethod::is_get")]
+    pub method: HttpMethod,
 }
 
 impl OwnTool {
@@ -119,7 +238,7 @@ impl OwnTool {
     /// Whether it may open connections over the network.
     pub const fn reaches_network(&self) -> bool {
         match &self.run {
-            ToolRun::Program(program) => program.may.network,
+            ToolRun::Program(program) => !program.may.network.is_off(),
             ToolRun::Http(_) => true,
         }
     }
@@ -173,6 +292,9 @@ pub struct ToolOutput {
     /// when it goes on; so an output that has this is on no record.
     #[serde(skip)]
     pub hindrance: Option<ReasonCode>,
+    /// A remark by the runtime, such as that an approver edited the arguments.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 impl ToolOutput {
@@ -185,6 +307,15 @@ impl ToolOutput {
             passages: Vec::new(),
             is_unknown: false,
             hindrance: None,
+            note: None,
+        }
+    }
+
+    /// A successful result.
+    pub fn success(text: impl Into<String>) -> Self {
+        Self {
+            ok: true,
+            ..Self::failure(text)
         }
     }
 
@@ -242,8 +373,21 @@ pub trait Toolbox: Send + Sync {
     /// What there is.
     fn specs(&self) -> Vec<ToolSpec>;
 
-    /// Runs one call. Trouble of any kind is an output with `ok: false`; a tool never fails the runtime.
+    /// Runs one call. Trouble of any kind is an output with `ok: false`; a tool never fails the runtime. Never runs a
+    /// tool that writes.
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput>;
+
+    /// Sends or probes a call of a bundle's write tool, within the tool's time limit, with `context.call_id` as its key.
+    ///
+    /// It never retries. Once the future has completed or was dropped, the sender is gone: its connection is closed, or its
+    /// processes are killed.
+    fn write(&self, context: ToolContext, call: ToolCall, step: WriteStep) -> BoxFuture<'_, WriteOutcome> {
+        let _ = (context, step);
+        let unsupported = format!("this node cannot run `{}`, because it writes", call.tool);
+        Box::pin(std::future::ready(WriteOutcome::Blocked(AgentFailure::defect(
+            unsupported,
+        ))))
+    }
 }
 
 /// How many bytes a value has as JSON without white space.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{HttpRead, ToolRun};
+use anthill_contracts::ports::tool::{HttpCall, ToolRun};
 use anthill_contracts::secret::SecretRef;
 use anthill_text::page_url;
 use comfy_table::Table;
@@ -47,7 +47,7 @@ impl Given {
         }
     }
 
-    fn of_page(to: String, page: &HttpRead) -> Self {
+    fn of_page(to: String, page: &HttpCall) -> Self {
         let host = || {
             let url = page_url::filled(&page.url, &Map::new());
             url.map_or_else(|_| page.url.clone(), |url| url.authority().to_owned())

@@ -56,6 +56,9 @@ impl JobState {
     pub(super) fn record_step(&mut self, task_id: TaskId, step: &StepRecord) -> usize {
         let position = self.spend(task_id, step.cost);
         self.billing = self.billing.plus(step.billing());
+        if let StepKind::Tool { call_id, ok, .. } = step.kind {
+            self.calls.record_step(call_id, ok);
+        }
         for warning in step.details.iter().flat_map(|details| &details.warnings) {
             self.tasks[position].is_truncated |= matches!(warning, ModelWarning::PromptTruncated { .. });
             self.warn(warning.clone());

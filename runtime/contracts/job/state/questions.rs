@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{TaskState, Tasks};
 use crate::id::TaskId;
-use crate::job::event::JobEvent;
+use crate::job::event::{JobEvent, Wording};
 use crate::ports::clock::Timestamp;
 
 /// The questions of a job, the last one of each task.
@@ -20,6 +20,9 @@ pub struct Question {
     pub until: Option<Timestamp>,
     /// The answer, once there is one.
     pub answer: Option<String>,
+    /// The rendered question and its subject, unless the plan node says it all.
+    #[serde(default)]
+    pub wording: Option<Box<Wording>>,
 }
 
 impl Questions {
@@ -41,9 +44,20 @@ impl Questions {
     /// Takes in a question or its answer. Answers with the task.
     pub(super) fn apply(&mut self, event: &JobEvent) -> Option<TaskId> {
         match event {
-            JobEvent::QuestionAsked { task_id, until } => {
-                let (until, answer) = (*until, None);
-                self.0.insert(*task_id, Question { until, answer });
+            JobEvent::QuestionAsked {
+                task_id,
+                until,
+                wording,
+            } => {
+                let (until, answer, wording) = (*until, None, wording.clone());
+                self.0.insert(
+                    *task_id,
+                    Question {
+                        until,
+                        answer,
+                        wording,
+                    },
+                );
                 Some(*task_id)
             }
             JobEvent::QuestionAnswered { task_id, text, .. } => {

@@ -24,6 +24,9 @@ fn equal_values_have_equal_texts() {
 #[test]
 fn a_tool_is_pinned_by_all_that_it_is() {
     let tool = OwnTool {
+        key: None,
+        probe: None,
+        undo: None,
         description: "Adds numbers.".to_owned(),
         version: String::new(),
         effect: EffectClass::Pure,

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::document::Encoding;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::tool::{HttpRead, ToolOutput};
+use anthill_contracts::ports::tool::{HttpCall, ToolOutput};
 use anthill_contracts::secret::Vault;
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use anthill_text::redact::Redactor;
@@ -59,7 +59,7 @@ impl Pages {
     /// What a page says for these arguments, without the secrets that were sent.
     pub(super) async fn read(
         &self,
-        page: &HttpRead,
+        page: &HttpCall,
         asked: (&Value, Option<TraceParent>),
         vault: &Arc<dyn Vault>,
     ) -> Result<String, ToolOutput> {
@@ -82,7 +82,7 @@ impl Pages {
 
     async fn follow(
         &self,
-        page: &HttpRead,
+        page: &HttpCall,
         (args, span): (&Value, Option<TraceParent>),
         (secrets, redactor): (&Secrets, &Redactor),
     ) -> Result<String, ToolOutput> {
@@ -130,7 +130,7 @@ impl Pages {
 }
 
 /// The values that a page's headers take from elsewhere.
-async fn secrets(page: &HttpRead, vault: &Arc<dyn Vault>) -> Result<Secrets, ToolOutput> {
+async fn secrets(page: &HttpCall, vault: &Arc<dyn Vault>) -> Result<Secrets, ToolOutput> {
     if page.headers.is_empty() {
         return Ok(Secrets::new());
     }

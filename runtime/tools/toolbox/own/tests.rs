@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{Process, ProgramFiles};
-use anthill_contracts::ports::tool::{EffectClass, HttpRead};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall};
 use anthill_contracts::secret::SecretRef;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -170,7 +170,7 @@ async fn the_end_of_a_program_is_told_as_what_it_is() {
 /// A missing secret or program pauses the job instead of failing it.
 #[tokio::test]
 async fn what_a_person_has_to_mend_is_no_failure_of_the_agent() {
-    let page = HttpRead {
+    let page = HttpCall {
         url: "http://127.0.0.1:9/".to_owned(),
         hosts: vec!["127.0.0.1:9".to_owned()],
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),

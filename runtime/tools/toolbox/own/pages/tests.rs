@@ -87,7 +87,7 @@ async fn read(url: &str, hosts: &[String]) -> Result<String, ToolOutput> {
 }
 
 async fn read_with(pages: &Pages, url: &str, hosts: &[String]) -> Result<String, ToolOutput> {
-    let page = HttpRead {
+    let page = HttpCall {
         url: url.to_owned(),
         hosts: hosts.to_vec(),
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),

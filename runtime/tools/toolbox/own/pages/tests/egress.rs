@@ -469,7 +469,7 @@ async fn no_header_says_who_is_asked() {
         "Content-Length",
         "Proxy-Authorization",
     ] {
-        let page = HttpRead {
+        let page = HttpCall {
             url: format!("http://{host}/"),
             hosts: vec![host.clone()],
             headers: BTreeMap::from([(name.to_owned(), "env:TOKEN".parse().expect("a place"))]),

@@ -1,0 +1,246 @@
+//! The effect ledger's vocabulary: what policy decided about a tool call, who approved it, and what came of it.
+//!
+//! The ledger holds every write, and every other call that a rule applied to. Arguments, reasons and results are blobs, so that a
+//! call that waits for a person takes little memory.
+
+use std::fmt;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::digest::{Blob, Digest};
+use crate::id::{ApprovalId, ToolCallId};
+use crate::job::task::ReasonCode;
+use crate::ports::clock::Timestamp;
+use crate::ports::store::JobStatus;
+use crate::ports::tool::{EffectClass, canonical_json};
+
+/// Maximum size of a write's arguments, in bytes of JSON.
+pub const ARGUMENTS_BYTES_MAX: usize = 1024 * 1024;
+
+/// Maximum length of a reason or a note on a call, in characters.
+pub const NOTE_CHARS_MAX: usize = 2000;
+
+/// Returns the blob that stores a call's arguments. Equal arguments have equal digests.
+pub fn arguments_blob(arguments: &Value) -> Blob {
+    Blob::new(canonical_json(arguments).into_bytes())
+}
+
+/// A policy decision, ordered from the most to the least permissive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Decision {
+    /// The call runs.
+    Allow,
+    /// The call waits for approval.
+    Ask,
+    /// The call does not run.
+    Deny,
+}
+
+impl Decision {
+    /// The word used in tables and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Ask => "ask",
+            Self::Deny => "deny",
+        }
+    }
+}
+
+/// The state of a call in the effect ledger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CallState {
+    /// Waiting for approval.
+    Waiting,
+    /// Allowed or approved, and without effect so far.
+    Allowed,
+    /// Denied by policy or by an approver.
+    Denied,
+    /// Not approved in time.
+    Expired,
+    /// Never sent, because its task ended or restarted first.
+    Withdrawn,
+    /// Recorded and possibly sent; its outcome is not known yet.
+    Prepared,
+    /// It took effect.
+    Done,
+    /// It had no effect.
+    Failed,
+    /// It may or may not have taken effect; a person must resolve it.
+    InDoubt,
+    /// Recorded in draft mode, and never sent.
+    Drafted,
+    /// Not sent, because an equal earlier call supplied the outcome.
+    Replayed,
+    /// It took effect and was undone.
+    Compensated,
+}
+
+impl CallState {
+    /// Every state.
+    pub const ALL: [Self; 12] = [
+        Self::Waiting,
+        Self::Allowed,
+        Self::Denied,
+        Self::Expired,
+        Self::Withdrawn,
+        Self::Prepared,
+        Self::Done,
+        Self::Failed,
+        Self::InDoubt,
+        Self::Drafted,
+        Self::Replayed,
+        Self::Compensated,
+    ];
+
+    /// The word used in tables and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Allowed => "allowed",
+            Self::Denied => "denied",
+            Self::Expired => "expired",
+            Self::Withdrawn => "withdrawn",
+            Self::Prepared => "prepared",
+            Self::Done => "done",
+            Self::Failed => "failed",
+            Self::InDoubt => "in_doubt",
+            Self::Drafted => "drafted",
+            Self::Replayed => "replayed",
+            Self::Compensated => "compensated",
+        }
+    }
+
+    /// Whether the call's task cannot continue until a person acts.
+    pub const fn needs_person(self) -> bool {
+        matches!(self, Self::Waiting | Self::InDoubt)
+    }
+}
+
+impl fmt::Display for CallState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// A policy decision on one call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CallDecision {
+    /// The call, which is also its idempotency key.
+    pub call_id: ToolCallId,
+    /// Sequence number of its step within the task.
+    pub seq: u32,
+    /// The tool's name.
+    pub tool: String,
+    /// The tool's effect class.
+    pub effect: EffectClass,
+    /// Digest of the arguments that the decision applies to, as canonical JSON.
+    pub arguments: Digest,
+    /// Digest of the agent's reason for the call, if it gave one.
+    pub reason: Option<Digest>,
+    /// The decision.
+    pub decision: Decision,
+    /// The deciding rule; null if a default applied.
+    pub rule: Option<String>,
+    /// The rule's message, or why the call is denied.
+    pub message: String,
+    /// The approval that is required, if the decision is `ask` and the job is no draft.
+    pub approval: Option<ApprovalTerms>,
+    /// The call that this one compensates, if any.
+    pub undoes: Option<ToolCallId>,
+}
+
+/// The terms of an approval.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ApprovalTerms {
+    /// Hash of the tool's version and the deciding rule.
+    pub binding: Digest,
+    /// Number of different approvers required.
+    pub quorum: u32,
+    /// The callers who may answer; if empty, every approver of the tenant may.
+    pub approvers: Vec<String>,
+    /// Time after which the call can be neither approved nor sent for the first time.
+    pub expires_at: Timestamp,
+}
+
+/// A request for approval, and the answers so far.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Approval {
+    /// Hash of the call, the tool's version, the exact arguments and the deciding rule. An edit changes it.
+    pub approval_id: ApprovalId,
+    /// Its terms.
+    pub terms: ApprovalTerms,
+    /// The callers who approved these arguments.
+    pub approved_by: Vec<String>,
+}
+
+/// An approver's answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// Approves the call as shown.
+    Approve,
+    /// Replaces the arguments and approves the result. Earlier approvals no longer count.
+    Edit(Arc<Value>),
+    /// Denies the call, with a reason that the agent reads.
+    Deny(String),
+}
+
+/// A person's finding on an effect in doubt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Finding {
+    /// It took effect.
+    Done,
+    /// It had no effect; the agent is told that the call failed.
+    Failed,
+    /// It had no effect; the call is sent again.
+    Retry,
+}
+
+/// The resolution of an effect in doubt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Resolution {
+    /// What happened.
+    pub finding: Finding,
+    /// For `done`: the tool's result, as the agent will read it.
+    #[serde(default)]
+    pub result: Option<String>,
+    /// How this was established; at most 2 000 characters.
+    #[serde(default)]
+    pub because: String,
+}
+
+/// The end that a job records once its effects are compensated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeferredEnd {
+    /// The final status.
+    pub status: JobStatus,
+    /// Reason code, if the job did not succeed.
+    pub reason: Option<ReasonCode>,
+    /// Human-readable detail.
+    pub detail: String,
+    /// Digest of the result.
+    pub output: Option<Digest>,
+}
+
+/// Numbers of a job's ledger entries in the states that people look for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct CallCounts {
+    /// Calls waiting for approval.
+    pub waiting: u64,
+    /// Writes in doubt.
+    pub in_doubt: u64,
+    /// Writes that took effect and were not undone. Compensating calls are not counted.
+    pub done: u64,
+    /// Writes recorded in draft mode.
+    pub drafted: u64,
+    /// Writes that were undone.
+    pub compensated: u64,
+}

@@ -1,0 +1,393 @@
+//! The effect ledger of a job: the fold of its events on calls.
+//!
+//! Invariant: no call is left open by a task that ends or restarts. One that may have been sent is then in doubt, and one that
+//! was not is withdrawn. The fold derives both, so no way of ending a task can forget them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::digest::Digest;
+use crate::id::{ApprovalId, TaskId, ToolCallId};
+use crate::job::call::{
+    Approval, ApprovalTerms, CallCounts, CallDecision, CallState, Decision, DeferredEnd, Verdict,
+    arguments_blob,
+};
+use crate::job::event::JobEvent;
+use crate::ports::clock::Timestamp;
+use crate::ports::tool::EffectClass;
+
+/// One call in the ledger.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LedgerEntry {
+    /// The call.
+    pub call_id: ToolCallId,
+    /// Its task.
+    pub task_id: TaskId,
+    /// Sequence number of its step.
+    pub seq: u32,
+    /// The tool's name.
+    pub tool: String,
+    /// The tool's effect class.
+    pub effect: EffectClass,
+    /// The arguments that the agent asked for.
+    pub requested: Digest,
+    /// The arguments that are sent: the same, unless an approver edited them.
+    pub arguments: Digest,
+    /// The edited arguments.
+    pub edit: Option<Arc<Value>>,
+    /// The agent's reason.
+    pub reason: Option<Digest>,
+    /// The latest decision.
+    pub decision: Decision,
+    /// The deciding rule.
+    pub rule: Option<String>,
+    /// The latest request for approval.
+    pub approval: Option<Box<Approval>>,
+    /// Its state.
+    pub state: CallState,
+    /// Explanation of the state.
+    pub detail: String,
+    /// The caller who denied or resolved it.
+    pub settled_by: Option<String>,
+    /// Number of times it was prepared.
+    pub sends: u32,
+    /// When it was first prepared since it was last known to have had no effect.
+    pub sent_at: Option<Timestamp>,
+    /// The tool's result, as text.
+    pub result: Option<Digest>,
+    /// The earlier call that supplied its outcome.
+    pub replays: Option<ToolCallId>,
+    /// The call that it compensates.
+    pub undoes: Option<ToolCallId>,
+    /// Whether a person has asked to redo work of the job since it took effect.
+    pub is_acknowledged: bool,
+}
+
+impl LedgerEntry {
+    /// Whether it is a write that took effect and was not undone.
+    pub const fn is_in_effect(&self) -> bool {
+        matches!(self.state, CallState::Done) && self.effect.writes()
+    }
+
+    /// Whether it rules out automatic retries.
+    pub const fn forbids_retry(&self) -> bool {
+        self.is_in_effect() && matches!(self.effect, EffectClass::Irreversible) && !self.is_acknowledged
+    }
+
+    /// Whether enough approvers have approved its arguments under this binding of tool and rule.
+    pub fn is_approved(&self, binding: Digest) -> bool {
+        self.approval.as_ref().is_some_and(|approval| {
+            approval.terms.binding == binding && approval.approved_by.len() >= approval.terms.quorum as usize
+        })
+    }
+
+    /// Replaces the request for approval. Each id also covers the one before, so none comes back.
+    fn request(&mut self, terms: ApprovalTerms) {
+        let earlier = self.approval.as_ref().map(|approval| approval.approval_id);
+        let approval_id = ApprovalId::derive(self.call_id, earlier, terms.binding, self.arguments);
+        self.approval = Some(Box::new(Approval {
+            approval_id,
+            terms,
+            approved_by: Vec::new(),
+        }));
+    }
+
+    fn decide(&mut self, decided: &CallDecision) {
+        (self.decision, self.arguments) = (decided.decision, decided.arguments);
+        self.rule.clone_from(&decided.rule);
+        self.detail.clone_from(&decided.message);
+        self.state = match (decided.decision, &decided.approval) {
+            (Decision::Deny, _) => CallState::Denied,
+            (_, Some(terms)) => {
+                self.request(terms.clone());
+                CallState::Waiting
+            }
+            // A decision on a resend does not make the first send any less possible.
+            (_, None) if self.state == CallState::Prepared => CallState::Prepared,
+            (_, None) => CallState::Allowed,
+        };
+    }
+
+    fn answer(&mut self, by: &str, verdict: &Verdict) {
+        match (verdict, &self.approval) {
+            (Verdict::Deny(because), _) => {
+                (self.state, self.settled_by) = (CallState::Denied, Some(by.to_owned()));
+                return self.detail.clone_from(because);
+            }
+            (Verdict::Edit(arguments), Some(approval)) => {
+                let terms = approval.terms.clone();
+                self.arguments = arguments_blob(arguments).digest();
+                self.edit = Some(Arc::clone(arguments));
+                self.request(terms);
+            }
+            _ => {}
+        }
+        if let Some(approval) = &mut self.approval {
+            approval.approved_by.push(by.to_owned());
+            if approval.approved_by.len() >= approval.terms.quorum as usize {
+                self.state = CallState::Allowed;
+            }
+        }
+    }
+
+    fn expiry(&self) -> Option<Timestamp> {
+        let approval = self
+            .approval
+            .as_ref()
+            .filter(|_| self.state == CallState::Waiting);
+        approval.map(|approval| approval.terms.expires_at)
+    }
+
+    /// Returns the count that includes it.
+    fn count<'a>(&self, counts: &'a mut CallCounts) -> Option<&'a mut u64> {
+        match self.state {
+            CallState::Waiting => Some(&mut counts.waiting),
+            CallState::InDoubt => Some(&mut counts.in_doubt),
+            CallState::Done if self.effect.writes() && self.undoes.is_none() => Some(&mut counts.done),
+            CallState::Drafted => Some(&mut counts.drafted),
+            CallState::Compensated => Some(&mut counts.compensated),
+            _ => None,
+        }
+    }
+}
+
+/// A compensation in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compensation {
+    /// The end to record afterwards.
+    pub then: DeferredEnd,
+    /// Number of tasks that the job had before it.
+    pub tasks_before: usize,
+}
+
+/// The calls of a job, in the order in which they were first decided.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct EffectLedger {
+    entries: Vec<LedgerEntry>,
+    positions: BTreeMap<ToolCallId, usize>,
+    by_task: BTreeSet<(TaskId, usize)>,
+    /// Calls that wait for approval, by their expiry.
+    expiries: BTreeSet<(Timestamp, usize)>,
+    /// Writes in the order in which they took effect.
+    done: Vec<usize>,
+    counts: CallCounts,
+    /// Entries that the last event changed.
+    #[serde(skip)]
+    changed: Vec<usize>,
+}
+
+impl EffectLedger {
+    /// Returns all entries.
+    pub fn entries(&self) -> &[LedgerEntry] {
+        &self.entries
+    }
+
+    /// Returns the entry of a call.
+    pub fn get(&self, call_id: ToolCallId) -> Option<&LedgerEntry> {
+        self.entries.get(*self.positions.get(&call_id)?)
+    }
+
+    /// Returns the entries of a task, oldest first.
+    pub fn of_task(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> + Clone {
+        self.positions_of(task_id).map(|position| &self.entries[position])
+    }
+
+    /// Whether a task cannot continue until a person acts.
+    pub fn blocks(&self, task_id: TaskId) -> bool {
+        self.of_task(task_id).any(|entry| entry.state.needs_person())
+    }
+
+    /// Returns the calls that wait for approval, the first to expire first.
+    pub fn waiting(&self) -> impl Iterator<Item = (Timestamp, &LedgerEntry)> {
+        self.expiries
+            .iter()
+            .map(|(at, position)| (*at, &self.entries[*position]))
+    }
+
+    /// Returns the writes that are in effect, in the order in which they took effect.
+    pub fn in_effect(&self) -> impl DoubleEndedIterator<Item = &LedgerEntry> {
+        let done = self.done.iter().map(|position| &self.entries[*position]);
+        done.filter(|entry| entry.is_in_effect())
+    }
+
+    /// Returns the numbers of entries by state.
+    pub const fn counts(&self) -> CallCounts {
+        self.counts
+    }
+
+    /// Returns the positions of the entries that the last event changed.
+    pub fn changed(&self) -> &[usize] {
+        &self.changed
+    }
+
+    pub(super) fn begin_event(&mut self) {
+        self.changed.clear();
+    }
+
+    /// Applies an event on a call.
+    pub(super) fn apply(&mut self, event: &JobEvent) {
+        match event {
+            JobEvent::CallDecided { task_id, call } => {
+                if !self.positions.contains_key(&call.call_id) {
+                    self.add(new_entry(*task_id, call));
+                }
+                self.change(call.call_id, |entry| entry.decide(call));
+            }
+            JobEvent::ApprovalAnswered {
+                call_id, by, verdict, ..
+            } => self.change(*call_id, |entry| entry.answer(by, verdict)),
+            JobEvent::EffectPrepared { call_id, at, .. } => self.change(*call_id, |entry| {
+                (entry.state, entry.sends) = (CallState::Prepared, entry.sends + 1);
+                entry.sent_at.get_or_insert(*at);
+            }),
+            JobEvent::CallSettled {
+                call_id,
+                state,
+                result,
+                detail,
+                by,
+                ..
+            } => self.settle(*call_id, *state, |entry| {
+                entry.result = *result;
+                entry.detail.clone_from(detail);
+                entry.settled_by.clone_from(by);
+            }),
+            JobEvent::EffectReplayed {
+                task_id,
+                call_id,
+                seq,
+                of,
+            } => self.replay(*task_id, *call_id, *seq, *of),
+            _ => {}
+        }
+    }
+
+    /// Settles a call that is no write with the outcome of its step.
+    pub(super) fn record_step(&mut self, call_id: ToolCallId, is_ok: bool) {
+        let entry = self.get(call_id);
+        if entry.is_some_and(|entry| entry.state == CallState::Allowed && !entry.effect.writes()) {
+            let state = if is_ok { CallState::Done } else { CallState::Failed };
+            self.change(call_id, |entry| entry.state = state);
+        }
+    }
+
+    /// Closes the open calls of a task that ends or restarts.
+    pub(super) fn close_task(&mut self, task_id: TaskId) {
+        let open = self.of_task(task_id).filter_map(|entry| match entry.state {
+            CallState::Waiting | CallState::Allowed => Some((entry.call_id, CallState::Withdrawn)),
+            CallState::Prepared => Some((entry.call_id, CallState::InDoubt)),
+            _ => None,
+        });
+        for (call_id, state) in open.collect::<Vec<_>>() {
+            self.change(call_id, |entry| {
+                entry.state = state;
+                "its task ended or restarted before the call was settled".clone_into(&mut entry.detail);
+            });
+        }
+    }
+
+    /// Notes that a person has asked to redo work, knowing what has taken effect.
+    pub(super) fn acknowledge(&mut self) {
+        for entry in &mut self.entries {
+            entry.is_acknowledged = entry.sends > 0;
+        }
+    }
+
+    fn settle(&mut self, call_id: ToolCallId, state: CallState, note: impl FnOnce(&mut LedgerEntry)) {
+        self.change(call_id, |entry| {
+            note(entry);
+            entry.state = state;
+            if state == CallState::Allowed {
+                entry.sent_at = None;
+            }
+        });
+        let done = self.positions.get(&call_id).filter(|_| state == CallState::Done);
+        if let Some(position) = done.copied() {
+            self.done.push(position);
+            if let Some(undone) = self.entries[position].undoes {
+                self.change(undone, |entry| entry.state = CallState::Compensated);
+            }
+        }
+    }
+
+    fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {
+        let Some(original) = self.get(of) else { return };
+        let replayed = LedgerEntry {
+            call_id,
+            task_id,
+            seq,
+            state: CallState::Replayed,
+            approval: None,
+            sends: 0,
+            sent_at: None,
+            replays: Some(of),
+            ..original.clone()
+        };
+        if !self.positions.contains_key(&call_id) {
+            self.add(replayed.clone());
+        }
+        self.change(call_id, |entry| *entry = replayed);
+    }
+
+    fn positions_of(&self, task_id: TaskId) -> impl Iterator<Item = usize> + Clone {
+        let own = self.by_task.range((task_id, 0)..=(task_id, usize::MAX));
+        own.map(|(_, position)| *position)
+    }
+
+    /// Adds an entry in a state that no count includes.
+    fn add(&mut self, entry: LedgerEntry) {
+        let position = self.entries.len();
+        self.positions.insert(entry.call_id, position);
+        self.by_task.insert((entry.task_id, position));
+        self.entries.push(entry);
+    }
+
+    /// Changes an entry, and the indexes with it.
+    fn change(&mut self, call_id: ToolCallId, change: impl FnOnce(&mut LedgerEntry)) {
+        let Some(&position) = self.positions.get(&call_id) else {
+            return;
+        };
+        let entry = &mut self.entries[position];
+        if let Some(at) = entry.expiry() {
+            self.expiries.remove(&(at, position));
+        }
+        if let Some(count) = entry.count(&mut self.counts) {
+            *count -= 1;
+        }
+        change(entry);
+        self.expiries.extend(entry.expiry().map(|at| (at, position)));
+        if let Some(count) = entry.count(&mut self.counts) {
+            *count += 1;
+        }
+        self.changed.push(position);
+    }
+}
+
+fn new_entry(task_id: TaskId, call: &CallDecision) -> LedgerEntry {
+    LedgerEntry {
+        call_id: call.call_id,
+        task_id,
+        seq: call.seq,
+        tool: call.tool.clone(),
+        effect: call.effect,
+        requested: call.arguments,
+        arguments: call.arguments,
+        edit: None,
+        reason: call.reason,
+        decision: call.decision,
+        rule: None,
+        approval: None,
+        state: CallState::Allowed,
+        detail: String::new(),
+        settled_by: None,
+        sends: 0,
+        sent_at: None,
+        result: None,
+        replays: None,
+        undoes: call.undoes,
+        is_acknowledged: false,
+    }
+}

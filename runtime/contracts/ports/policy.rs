@@ -1,0 +1,144 @@
+//! Policy as a port: rules outside the model that allow, deny or ask about each tool call.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::digest::Digest;
+use crate::id::TenantId;
+use crate::job::budget::{Amount, Millis};
+use crate::job::bundle::Bundle;
+use crate::job::call::Decision;
+use crate::ports::tool::EffectClass;
+
+/// The facts that rules can test.
+#[derive(Debug, Clone, Copy)]
+pub struct CallFacts<'a> {
+    /// The job's tenant.
+    pub tenant: &'a TenantId,
+    /// The name of the job's bundle.
+    pub bundle: &'a str,
+    /// The calling role; `tool:NAME` for a `tool` node or a compensation.
+    pub role: &'a str,
+    /// The tool's name.
+    pub tool: &'a str,
+    /// The tool's effect class.
+    pub effect: EffectClass,
+    /// The arguments, which fit the contract of a tool that writes.
+    pub args: &'a Value,
+    /// The job's cost so far.
+    pub spent: Amount,
+    /// Number of the job's other writes that took effect, may have, or were drafted.
+    pub writes: u64,
+    /// Whether the task has read text that neither the submitter nor the bundle's author wrote.
+    pub is_untrusted: bool,
+    /// Whether the job is a draft.
+    pub is_draft: bool,
+    /// Whether the call compensates another one.
+    pub is_undo: bool,
+}
+
+/// A decision with its grounds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PolicyRuling {
+    /// The decision.
+    pub decision: Decision,
+    /// Names of the deciding rules, separated by commas; `None` if a default applied.
+    pub rule: Option<String>,
+    /// Hash of the deciding rules. A change to any of them voids approvals given under it.
+    pub digest: Digest,
+    /// Explanation for the agent or the approver; may be empty.
+    pub message: String,
+    /// For `ask`: number of different approvers required.
+    pub quorum: u32,
+    /// For `ask`: the callers who may answer; if empty, every approver of the tenant may.
+    pub approvers: Vec<String>,
+    /// For `ask`: time until the request expires.
+    pub expires: Millis,
+}
+
+impl PolicyRuling {
+    /// Default time until a request for approval expires: seven days.
+    pub const EXPIRES: Millis = Millis(7 * 24 * 60 * 60 * 1000);
+
+    /// Returns a decision that no rule made.
+    pub fn without_rule(decision: Decision, message: impl Into<String>) -> Self {
+        Self {
+            decision,
+            rule: None,
+            digest: Digest::of(&[]),
+            message: message.into(),
+            quorum: 1,
+            approvers: Vec::new(),
+            expires: Self::EXPIRES,
+        }
+    }
+
+    /// Returns the default for an effect class: irreversible calls ask, and all others are allowed.
+    pub fn default_for(effect: EffectClass) -> Self {
+        match effect {
+            EffectClass::Irreversible => Self::without_rule(Decision::Ask, "the call cannot be undone"),
+            _ => Self::without_rule(Decision::Allow, ""),
+        }
+    }
+}
+
+/// The rules that apply to the jobs of one bundle: the operator's current ones, tightened by the bundle's.
+pub trait Rules: fmt::Debug + Send + Sync {
+    /// Decides a call, without I/O. A rule that fails to evaluate denies.
+    fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling;
+
+    /// Whether any rule could apply to a call of this tool. If not, a call that only reads is not submitted for a decision.
+    fn may_apply(&self, tool: &str) -> bool;
+
+    /// Whether the operator has put a tenant, or the whole process, in draft mode.
+    fn is_draft(&self, tenant: &TenantId) -> bool;
+
+    /// Whether the operator lets a role or tool of the bundle use an open network in draft mode.
+    fn is_safe_in_draft(&self, name: &str) -> bool;
+}
+
+/// The operator's policy, which may change at any time.
+pub trait Policy: Send + Sync {
+    /// Returns the rules for a bundle, or the reason why the bundle's own are invalid.
+    fn rules(&self, bundle: &Bundle) -> Result<Arc<dyn Rules>, String>;
+
+    /// Whether the submitter of a job may approve its calls.
+    fn allows_self_approval(&self) -> bool;
+}
+
+/// A policy without rules. It rejects bundles that bring their own, because it cannot evaluate them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NoRules;
+
+impl Rules for NoRules {
+    fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling {
+        PolicyRuling::default_for(facts.effect)
+    }
+
+    fn may_apply(&self, _: &str) -> bool {
+        false
+    }
+
+    fn is_draft(&self, _: &TenantId) -> bool {
+        false
+    }
+
+    fn is_safe_in_draft(&self, _: &str) -> bool {
+        false
+    }
+}
+
+impl Policy for NoRules {
+    fn rules(&self, bundle: &Bundle) -> Result<Arc<dyn Rules>, String> {
+        match bundle.policy {
+            Some(_) => Err("this node cannot evaluate rules".to_owned()),
+            None => Ok(Arc::new(Self)),
+        }
+    }
+
+    fn allows_self_approval(&self) -> bool {
+        false
+    }
+}
