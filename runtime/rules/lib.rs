@@ -1,0 +1,1 @@
+//! Policy files: CEL rules that allow, deny or ask about tool calls.
