@@ -15,13 +15,17 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::state::{JobState, PLANNING, TaskState};
+use anthill_contracts::job::state::{JobState, PLANNING, TaskState, UNDOING};
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
     ArtifactRow, Costs, JobRow, JobStatus, Memo, QuestionRow, StepRow, TaskRow,
 };
+
+use calls::CallFacts;
+
+mod calls;
 
 /// A job's rows that may still change.
 #[derive(Debug, Clone)]
@@ -40,6 +44,8 @@ pub struct JobFold {
     /// What is set aside for the models of steps under way, and in which hour they were asked, where they were.
     held: BTreeMap<StepId, (Amount, Option<Timestamp>)>,
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
+    /// One element for each ledger entry.
+    calls: Vec<CallFacts>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -60,6 +66,8 @@ struct VersionEntry {
 pub struct Delta {
     /// Positions of tasks that are new or changed.
     pub tasks: BTreeSet<usize>,
+    /// Positions of ledger entries that are new or changed.
+    pub calls: BTreeSet<usize>,
     /// New steps with their positions.
     pub steps: Vec<(u64, StepRow)>,
     /// New versions with their positions, without reviews.
@@ -113,6 +121,7 @@ impl JobFold {
             costs: BTreeMap::new(),
             held: BTreeMap::new(),
             versions: HashMap::new(),
+            calls: Vec::new(),
         }
     }
 
@@ -176,6 +185,8 @@ impl JobFold {
             provider: state.provider.clone(),
             billing: state.billing,
             warnings: state.warnings.iter().map(ToString::to_string).collect(),
+            draft: spec.draft,
+            effects: state.calls.counts(),
         })
     }
 
@@ -204,10 +215,7 @@ impl JobFold {
             model: self.model_of(task).cloned(),
             score: task.score,
             estimated: task.estimated,
-            role: self
-                .state
-                .node_of(task_id)
-                .and_then(|(_, node)| node.role.clone()),
+            role: self.role_of(task_id),
             tiers: task.tiers(),
             question: self.question(task_id).map(Box::new),
             level: task.level,
@@ -225,8 +233,13 @@ impl JobFold {
     fn question(&self, task_id: TaskId) -> Option<QuestionRow> {
         let asked = self.state.questions.get(task_id)?;
         let (_, node) = self.state.node_of(task_id)?;
+        let (text, about) = match asked.wording.as_deref() {
+            Some(wording) => (wording.text.clone(), wording.about.clone()),
+            None => (node.instructions.clone().unwrap_or_default(), BTreeMap::new()),
+        };
         Some(QuestionRow {
-            text: node.instructions.clone().unwrap_or_default(),
+            text,
+            about,
             choices: node.choices.clone(),
             until: asked.until,
             answer: asked.answer.clone(),
@@ -254,17 +267,18 @@ impl JobFold {
                     self.times[*position].attempt = Some(frame.at);
                 }
             }
+            self.note_calls(frame.at, delta);
             self.list(event, (frame.at, changed.first().copied()), delta);
             delta.tasks.extend(changed);
         }
     }
 
-    /// The node under which a task is listed; one that no plan announced is listed under what is known of it.
+    /// Returns the node under which a task is listed. Only planning and compensation have tasks without a plan node.
     fn node_name(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.id.clone(),
             None if task_id == TaskId::planning(self.state.job_id) => PLANNING.to_owned(),
-            None => task_id.to_string(),
+            None => UNDOING.to_owned(),
         }
     }
 

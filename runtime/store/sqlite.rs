@@ -17,6 +17,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{
     Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, Freed, JobFilter, JobRow,
@@ -59,7 +60,7 @@ mod tail;
 mod views;
 mod writer;
 
-pub use control::ControlDb;
+pub use control::{ControlDb, verify_trail};
 pub use growth::{Grown, NewFrame};
 pub use knowledge::KnowledgeDb;
 pub use options::StoreOptions;
@@ -543,6 +544,20 @@ impl ReadModels for SqliteStore {
             self.readers
                 .run(move |reader| reader.artifacts((job_id, &positions), tables))
                 .await
+        })
+    }
+
+    fn calls(&self, filter: CallFilter) -> BoxFuture<'_, Result<Vec<CallRow>, StoreError>> {
+        Box::pin(async move {
+            let tables = self.tables(filter.job_id.map_or(Wanted::All, Wanted::Job)).await;
+            self.readers.run(move |reader| reader.calls(filter, tables)).await
+        })
+    }
+
+    fn open_calls(&self) -> BoxFuture<'_, Result<BTreeMap<TenantId, OpenCalls>, StoreError>> {
+        Box::pin(async move {
+            let tables = self.tables(Wanted::All).await;
+            self.readers.run(move |reader| reader.open_calls(tables)).await
         })
     }
 

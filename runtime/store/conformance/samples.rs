@@ -71,6 +71,7 @@ pub fn spec(tenant: &str) -> JobSpec {
         params: serde_json::Map::new(),
         submitter: None,
         trace: None,
+        draft: false,
     }
 }
 
@@ -495,6 +496,7 @@ fn question_events(task_id: TaskId) -> Vec<JobEvent> {
         JobEvent::QuestionAsked {
             task_id,
             until: Some(Timestamp(1_700_000_001_000)),
+            wording: None,
         },
         JobEvent::QuestionAnswered {
             task_id,

@@ -16,7 +16,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{StoreError, TrailReport};
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
@@ -25,6 +25,8 @@ use crate::sqlite::failure::{Health, io_failure, read_failure, stopped, write_fa
 use crate::sqlite::{creation, formats, schema};
 
 mod trail;
+
+pub use trail::verify_trail;
 
 /// Version of the tables.
 const FORMAT: u32 = formats::CONTROL.known;
@@ -186,6 +188,17 @@ impl ControlStore for ControlDb {
             None => open.write(0, Some(&entry), |_| Ok(1)),
         }))
     }
+
+    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
+        Box::pin(async move {
+            // Restores a deleted file. The walk then uses its own connection, so that it delays no key lookup.
+            self.run(|_| Ok(())).await?;
+            let dir = self.dir.clone();
+            let verified = tokio::task::spawn_blocking(move || verify_trail(&dir)).await;
+            let report = verified.unwrap_or_else(|error| Err(stopped(error.to_string())))?;
+            Ok(report.unwrap_or_default())
+        })
+    }
 }
 
 impl Open {
@@ -318,7 +331,7 @@ impl Open {
 fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     let tx = conn.transaction_with_behavior(TransactionBehavior::Immediate)?;
     tx.execute_batch(TABLE)?;
-    tx.execute_batch(trail::TABLE)?;
+    trail::set_up(&tx)?;
     tx.pragma_update(None, "user_version", FORMAT)?;
     tx.commit()
 }

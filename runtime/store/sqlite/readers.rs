@@ -31,6 +31,8 @@ use crate::sqlite::views::{HourlyCosts, Part};
 use crate::sqlite::writer::snapshot_hash;
 use crate::sqlite::{frames, schema, views};
 
+mod calls;
+
 /// Rows of a job list where the filter names no number.
 const JOBS_DEFAULT: usize = 100;
 

@@ -97,6 +97,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 3.
 ",
+    "
+    -- Frames may have event format 4.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -24,6 +24,8 @@ use crate::fold::{Delta, JobFold, MemoEntry, ReviewEntry, join_reviews};
 use crate::sqlite::formats;
 use crate::sqlite::schema::user_version;
 
+pub(crate) mod calls;
+
 /// What a tenant was charged in the hour that began then.
 pub(crate) type HourlyCosts = (Timestamp, TenantId, Costs);
 
@@ -33,7 +35,7 @@ pub(crate) const VIEWS_FORMAT: u32 = formats::VIEWS.known;
 /// What comes behind the id of every job: these have 16 bytes.
 const BEHIND_ALL: &[u8] = &[u8::MAX; 17];
 
-const TABLES: [&str; 9] = [
+const TABLES: [&str; 10] = [
     "cursors",
     "jobs",
     "plans",
@@ -43,6 +45,7 @@ const TABLES: [&str; 9] = [
     "reviews",
     "memos",
     "spending",
+    "calls",
 ];
 
 const SCHEMA: &str = "
@@ -82,6 +85,15 @@ const SCHEMA: &str = "
         job_id BLOB, hour INTEGER, tenant TEXT NOT NULL, costs TEXT NOT NULL, PRIMARY KEY (job_id, hour)
     ) STRICT, WITHOUT ROWID;
     CREATE INDEX spending_by_hour ON spending (hour);
+    -- The entries of effect ledgers. Their ids are text, so that a prefix selects a range of an index.
+    CREATE TABLE calls (
+        job_id BLOB, position INTEGER, tenant TEXT NOT NULL, state TEXT NOT NULL, updated_at INTEGER NOT NULL,
+        call_id TEXT NOT NULL, approval_id TEXT, row TEXT NOT NULL, PRIMARY KEY (job_id, position)
+    ) STRICT, WITHOUT ROWID;
+    -- Covers the count of open calls, which metrics repeat every few seconds.
+    CREATE INDEX calls_by_state ON calls (state, job_id, position, tenant, updated_at);
+    CREATE INDEX calls_by_id ON calls (call_id);
+    CREATE INDEX calls_by_approval ON calls (approval_id) WHERE approval_id IS NOT NULL;
 ";
 
 /// How far a job's journal has been taken in.
@@ -188,6 +200,9 @@ pub(crate) fn write(
             entry.number,
             json(&entry.review)?
         ])?;
+    }
+    for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
+        calls::write(conn, &call)?;
     }
     for entry in &delta.memos {
         write_memo(conn, entry)?;

@@ -1,0 +1,92 @@
+//! Reads of effect ledgers: from the `calls` table, and from the journals of jobs for which it is out of date.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::store::StoreError;
+use rusqlite::Connection;
+
+use super::{Folded, Reader, Tables};
+use crate::sqlite::views::calls;
+
+/// Number of rows if the filter's limit is 0.
+const CALLS_DEFAULT: usize = 100;
+
+impl Reader {
+    /// Returns the ledger entries that pass the filter, by job and position.
+    pub(crate) fn calls(&self, mut filter: CallFilter, tables: Tables) -> Result<Vec<CallRow>, StoreError> {
+        if filter.rows_max == 0 {
+            filter.rows_max = CALLS_DEFAULT;
+        }
+        let folded = |folded: Folded| {
+            let passing = folded.fold.calls().filter(|row| passes(&filter, row));
+            passing.take(filter.rows_max).collect::<Vec<_>>()
+        };
+        if let Some(job_id) = filter.job_id {
+            return self.of_job(job_id, tables, |views| calls::list(views, &filter, |_| true), folded);
+        }
+        let (mut rows, to_fold) =
+            self.current(tables, |views, is_current| calls::list(views, &filter, is_current))?;
+        for job_id in to_fold {
+            let is_before_page = filter.after.is_some_and(|after| job_id < after.job_id);
+            let is_behind_page = rows.get(filter.rows_max - 1).is_some_and(|last| last.job_id < job_id);
+            if !is_before_page && !is_behind_page {
+                rows.extend(self.fold_unless_damaged(job_id)?.into_iter().flat_map(&folded));
+                rows.sort_by_key(|row| (row.job_id, row.position));
+                rows.truncate(filter.rows_max);
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Counts the calls that wait for a person, by tenant.
+    pub(crate) fn open_calls(&self, tables: Tables) -> Result<BTreeMap<TenantId, OpenCalls>, StoreError> {
+        let (mut open, to_fold) = self.current(tables, |views, is_current| calls::open(views, is_current))?;
+        for job_id in to_fold {
+            let Some(Folded { fold, .. }) = self.fold_unless_damaged(job_id)? else {
+                continue;
+            };
+            for row in fold.calls().filter(|row| row.state.needs_person()) {
+                calls::add_open(open.entry(row.tenant).or_default(), row.state, 1, row.updated_at);
+            }
+        }
+        Ok(open)
+    }
+
+    /// Reads the tables for the jobs whose rows are current. Also returns the other jobs, which the caller must fold.
+    fn current<T: Default>(
+        &self,
+        tables: Tables,
+        listed: impl Fn(&Connection, &dyn Fn(JobId) -> bool) -> rusqlite::Result<T>,
+    ) -> Result<(T, BTreeSet<JobId>), StoreError> {
+        if tables == Tables::CaughtUp
+            && let Some(rows) = self.look(|views| listed(views, &|_| true))
+        {
+            return Ok((rows, BTreeSet::new()));
+        }
+        // Determined first, so that a job that the projector catches up with meanwhile is counted once.
+        let lagging: BTreeSet<JobId> = self.lagging()?.iter().map(|lease| lease.job_id).collect();
+        let is_current = |job_id| !lagging.contains(&job_id) && !self.is_gone(job_id);
+        if let Some(rows) = self.look(|views| listed(views, &is_current)) {
+            return Ok((rows, lagging));
+        }
+        let all = self.with_frames()?.iter().map(|lease| lease.job_id).collect();
+        Ok((T::default(), all))
+    }
+}
+
+fn passes(filter: &CallFilter, row: &CallRow) -> bool {
+    let cursor = CallCursor {
+        job_id: row.job_id,
+        position: row.position,
+    };
+    let has_prefix = |prefix: &str| {
+        let approval_id = row.approval.as_ref().map(|approval| approval.approval_id.to_string());
+        row.call_id.to_string().starts_with(prefix) || approval_id.is_some_and(|id| id.starts_with(prefix))
+    };
+    filter.tenant.as_ref().is_none_or(|tenant| *tenant == row.tenant)
+        && filter.state.is_none_or(|state| state == row.state)
+        && filter.after.is_none_or(|after| after < cursor)
+        && filter.id_prefix.as_deref().is_none_or(has_prefix)
+}
