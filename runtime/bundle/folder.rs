@@ -5,9 +5,10 @@
 //! roles/reviewer.md         front matter and instructions
 //! contracts/review.json     JSON Schema of an answer or an output
 //! plans/default.toml        a plan that a job can ask for by name
-//! tools/rates.toml          a tool: a program, or a page that is read over HTTP
+//! tools/rates.toml          a tool: a program or an HTTP request
 //! programs/count.py         files that its programs need
 //! knowledge/prior.jsonl     what is known from the start, one lesson a line
+//! policy.toml               rules that tighten the operator's policy
 //! ```
 //!
 //! Evals lie beside them in `evals/`. They are no part of the bundle: only `anthill eval` reads them.
@@ -26,11 +27,12 @@ use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::ReviewSpec;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 use anthill_contracts::ports::native::NativeNames;
-use anthill_contracts::ports::program::{Program, ProgramFiles, Speech};
+use anthill_contracts::ports::program::{Network, Program, ProgramFiles, Speech};
 use anthill_contracts::text_file;
+use anthill_text::page_url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::contract::Contract;
 use crate::front_matter::{self, FrontMatter, Own, RoleFile};
@@ -45,6 +47,12 @@ pub use self::tools::{TOOLS, ToolFile};
 
 /// The file that makes a folder a bundle.
 pub const MANIFEST: &str = "bundle.toml";
+
+/// The optional file with a bundle's policy rules.
+pub const POLICY: &str = "policy.toml";
+
+/// Maximum size of that file.
+const POLICY_BYTES_MAX: usize = 256 * 1024;
 
 /// The folder of the files that programs need.
 pub const PROGRAMS: &str = "programs";
@@ -155,6 +163,7 @@ pub fn read(files: &Files, known: &Known) -> Reading {
     reader.roles();
     reader.plans();
     reader.prior();
+    reader.policy();
     reader.manifest();
     reader.references();
     reader.unread();
@@ -178,6 +187,15 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn flaw(&mut self, line: usize, message: impl Into<String>, remedy: impl Into<String>) {
         self.reading.flaws.push(Flaw {
+            file: self.file.clone(),
+            line,
+            message: message.into(),
+            remedy: remedy.into(),
+        });
+    }
+
+    fn warn(&mut self, line: usize, message: impl Into<String>, remedy: impl Into<String>) {
+        self.reading.warnings.push(Flaw {
             file: self.file.clone(),
             line,
             message: message.into(),
@@ -275,6 +293,23 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Stores the text of the policy file. Its rules are compiled by the policy engine.
+    fn policy(&mut self) {
+        let Some(bytes) = self.files.get(POLICY) else {
+            return;
+        };
+        POLICY.clone_into(&mut self.file);
+        if bytes.len() > POLICY_BYTES_MAX {
+            let message = format!(
+                "the file has {} bytes; the limit is {POLICY_BYTES_MAX}",
+                bytes.len()
+            );
+            return self.flaw(0, message, "remove or merge rules");
+        }
+        // Approvals are bound to the text of rules, which must not depend on how a checkout ends its lines.
+        self.reading.bundle.policy = self.text(bytes).map(|text| text.replace("\r\n", "\n"));
+    }
+
     fn programs(&mut self) {
         let prefix = format!("{PROGRAMS}/");
         let own = self.files.iter().filter(|(path, _)| path.starts_with(&prefix));
@@ -322,6 +357,7 @@ impl<'a> Reader<'a> {
         let own = anthill.unwrap_or_default();
         let tools = tools.map(|tools| tools.each()).unwrap_or_default();
         let tools = self.tools(tools, at("tools"), verbatim);
+        self.wildcard(&tools, at("tools"));
         self.natives(&own, &at);
         if let Some(rounds) = own.rounds.filter(|rounds| *rounds > ReviewSpec::ROUNDS_MAX) {
             let most = ReviewSpec::ROUNDS_MAX;
@@ -410,16 +446,11 @@ impl<'a> Reader<'a> {
                     names.collect::<Vec<_>>().join(", ")
                 ),
             };
-            let flaw = Flaw {
-                file: self.file.clone(),
-                line,
-                message,
-                remedy: "use a known tool, or remove it".to_owned(),
-            };
+            let remedy = "use a known tool, or remove it";
             if is_foreign {
-                self.reading.warnings.push(flaw);
+                self.warn(line, message, remedy);
             } else {
-                self.reading.flaws.push(flaw);
+                self.flaw(line, message, remedy);
             }
         }
         known
@@ -482,8 +513,24 @@ impl<'a> Reader<'a> {
                 "start the path with `/`; the bundle's own files are always readable",
             );
         }
+        if let Network::Hosts(hosts) = &program.may.network
+            && let Some(host) = hosts.iter().find(|host| host.contains('*') || !is_host(host))
+        {
+            let message =
+                format!("invalid host `{host}` in `may.network`: expected a name such as `api.example.org`");
+            self.flaw(
+                line,
+                message,
+                "list each host in full, without `https://`; a port is optional",
+            );
+        }
+        self.command(line, &program.argv);
+    }
+
+    /// Checks that the program and the bundle files of a command exist.
+    fn command(&mut self, line: usize, argv: &[String]) {
         // A script's file may also stand behind the program that reads it.
-        let missing = program.argv.iter().find(|word| {
+        let missing = argv.iter().find(|word| {
             word.trim_start_matches("./").starts_with(&format!("{PROGRAMS}/"))
                 && self.own_file(word).is_none()
         });
@@ -491,7 +538,7 @@ impl<'a> Reader<'a> {
             let message = format!("file `{path}` not found");
             return self.flaw(line, message, "add it to the bundle, or correct the path");
         }
-        let Some(name) = program.argv.first() else { return };
+        let Some(name) = argv.first() else { return };
         if let Some(bytes) = self.own_file(name) {
             let is_started = [&b"#!"[..], b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
             if !is_started.iter().any(|magic| bytes.starts_with(magic)) {
@@ -601,6 +648,12 @@ impl<'a> Reader<'a> {
             self.flaw(line, message, remedy);
         }
     }
+}
+
+/// Whether a text is `HOST` or `HOST:PORT`, spelled as a URL would spell it.
+fn is_host(host: &String) -> bool {
+    let url = page_url::filled(&format!("https://{host}/"), &Map::new());
+    url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
 }
 
 /// The line of a key, from 1; the first one where it is not found.

@@ -4,12 +4,19 @@
 //! called.
 
 use std::fmt::Write as _;
+use std::net::{IpAddr, Ipv4Addr};
 
 use serde_json::{Map, Value};
 use url::{Host, Url};
 
 /// The port of `https`, which a host is listed without.
 const USUAL_PORT: u16 = 443;
+
+/// The placeholder for the idempotency key in the URL of a write or a probe.
+pub const KEY_PLACEHOLDER: &str = "idempotency_key";
+
+/// The variable that carries the key of an HTTP write to a probe that is a program, and so has no URL to put it in.
+pub const KEY_VARIABLE: &str = "IDEMPOTENCY_KEY";
 
 /// The names that stand in braces in a template, each for an argument.
 pub fn placeholders(template: &str) -> impl Iterator<Item = &str> {
@@ -47,6 +54,23 @@ pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
     }
     text.parse()
         .map_err(|error| format!("invalid URL `{text}`: {error}"))
+}
+
+/// Like [`filled`], for a write or its probe: an argument in the path must not be empty or contain a slash.
+///
+/// Without its last segment, `DELETE /orders/{id}` names the whole collection, and many servers decode `%2F` before they
+/// route a request.
+pub fn filled_for_write(template: &str, arguments: &Map<String, Value>) -> Result<Url, String> {
+    let path = template.split(['?', '#']).next().unwrap_or_default();
+    for name in placeholders(path) {
+        let text = written(name, arguments.get(name).unwrap_or(&Value::Null))?;
+        if text.is_empty() || decoded(&text).iter().any(|byte| matches!(byte, b'/' | b'\\')) {
+            return Err(format!(
+                "invalid argument `{name}`: expected a non-empty value without slashes, because it is part of a URL's path"
+            ));
+        }
+    }
+    filled(template, arguments)
 }
 
 /// The beginning of a URL, up to the end of its host.
@@ -160,6 +184,42 @@ fn encoded(text: &str) -> String {
         }
     }
     out
+}
+
+/// Whether an address is public: not loopback, private, reserved or a cloud's metadata service.
+pub fn is_public(address: IpAddr) -> bool {
+    let [high, low] = match address {
+        IpAddr::V4(address) => return is_public_v4(address),
+        // Other ways of writing an address of version 4.
+        IpAddr::V6(address) => match address.segments() {
+            [0, 0, 0, 0, 0, 0xffff, high, low]
+            | [0x64, 0xff9b, 0, 0, 0, 0, high, low]
+            | [0x2002, high, low, ..] => [high, low],
+            // Below lie tunnels and tests, and two more ranges for examples.
+            [0x2001, second, ..] => return second >= 0x200 && second != 0xdb8,
+            [0x3fff, 0..=0xfff, ..] => return false,
+            [first, ..] => return first & 0xe000 == 0x2000,
+        },
+    };
+    is_public_v4(Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low)))
+}
+
+const fn is_public_v4(address: Ipv4Addr) -> bool {
+    !matches!(
+        address.octets(),
+        [0 | 10 | 127 | 224..=255, ..]
+            | [100, 64..=127, ..]
+            // Here one cloud has what others have at 169.254.169.254.
+            | [168, 63, 129, 16]
+            | [169, 254, ..]
+            | [172, 16..=31, ..]
+            | [192, 168, ..]
+            | [192, 0, 0 | 2, _]
+            | [192, 88, 99, _]
+            | [198, 18 | 19, ..]
+            | [198, 51, 100, _]
+            | [203, 0, 113, _]
+    )
 }
 
 #[cfg(test)]

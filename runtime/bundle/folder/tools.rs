@@ -1,19 +1,24 @@
-//! The tools of a bundle: each file `tools/NAME.toml` names a program, or a page that is read over HTTP.
+//! The tools of a bundle: each file `tools/NAME.toml` names a program or an HTTP request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{JSON, RoleSpec, Run, TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, RoleSpec, Run, TEXT, role_of_tool};
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{EffectClass, HttpCall, OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, ToolRun};
 use anthill_contracts::secret::SecretRef;
 use anthill_text::page_url;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{Reader, line_of};
+use self::undo::UndoFile;
+use self::writes::{KeyFile, ProbeFile};
+use super::{Reader, is_host, line_of};
 use crate::written::{self, Format, hint};
+
+mod undo;
+mod writes;
 
 /// The folder of the tools.
 pub const TOOLS: &str = "tools";
@@ -39,7 +44,8 @@ pub struct ToolFile {
     #[serde(default = "text")]
     result: String,
     /// The program and its arguments. It runs in the bundle's directory, reads the call's arguments as one JSON object
-    /// from standard input, and writes the result to standard output. Exit code 0 means success.
+    /// from standard input, and writes the result to standard output. Exit code 0 means success. A tool that
+    /// writes exits with 65 to reject a call without changing anything.
     #[serde(default)]
     program: Option<Vec<String>>,
     /// Program tools: environment variables passed through from the runtime.
@@ -51,7 +57,8 @@ pub struct ToolFile {
     /// Program tools: permissions and resource limits.
     #[serde(default)]
     may: Permits,
-    /// The URL to fetch with `GET`. After the host, `{name}` is replaced by the argument of that name.
+    /// The URL to request. After the host, `{name}` is replaced by the argument of that name, and in a tool that writes,
+    /// `{idempotency_key}` by the call's key.
     #[serde(default)]
     url: Option<String>,
     /// HTTP tools: the allowed hosts, including redirect targets, such as `api.example.org`.
@@ -64,6 +71,75 @@ pub struct ToolFile {
     /// Timeout in seconds. Default: 600 for a program tool, 30 for an HTTP tool.
     #[serde(default)]
     seconds_max: Option<u32>,
+    /// HTTP tools: `GET` for a read; `POST` (the default), `PUT`, `PATCH` or `DELETE` for a write. A write's JSON body holds
+    /// the arguments that `url` does not use.
+    #[serde(default)]
+    method: Option<HttpMethod>,
+    /// Write tools: how the call's idempotency key is passed. Required for `idempotent_write`.
+    #[serde(default)]
+    key: Option<KeyFile>,
+    /// A read that finds out whether a call took effect. Required for `probeable_write`, and allowed only there.
+    #[serde(default)]
+    probe: Option<ProbeFile>,
+    /// Write tools: the call that undoes this one.
+    #[serde(default)]
+    undo: Option<UndoFile>,
+}
+
+impl ToolFile {
+    /// A program with the tool's environment, permissions and timeout.
+    fn program_of(&self, argv: &[String]) -> Program {
+        let usual = Program::new(argv.to_vec());
+        Program {
+            env: self.env.clone(),
+            secrets: self.secrets.clone(),
+            may: self.may.clone(),
+            seconds_max: self.seconds_max.unwrap_or(usual.seconds_max),
+            ..usual
+        }
+    }
+
+    /// A request with the tool's hosts, headers and timeout.
+    fn request_of(&self, url: &str, method: HttpMethod) -> HttpCall {
+        HttpCall {
+            url: url.to_owned(),
+            hosts: self.hosts.clone(),
+            headers: self.headers.clone(),
+            seconds_max: self.seconds_max.unwrap_or(PAGE_SECONDS),
+            method,
+        }
+    }
+}
+
+/// A tool file that is being checked.
+struct Source<'a> {
+    text: &'a str,
+    file: &'a ToolFile,
+    /// The schema of the arguments; `None` if it is invalid.
+    arguments: Option<&'a Value>,
+}
+
+impl Source<'_> {
+    fn at(&self, key: &str) -> usize {
+        line_in(self.text, key)
+    }
+}
+
+/// Returns the line of a key, which may also be written as `key.field = ..` or `[key.field]`.
+fn line_in(text: &str, key: &str) -> usize {
+    line_of(&text.replace(&format!("{key}."), &format!("{key}=")), key)
+}
+
+/// The names of an object schema's properties.
+fn properties(schema: &Value) -> Vec<&str> {
+    let properties = schema["properties"].as_object().into_iter().flatten();
+    properties.map(|(name, _)| name.as_str()).collect()
+}
+
+/// Whether a text is a JSON pointer.
+fn is_pointer(text: &str) -> bool {
+    let is_escape = |rest: &str| rest.starts_with(['0', '1']);
+    (text.is_empty() || text.starts_with('/')) && text.split('~').skip(1).all(is_escape)
 }
 
 fn text() -> String {
@@ -85,6 +161,12 @@ enum EffectForm {
     Pure,
     /// Reads external state without changing it.
     Read,
+    /// Writes, and the receiver ignores a repeated idempotency key. Needs `key`.
+    IdempotentWrite,
+    /// Writes, and a probe can find out whether a call took effect. Needs `probe`.
+    ProbeableWrite,
+    /// Writes, and is never repeated automatically. Needs approval by default.
+    Irreversible,
 }
 
 impl TryFrom<String> for Effect {
@@ -94,8 +176,11 @@ impl TryFrom<String> for Effect {
         match text.as_str() {
             "pure" => Ok(Self(EffectClass::Pure)),
             "read" => Ok(Self(EffectClass::Read)),
+            "idempotent_write" => Ok(Self(EffectClass::IdempotentWrite)),
+            "probeable_write" => Ok(Self(EffectClass::ProbeableWrite)),
+            "irreversible" => Ok(Self(EffectClass::Irreversible)),
             _ => Err(format!(
-                "invalid effect `{text}`: expected `pure` or `read`, because a tool's writes cannot be recorded or undone"
+                "invalid effect `{text}`: expected `pure`, `read`, `idempotent_write`, `probeable_write` or `irreversible`"
             )),
         }
     }
@@ -104,19 +189,48 @@ impl TryFrom<String> for Effect {
 impl Reader<'_> {
     /// The tools that the bundle brings, each with the role in which nodes of a plan call it.
     pub(super) fn own_tools(&mut self) {
+        let mut undone = Vec::new();
         for (path, name, bytes) in self.named(TOOLS, ".toml") {
             if !self.begin(path, &name) {
                 continue;
             }
             let Some(text) = self.text(bytes) else { continue };
             match written::parse::<ToolFile>(Format::Toml, &text) {
-                Ok(file) => self.own_tool(&name, &text, file),
+                Ok(file) => {
+                    self.own_tool(&name, &text, &file);
+                    undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));
+                }
                 Err(misread) => self.misread(&misread),
             }
         }
+        for (name, line, undo) in undone {
+            self.undo(&name, line, undo);
+        }
     }
 
-    fn own_tool(&mut self, name: &str, text: &str, file: ToolFile) {
+    /// Warns if a role lists `*` and does not name a write tool. Tools that undo others need no role.
+    pub(super) fn wildcard(&mut self, listed: &[String], line: usize) {
+        let tools = &self.reading.bundle.tools;
+        let lists = |name: &str| listed.iter().any(|tool| tool == name);
+        let undoes = |name: &str| {
+            let mut undos = tools.values().filter_map(|tool| tool.undo.as_ref());
+            undos.any(|undo| undo.tool == name)
+        };
+        let missed: Vec<String> = tools
+            .iter()
+            .filter(|(name, tool)| tool.effect.writes() && !lists(name) && !undoes(name))
+            .map(|(name, _)| format!("`{name}`"))
+            .collect();
+        if lists(EVERY_TOOL) && !missed.is_empty() {
+            let message = format!(
+                "`*` does not grant tools that write, so this role cannot call {}",
+                missed.join(", ")
+            );
+            self.warn(line, message, "name each tool that the role needs in `tools`");
+        }
+    }
+
+    fn own_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
         let at = |key: &str| line_of(text, key);
         if self.known.tools.contains(name) {
             self.flaw(
@@ -140,28 +254,38 @@ impl Reader<'_> {
             self.flaw(at("arguments"), message, remedy);
         }
         let result = self.schema(&file.result, at("result"));
-        let (effect, makes) = (file.effect.0, file.result.clone());
-        let (description, version) = (file.description.clone(), file.version.clone());
-        let run = self.tool_run(file, arguments.as_deref(), &at);
+        let source = Source {
+            text,
+            file,
+            arguments: arguments.as_deref(),
+        };
+        self.network(&source);
+        let run = self.tool_run(&source);
+        let key = run.as_ref().and_then(|run| self.key(&source, run));
+        let probe = run.as_ref().and_then(|run| self.probe(&source, run));
         let (Some(arguments), Some(result), Some(run)) = (arguments, result, run) else {
             // A plan that names it is not to blame.
             self.reading.is_partial = true;
             return;
         };
         let role = RoleSpec {
-            description: description.clone(),
+            description: file.description.clone(),
             run: Run::Tool(name.to_owned()),
             tools: vec![name.to_owned()],
-            output: makes.clone(),
+            output: file.result.clone(),
             ..RoleSpec::default()
         };
         let tool = OwnTool {
-            description,
-            version,
-            effect,
+            description: file.description.clone(),
+            version: file.version.clone(),
+            effect: file.effect.0,
             arguments,
-            result: (makes != TEXT).then_some(result),
+            result: (file.result != TEXT).then_some(result),
             run,
+            key,
+            probe,
+            // It is set once all tools are known.
+            undo: None,
         };
         let bundle = &mut self.reading.bundle;
         bundle.roles.insert(role_of_tool(name), Arc::new(role));
@@ -181,46 +305,51 @@ impl Reader<'_> {
         schema
     }
 
-    /// How a tool is carried out.
-    fn tool_run(
-        &mut self,
-        file: ToolFile,
-        arguments: Option<&Value>,
-        at: &dyn Fn(&str) -> usize,
-    ) -> Option<ToolRun> {
-        let is_of_program =
-            !file.env.is_empty() || !file.secrets.is_empty() || file.may != Permits::default();
-        let is_of_page = !file.hosts.is_empty() || !file.headers.is_empty();
-        if file.effect.0 == EffectClass::Pure && (file.url.is_some() || file.may.network) {
+    /// Checks the network access of a tool that claims to change nothing.
+    fn network(&mut self, source: &Source<'_>) {
+        let file = source.file;
+        if file.effect.0 == EffectClass::Pure && (file.url.is_some() || !file.may.network.is_off()) {
             let message =
                 "a tool that uses the network cannot be `pure`: its result may change between calls";
-            self.flaw(at("effect"), message, "set `effect = \"read\"`");
+            self.flaw(source.at("effect"), message, "set `effect = \"read\"`");
         }
-        match (file.program, file.url) {
+        if file.effect.0 == EffectClass::Read && file.may.network.is_open() {
+            let message =
+                "a `read` tool with an open network can write to any server without record or approval";
+            let remedy = "list its hosts, as in `may = { network = [\"api.example.org\"] }`, or declare a write effect";
+            self.warn(source.at("may"), message, remedy);
+        }
+    }
+
+    /// How a tool is carried out.
+    fn tool_run(&mut self, source: &Source<'_>) -> Option<ToolRun> {
+        let (file, at) = (source.file, |key| source.at(key));
+        // A probe of the other kind uses the settings that the tool itself does not.
+        let probe = file.probe.as_ref();
+        let is_of_program =
+            (!file.env.is_empty() || !file.secrets.is_empty() || file.may != Permits::default())
+                && probe.is_none_or(|probe| probe.program.is_none());
+        let is_of_page = (!file.hosts.is_empty() || !file.headers.is_empty())
+            && probe.is_none_or(|probe| probe.url.is_none());
+        match (&file.program, &file.url) {
             (Some(argv), None) if !is_of_page => {
-                let usual = Program::new(argv);
-                let program = Program {
-                    env: file.env,
-                    secrets: file.secrets,
-                    may: file.may,
-                    seconds_max: file.seconds_max.unwrap_or(usual.seconds_max),
-                    ..usual
-                };
-                if program.argv.first().is_none_or(String::is_empty) {
-                    let message = "invalid program: expected at least a program name";
-                    self.flaw(at("program"), message, "write `program = [NAME, ARGUMENT..]`");
+                if file.method.is_some() {
+                    self.flaw(
+                        at("method"),
+                        "`method` applies only to a tool with a `url`",
+                        "remove it",
+                    );
                 }
+                let program = file.program_of(argv);
+                self.program_name(at("program"), argv);
                 self.program(at("program"), &program);
                 Some(ToolRun::Program(program))
             }
             (None, Some(url)) if !is_of_program => {
-                let page = HttpCall {
-                    url,
-                    hosts: file.hosts,
-                    headers: file.headers,
-                    seconds_max: file.seconds_max.unwrap_or(PAGE_SECONDS),
-                };
-                self.page(&page, arguments, at);
+                let page = file.request_of(url, self.method(source));
+                self.seconds_max(at("seconds_max"), page.seconds_max);
+                self.hosts_and_headers(source);
+                self.url(source, url, at("url"));
                 Some(ToolRun::Http(page))
             }
             (Some(_), None) => {
@@ -249,45 +378,56 @@ impl Reader<'_> {
         }
     }
 
-    /// Whether a page can be asked for.
-    fn page(&mut self, page: &HttpCall, arguments: Option<&Value>, at: &dyn Fn(&str) -> usize) {
-        self.seconds_max(at("seconds_max"), page.seconds_max);
-        let has_host = |host: &String| {
-            let url = page_url::filled(&format!("https://{host}/"), &Map::new());
-            url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
-        };
-        if let Some(host) = page.hosts.iter().find(|host| !has_host(host)) {
-            let message = format!("invalid host `{host}`: expected a name such as `api.example.org`");
-            self.flaw(at("hosts"), message, "omit `https://`; a port is optional");
-            return;
+    fn program_name(&mut self, line: usize, argv: &[String]) {
+        if argv.first().is_none_or(String::is_empty) {
+            let message = "invalid program: expected at least a program name";
+            self.flaw(line, message, "write `program = [NAME, ARGUMENT..]`");
         }
-        let refused = match page_url::filled(&page.url, &Map::new()) {
-            Ok(url) => page_url::refusal(&url, &page.hosts),
+    }
+
+    fn hosts_and_headers(&mut self, source: &Source<'_>) {
+        let file = source.file;
+        if let Some(host) = file.hosts.iter().find(|host| !is_host(host)) {
+            let message = format!("invalid host `{host}`: expected a name such as `api.example.org`");
+            self.flaw(source.at("hosts"), message, "omit `https://`; a port is optional");
+        }
+        if let Some(name) = file.headers.keys().find(|name| !page_url::is_header(name)) {
+            let message = format!("invalid header `{name}`: expected a name such as `authorization`");
+            let remedy =
+                "use letters, digits and `-`, and omit headers that are set automatically, such as `host`";
+            self.flaw(source.at("headers"), message, remedy);
+        }
+    }
+
+    /// Checks the URL of a tool or its probe against the tool's hosts and arguments.
+    fn url(&mut self, source: &Source<'_>, url: &str, line: usize) {
+        let file = source.file;
+        let refused = match page_url::filled(url, &Map::new()) {
+            // An invalid host is reported on its own line.
+            Ok(url) => page_url::refusal(&url, &file.hosts).filter(|_| file.hosts.iter().all(is_host)),
             Err(refused) => Some(refused),
         };
         if let Some(message) = refused {
             let remedy = "use a URL such as `https://api.example.org/rates/{day}`, and list `api.example.org` in `hosts`";
-            self.flaw(at("url"), message, remedy);
+            self.flaw(line, message, remedy);
         }
-        let properties = arguments.and_then(|schema| schema.get("properties")?.as_object());
-        let known: Vec<&str> = properties
-            .into_iter()
-            .flatten()
-            .map(|(name, _)| name.as_str())
-            .collect();
-        let unknown = page_url::placeholders(&page.url).find(|name| !known.contains(name));
-        if let Some(name) = unknown.filter(|_| arguments.is_some()) {
+        let Some(mut known) = source.arguments.map(properties) else {
+            return;
+        };
+        if file.effect.0.writes() {
+            let key = page_url::KEY_PLACEHOLDER;
+            if known.contains(&key) && page_url::placeholders(url).any(|name| name == key) {
+                let message = format!("`{{{key}}}` is the call's key, but an argument has the same name");
+                self.flaw(line, message, "rename or remove the argument");
+            }
+            known.push(key);
+        }
+        if let Some(name) = page_url::placeholders(url).find(|name| !known.contains(name)) {
             let message = format!(
                 "`url` uses `{{{name}}}`, which is not one of the arguments{}",
                 hint(name, &known)
             );
-            self.flaw(at("url"), message, "use a property of the `arguments` contract");
-        }
-        if let Some(name) = page.headers.keys().find(|name| !page_url::is_header(name)) {
-            let message = format!("invalid header `{name}`: expected a name such as `authorization`");
-            let remedy =
-                "use letters, digits and `-`, and omit headers that are set automatically, such as `host`";
-            self.flaw(at("headers"), message, remedy);
+            self.flaw(line, message, "use a property of the `arguments` contract");
         }
     }
 }

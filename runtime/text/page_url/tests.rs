@@ -171,3 +171,52 @@ fn only_listed_hosts_are_asked() {
     check("ftp://api.example.org/x", Some("invalid scheme `ftp`"));
     check("https://me:secret@api.example.org/x", Some("no password"));
 }
+
+#[test]
+fn private_addresses_are_known_in_every_form() {
+    let table = [
+        ("93.184.216.34", true),
+        ("2606:2800:220:1::1", true),
+        ("2001:4860:4860::8888", true),
+        ("64:ff9b::5db8:d822", true),
+        ("127.0.0.1", false),
+        ("10.1.2.3", false),
+        ("172.16.0.1", false),
+        ("172.32.0.1", true),
+        ("192.168.1.1", false),
+        ("169.254.169.254", false),
+        ("100.100.100.200", false),
+        ("0.0.0.0", false),
+        ("255.255.255.255", false),
+        ("::1", false),
+        ("::", false),
+        ("::ffff:127.0.0.1", false),
+        ("64:ff9b::a9fe:a9fe", false),
+        ("2002:7f00:1::", false),
+        ("fd00:ec2::254", false),
+        ("fe80::1", false),
+        ("2001:db8::1", false),
+    ];
+    for (address, expected) in table {
+        assert_eq!(
+            is_public(address.parse().expect("an address")),
+            expected,
+            "{address}"
+        );
+    }
+}
+
+#[test]
+fn an_argument_cannot_change_the_path_of_a_write() {
+    let url = |id: Value| {
+        let arguments = Map::from_iter([("id".to_owned(), id)]);
+        let url = filled_for_write("https://api.example.org/orders/{id}?note={note}", &arguments);
+        url.map(String::from)
+    };
+    for id in ["", ".", "..", "%2e%2e", "1/cancel", "1\\cancel", "1%2Fcancel"] {
+        assert!(url(id.into()).is_err(), "{id}");
+    }
+    assert!(url(Value::Null).is_err());
+    let expected = "https://api.example.org/orders/1%3Fall%3D1%23?note=";
+    assert_eq!(url("1?all=1#".into()).as_deref(), Ok(expected));
+}

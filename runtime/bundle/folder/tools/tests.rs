@@ -87,7 +87,7 @@ fn each_mistake_in_a_tool_is_told_with_its_line() {
     );
     program(
         ("\"pure\"", "\"write\""),
-        ":3: `effect`: invalid effect `write`: expected `pure` or `read`",
+        ":3: `effect`: invalid effect `write`: expected `pure`, `read`, `idempotent_write`, `probeable_write` or",
     );
     program(("\"sum\"", "\"total\""), ":4: contract `total` not found");
     program(

@@ -1,0 +1,147 @@
+//! The `undo` setting of a write tool: which tool reverses a call, and where its arguments come from.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::ports::tool::{OwnTool, Undo};
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Reader, TOOLS, is_pointer, properties};
+use crate::written::hint;
+
+/// The call that undoes a write.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct UndoFile {
+    /// Another write tool of the bundle.
+    tool: String,
+    /// Its arguments, each as `args#/POINTER` or `result#/POINTER` into the call that is undone. If omitted, it gets the
+    /// arguments of the same name.
+    #[serde(default)]
+    take: Option<BTreeMap<String, String>>,
+}
+
+/// A message and its remedy.
+type Problem = (String, &'static str);
+
+impl Reader<'_> {
+    /// Checks the `undo` of a tool and stores it. All tools must have been read.
+    pub(super) fn undo(&mut self, name: &str, line: usize, file: UndoFile) {
+        let tools = &self.reading.bundle.tools;
+        // The flaws of either tool's file are already reported.
+        let is_broken = !tools.contains_key(&file.tool) && self.files.contains_key(&path_of(&file.tool));
+        let Some(tool) = tools.get(name).filter(|_| !is_broken) else {
+            return;
+        };
+        match resolve(tools, name, file) {
+            Ok(undo) => {
+                let tool = OwnTool {
+                    undo: Some(undo),
+                    ..OwnTool::clone(tool)
+                };
+                self.reading.bundle.tools.insert(name.to_owned(), Arc::new(tool));
+            }
+            Err((message, remedy)) => {
+                self.file = path_of(name);
+                self.flaw(line, message, remedy);
+            }
+        }
+    }
+}
+
+fn path_of(tool: &str) -> String {
+    format!("{TOOLS}/{tool}.toml")
+}
+
+fn resolve(tools: &BTreeMap<String, Arc<OwnTool>>, name: &str, file: UndoFile) -> Result<Undo, Problem> {
+    let undone = &tools[name];
+    if !undone.effect.writes() {
+        let message = "`undo` applies only to a tool that writes".to_owned();
+        return Err((message, "remove it, or change `effect`"));
+    }
+    let fits = |other: &str, tool: &OwnTool| other != name && tool.effect.writes();
+    let Some(target) = tools.get(&file.tool).filter(|tool| fits(&file.tool, tool)) else {
+        let others = tools.iter().filter(|(other, tool)| fits(other, tool));
+        let others: Vec<&str> = others.map(|(other, _)| other.as_str()).collect();
+        let message = format!(
+            "`undo` names `{}`, which is not another write tool of the bundle{}",
+            file.tool,
+            hint(&file.tool, &others)
+        );
+        return Err((
+            message,
+            "name a different tool in `tools/` that has a write effect",
+        ));
+    };
+    let take = file.take.unwrap_or_else(|| same_names(undone, target));
+    for (argument, source) in &take {
+        if let Some(hint) = absent(&target.arguments, argument) {
+            let message = format!(
+                "`take` sets `{argument}`, which is not an argument of `{}`{hint}",
+                file.tool
+            );
+            return Err((message, "use a property of that tool's `arguments` contract"));
+        }
+        check_source(undone, source)?;
+    }
+    let required = target.arguments["required"].as_array().into_iter().flatten();
+    if let Some(missing) = required
+        .filter_map(Value::as_str)
+        .find(|name| !take.contains_key(*name))
+    {
+        let message = format!(
+            "`undo` has no value for `{missing}`, which `{}` requires",
+            file.tool
+        );
+        return Err((
+            message,
+            "list every argument in `take`, such as `take = { id = \"result#/id\" }`",
+        ));
+    }
+    Ok(Undo {
+        tool: file.tool,
+        take,
+    })
+}
+
+/// The default `take`: each argument that both tools have.
+fn same_names(undone: &OwnTool, target: &OwnTool) -> BTreeMap<String, String> {
+    let given = properties(&undone.arguments);
+    let shared = properties(&target.arguments)
+        .into_iter()
+        .filter(|name| given.contains(name));
+    let source = |name: &str| format!("args#/{}", name.replace('~', "~0").replace('/', "~1"));
+    shared.map(|name| (name.to_owned(), source(name))).collect()
+}
+
+fn check_source(undone: &OwnTool, source: &str) -> Result<(), Problem> {
+    let (schema, pointer) = match source.split_once('#').filter(|(_, pointer)| is_pointer(pointer)) {
+        Some(("args", pointer)) => (Some(&undone.arguments), pointer),
+        Some(("result", pointer)) => (undone.result.as_ref(), pointer),
+        _ => {
+            let message = format!("invalid source `{source}` in `take`");
+            return Err((message, "write `args#/NAME` or `result#/NAME`"));
+        }
+    };
+    let Some(schema) = schema else {
+        let message = format!("`take` uses `{source}`, but the tool's result is text");
+        return Err((message, "set `result` to `json` or a contract"));
+    };
+    let first = pointer.split('/').nth(1);
+    match first.and_then(|name| absent(schema, &name.replace("~1", "/").replace("~0", "~"))) {
+        Some(hint) => Err((
+            format!("`take` uses `{source}`, which the tool's contract does not have{hint}"),
+            "correct the pointer, or add the property to the contract",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Returns a hint if a schema lists its properties and this is not one of them.
+fn absent(schema: &Value, name: &str) -> Option<String> {
+    let known = properties(schema);
+    let is_listed = !known.is_empty() || schema["additionalProperties"] == false;
+    (is_listed && !known.contains(&name)).then(|| hint(name, &known))
+}
