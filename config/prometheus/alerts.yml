@@ -159,6 +159,27 @@ groups:
           summary: "{{ $value }} jobs of {{ $labels.tenant }} are paused and a budget is exhausted"
           runbook: anthill explain AnthillBudgetSpent
 
+  - name: anthill-effects
+    rules:
+      # Only a person can resolve these writes, so there is nothing to wait for.
+      - alert: AnthillEffectsInDoubt
+        expr: anthill_supervisors_in_doubt_effects > 0
+        for: 0m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value }} writes of {{ $labels.tenant }} may or may not have taken effect"
+          runbook: anthill explain AnthillEffectsInDoubt
+
+      - alert: AnthillApprovalOld
+        expr: anthill_supervisors_approval_age_seconds > 3600
+        for: 0m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "a call of {{ $labels.tenant }} has waited for approval for {{ $value | humanizeDuration }}"
+          runbook: anthill explain AnthillApprovalOld
+
   - name: anthill-providers
     rules:
       # Jobs keep retrying an unavailable provider, so an outage is visible while attempts fail; without

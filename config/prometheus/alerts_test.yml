@@ -46,6 +46,12 @@ tests:
       - {series: 'anthill_supervisors_open_jobs{instance="a", tenant="acme", state="held"}', values: '0x59 2x179 0x359'}
       - {series: 'anthill_supervisors_open_jobs{instance="b", tenant="acme", state="held"}', values: '2x599'}
 
+      # Effects. The approvers of `b` take a full hour.
+      - {series: 'anthill_supervisors_in_doubt_effects{instance="a", tenant="acme"}', values: '0x59 1x179 0x359'}
+      - {series: 'anthill_supervisors_in_doubt_effects{instance="b", tenant="acme"}', values: '0x599'}
+      - {series: 'anthill_supervisors_approval_age_seconds{instance="a", tenant="acme"}', values: '1+60x239 0x359'}
+      - {series: 'anthill_supervisors_approval_age_seconds{instance="b", tenant="acme"}', values: '0+60x60 0x538'}
+
       # Providers. The provider of `b` fails once and gets no more requests, serves only some requests, or
       # rejects prompts.
       - {series: 'anthill_models_requests_total{instance="a", provider="openai", outcome="ok"}', values: '0+9x59 531x179 540+9x359'}
@@ -104,6 +110,8 @@ tests:
           - {labels: '{alertname="AnthillQueueOld"}', value: 1}
           - {labels: '{alertname="AnthillBudgetNearlySpent"}', value: 2}
           - {labels: '{alertname="AnthillBudgetSpent"}', value: 2}
+          - {labels: '{alertname="AnthillEffectsInDoubt"}', value: 1}
+          - {labels: '{alertname="AnthillApprovalOld"}', value: 1}
           - {labels: '{alertname="AnthillProviderAway"}', value: 1}
           - {labels: '{alertname="AnthillBreakerOpen"}', value: 1}
           - {labels: '{alertname="AnthillNodesAway"}', value: 1}

@@ -47,6 +47,8 @@ alerts! {
     "AnthillQueueOld",
     "AnthillBudgetNearlySpent",
     "AnthillBudgetSpent",
+    "AnthillEffectsInDoubt",
+    "AnthillApprovalOld",
     "AnthillProviderAway",
     "AnthillBreakerOpen",
     "AnthillNodesAway",
