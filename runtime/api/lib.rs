@@ -10,6 +10,7 @@
 mod artifacts;
 mod audit;
 mod bundles;
+mod calls;
 mod client;
 mod events;
 mod extract;

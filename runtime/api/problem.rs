@@ -179,6 +179,7 @@ pub(crate) fn status_of(code: &Code) -> StatusCode {
     }
     if is(&[
         &codes::JOB_ENDED,
+        &codes::CALL_CLOSED,
         &codes::DATA_IN_USE,
         &codes::FENCED,
         &codes::SUBMISSION_DIFFERS,

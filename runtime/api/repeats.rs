@@ -51,8 +51,9 @@ pub(crate) const NOT_KEPT: [(&str, &str); 6] = [
     ("/v1/uploads", "identical documents yield the same upload name"),
 ];
 
-/// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is done anew.
-const AT_MOST_ONCE: [&str; 4] = ["/v1/keys", "/v1/join-tokens", "/rollback", "/resume"];
+/// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is
+/// done again, a write that is sent again.
+const AT_MOST_ONCE: [&str; 5] = ["/v1/keys", "/v1/join-tokens", "/rollback", "/resume", "/resolve"];
 
 /// What is said of such a request whose end is not on record.
 const END_UNKNOWN: &str = "the outcome of the first request with this idempotency key is unknown: check whether it \

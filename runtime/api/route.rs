@@ -62,6 +62,8 @@ pub(crate) struct Route {
     method: Method,
     path: &'static str,
     least: Role,
+    /// A further requirement on the caller, which the service checks.
+    requires: Option<&'static str>,
     summary: &'static str,
     query: Option<Describe>,
     /// Headers that count, each with what it is for.
@@ -115,6 +117,7 @@ impl Route {
             method,
             path,
             least,
+            requires: None,
             summary,
             query: None,
             headers: Vec::new(),
@@ -123,6 +126,14 @@ impl Route {
             answers: None,
             bare: Vec::new(),
             serve,
+        }
+    }
+
+    /// Documents a requirement on the caller that the service checks.
+    pub(crate) fn requires(self, permission: &'static str) -> Self {
+        Self {
+            requires: Some(permission),
+            ..self
         }
     }
 
@@ -212,9 +223,12 @@ impl Route {
             format!(" An `{IDEMPOTENCY_KEY}` has no effect: {why}.")
         });
         let least = self.least.as_str();
+        let further = self
+            .requires
+            .map_or_else(String::new, |permission| format!(" Also requires {permission}."));
         let mut operation = json!({
             "summary": self.summary,
-            "description": format!("Requires the role `{least}` or higher.{without_key}"),
+            "description": format!("Requires the role `{least}` or higher.{further}{without_key}"),
             "parameters": parameters,
             "responses": {
                 "200": success,

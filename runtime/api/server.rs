@@ -43,7 +43,9 @@ use crate::rates::{LiveRates, RequestRate};
 use crate::repeats::Repeats;
 use crate::route::{self, Route};
 use crate::shares::Shares;
-use crate::{artifacts, audit, bundles, jobs, keys, knowledge, metrics, nodes, operations, uploads, why};
+use crate::{
+    artifacts, audit, bundles, calls, jobs, keys, knowledge, metrics, nodes, operations, uploads, why,
+};
 
 mod connections;
 mod lingering;
@@ -180,6 +182,7 @@ fn table() -> Vec<Route> {
     [
         jobs::routes(),
         why::routes(),
+        calls::routes(),
         artifacts::routes(),
         knowledge::routes(),
         keys::routes(),

@@ -10,9 +10,10 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, SignalId, TaskId};
+use anthill_contracts::id::{ApprovalId, JobId, SignalId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::call::{CallState, Resolution, Verdict};
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::forecast::Forecast;
@@ -25,6 +26,7 @@ use anthill_contracts::knowledge::report::{
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
 use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, RequestKey};
+use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{
     Answer, BundleControl, BundleRow, Colony, ColonyGate, JobControl, JobReads, JobUpdates, JobView,
@@ -51,7 +53,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::extract::Session;
 
@@ -76,6 +78,7 @@ pub(crate) enum Behind {
 pub(crate) struct OneJob {
     pub(crate) row: JobRow,
     pub(crate) frames: Vec<Frame>,
+    pub(crate) calls: Vec<CallView>,
     pub(crate) body: Blob,
     pub(crate) behind: Behind,
     /// Under which keys it was submitted.
@@ -104,6 +107,7 @@ impl OneJob {
                 ..job_row()
             },
             frames: (1..=frames).map(frame).collect(),
+            calls: Vec::new(),
             body: Blob::new(*b"a body"),
             behind: Behind::End,
             keys: Mutex::default(),
@@ -144,6 +148,20 @@ impl OneJob {
             problem: None,
         }
     }
+}
+
+/// Returns a refund in the job's ledger; one that waits has a request for approval.
+pub(crate) fn call(position: u8, state: CallState) -> CallView {
+    let (id, digest) = ([position; 16], Digest::of(b"a call"));
+    let terms = json!({ "binding": digest, "quorum": 1, "approvers": [], "expires_at": 9 });
+    let approval = json!({ "approval_id": ApprovalId::from_bytes(id), "terms": terms, "approved_by": [] });
+    let call = json!({
+        "call_id": ToolCallId::from_bytes(id), "job_id": JobId::new(1, 1), "position": position, "tenant": "default",
+        "task_id": TaskId::from_bytes(id), "tool": "refund", "effect": "irreversible", "state": state, "detail": "",
+        "decision": "ask", "approval": (state == CallState::Waiting).then_some(approval), "arguments_digest": digest,
+        "sends": 0, "at": 1, "updated_at": 1, "arguments": { "amount": 80 },
+    });
+    serde_json::from_value(call).expect("it is a call")
 }
 
 fn colony(job: Arc<OneJob>) -> Colony {
@@ -211,6 +229,21 @@ impl JobReads for OneJob {
 
     fn artifacts_at(&self, job_id: JobId, _: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
         self.of(job_id, Vec::new)
+    }
+
+    /// Returns at most three calls.
+    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+        let calls = self.calls.iter().filter(|call| {
+            filter.state.is_none_or(|state| state == call.row.state)
+                && filter
+                    .after
+                    .is_none_or(|after| call.row.position > after.position)
+        });
+        Box::pin(ready(Ok(calls.take(filter.rows_max.min(3)).cloned().collect())))
+    }
+
+    fn audit_calls(&self, _: CallAuditQuery) -> Answer<'_, CallAudit> {
+        nothing()
     }
 
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {
@@ -283,6 +316,23 @@ impl JobControl for OneJob {
     }
 
     fn answer(&self, job_id: JobId, _: TaskId, _: String) -> Answer<'_, ()> {
+        self.of(job_id, || ())
+    }
+
+    /// Returns a call with the arguments that the verdict approves.
+    fn approve(&self, _: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+        let mut approved = call(0, CallState::Allowed);
+        if let Verdict::Edit(arguments) = verdict {
+            approved.arguments = Arc::unwrap_or_clone(arguments);
+        }
+        Box::pin(ready(Ok(approved)))
+    }
+
+    fn resolve(&self, _: ToolCallId, _: Resolution) -> Answer<'_, CallView> {
+        nothing()
+    }
+
+    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
         self.of(job_id, || ())
     }
 
@@ -444,6 +494,7 @@ impl KeyControl for Nothing {
             created_at: Timestamp(1),
             expires_at: None,
             used_at: None,
+            approver: request.approver,
         };
         let key = "a secret".to_owned();
         Box::pin(ready(Ok(NewKey { key, row })))
@@ -489,6 +540,7 @@ impl Identities for Roles {
                     role,
                     tenant: None,
                     is_owner: false,
+                    is_approver: false,
                 })
             }
         };

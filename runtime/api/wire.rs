@@ -1,13 +1,15 @@
 //! What stands in paths, queries and bodies beside the types of `contracts`; server and client share it.
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, SignalId, TaskId};
+use anthill_contracts::id::{ApprovalId, JobId, SignalId, TaskId, ToolCallId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::operations::Scope;
 use anthill_contracts::ports::store::JobStatus;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
 
 /// The header under whose value a request is carried out once.
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
@@ -86,6 +88,67 @@ pub(crate) struct ListQuery {
     /// Maximum number of rows, 1 to 1000. Default: 1000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) limit: Option<u32>,
+}
+
+/// Filters for a list of calls, which is sorted by job, oldest first.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct CallsQuery {
+    /// Only this job's calls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) job_id: Option<JobId>,
+    /// Only calls in this state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) state: Option<CallState>,
+    /// Only calls whose ID, or whose latest approval ID, starts with this text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
+    /// Only calls after this cursor: `next` from the previous page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) after: Option<String>,
+    /// Maximum number of rows, 1 to 1000. Default: 100. A page may be shorter although more follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) limit: Option<u32>,
+}
+
+/// A request for approval.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct ApprovalPath {
+    pub(crate) approval_id: ApprovalId,
+}
+
+/// A call in the effect ledger.
+#[derive(Debug, Clone, Copy, Deserialize)]
+pub(crate) struct CallPath {
+    pub(crate) call_id: ToolCallId,
+}
+
+/// An approval of a call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Approving {
+    /// Arguments that replace all of the call's. Earlier approvals then no longer count. Omit it to approve the call as shown.
+    #[serde(default, deserialize_with = "object", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Map<String, Value>")]
+    pub(crate) arguments: Option<Map<String, Value>>,
+}
+
+/// Rejects `null`, which would otherwise approve the arguments that the caller meant to replace.
+fn object<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Map<String, Value>>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        Value::Object(fields) => Ok(Some(fields)),
+        _ => Err(serde::de::Error::custom(
+            "expected an object; omit `arguments` to approve the call as shown",
+        )),
+    }
+}
+
+/// A denial of a call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Denial {
+    /// The reason, which the agent reads; at most 2 000 characters.
+    pub(crate) because: String,
 }
 
 /// A job.

@@ -6,8 +6,9 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::id::{ApprovalId, JobId, TaskId, TenantId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::call::{Resolution, Verdict};
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::forecast::Forecast;
@@ -16,18 +17,21 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{
     Answer, JobControl, JobReads, JobUpdates, JobView, Resumption, Submission,
 };
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 use anthill_contracts::trace::TRACEPARENT;
-use reqwest::Method;
+use reqwest::{Method, RequestBuilder};
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use super::exchange::Exchange;
 use super::watch;
 use crate::wire::{
-    ComparisonQuery, IDEMPOTENCY_KEY, JobsQuery, Judgement, Reply, RowsQuery, Submitted, WalkQuery,
+    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, Judgement, Reply, RowsQuery,
+    Submitted, WalkQuery,
 };
 
 /// Rows of a list of jobs where no limit is given.
@@ -74,6 +78,29 @@ impl Jobs {
         self.rows(path, Some(positions.start), rows_max).await
     }
 
+    /// Walks a list, narrowed to a tenant if one is given. The list is empty for a tenant that the key does not see.
+    async fn of_tenant<T: DeserializeOwned>(
+        &self,
+        tenant: Option<&TenantId>,
+        rows_max: usize,
+        page: impl Fn(&Exchange, Option<&str>, u32) -> Result<RequestBuilder, UserError> + Send + Sync,
+    ) -> Result<Vec<T>, UserError> {
+        if self
+            .0
+            .tenant()
+            .zip(tenant)
+            .is_some_and(|(own, asked)| own != asked)
+        {
+            return Ok(Vec::new());
+        }
+        let exchange = self.0.of_tenant(tenant.or(self.0.tenant()).cloned());
+        let rows = exchange.walked(rows_max, |next, limit| page(&exchange, next, limit));
+        match rows.await {
+            Err(problem) if problem.code == &codes::CALLER_REFUSED && tenant.is_some() => Ok(Vec::new()),
+            rows => rows,
+        }
+    }
+
     /// Where the next page begins, as the daemon says.
     fn place<T: std::str::FromStr>(&self, text: &str) -> Result<T, UserError> {
         let place = text.parse();
@@ -91,16 +118,7 @@ impl JobReads for Jobs {
                 0 => JOBS,
                 rows_max => rows_max,
             };
-            if let (Some(own), Some(asked)) = (self.0.tenant(), &filter.tenant)
-                && own != asked
-            {
-                return Ok(Vec::new());
-            }
-            let of_tenant = match &filter.tenant {
-                Some(tenant) => self.0.of_tenant(Some(tenant.clone())),
-                None => self.0.clone(),
-            };
-            let page = |next: Option<&str>, limit| {
+            let page = |exchange: &Exchange, next: Option<&str>, limit| {
                 let before = match next {
                     Some(place) => Some(self.place(place)?),
                     None => filter.before,
@@ -110,15 +128,9 @@ impl JobReads for Jobs {
                     before,
                     limit: Some(limit),
                 };
-                of_tenant.get("/v1/jobs", &query)
+                exchange.get("/v1/jobs", &query)
             };
-            let jobs: Vec<JobView> = match self.0.walked(rows_max, page).await {
-                // Where a filter names a tenant that the key does not see, it finds nothing.
-                Err(problem) if problem.code == &codes::CALLER_REFUSED && filter.tenant.is_some() => {
-                    Vec::new()
-                }
-                jobs => jobs?,
-            };
+            let jobs: Vec<JobView> = self.of_tenant(filter.tenant.as_ref(), rows_max, page).await?;
             jobs.iter().try_for_each(|job| self.0.check_name(&job.row.name))?;
             Ok(jobs)
         })
@@ -162,6 +174,31 @@ impl JobReads for Jobs {
 
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
         Box::pin(self.rows_at::<ArtifactRow>((job_id, "artifacts"), positions))
+    }
+
+    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+        Box::pin(async move {
+            let page = |exchange: &Exchange, next: Option<&str>, limit| {
+                let first = || filter.after.map(|cursor| cursor.to_string());
+                let query = CallsQuery {
+                    job_id: filter.job_id,
+                    state: filter.state,
+                    id: filter.id_prefix.clone(),
+                    after: next.map(str::to_owned).or_else(first),
+                    limit: Some(limit),
+                };
+                exchange.get("/v1/effects", &query)
+            };
+            self.of_tenant(filter.tenant.as_ref(), filter.rows_max, page)
+                .await
+        })
+    }
+
+    fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit> {
+        Box::pin(async move {
+            let request = self.0.get("/v1/audit/calls", &query)?;
+            self.0.answer::<CallAudit>(request).await
+        })
     }
 
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {
@@ -262,6 +299,32 @@ impl JobControl for Jobs {
             let request = self.0.post(&path, &Reply { text })?;
             self.0.answer::<()>(request).await
         })
+    }
+
+    fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+        Box::pin(async move {
+            let path = |action| format!("/v1/approvals/{approval_id}/{action}");
+            let request = match verdict {
+                Verdict::Approve => self.0.post(&path("approve"), &Approving { arguments: None }),
+                Verdict::Edit(arguments) => self.0.post(&path("approve"), &json!({ "arguments": arguments })),
+                Verdict::Deny(because) => self.0.post(&path("deny"), &Denial { because }),
+            };
+            self.0.answer::<CallView>(request?).await
+        })
+    }
+
+    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView> {
+        Box::pin(async move {
+            let request = self
+                .0
+                .post(&format!("/v1/effects/{call_id}/resolve"), &resolution)?;
+            self.0.answer::<CallView>(request).await
+        })
+    }
+
+    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
+        let path = format!("/v1/jobs/{job_id}/compensate");
+        Box::pin(self.0.answer::<()>(self.0.request(Method::POST, &path)))
     }
 
     fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()> {

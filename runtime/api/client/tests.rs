@@ -292,6 +292,7 @@ async fn keys_are_listed_to_the_last() {
         created_at: Timestamp(1),
         expires_at: None,
         used_at: None,
+        approver: false,
     };
     let (first, last) = (key("one"), key("two"));
     let server = Server::start(vec![

@@ -1,0 +1,225 @@
+//! Routes of tool calls: approvals, the effect ledger, compensation and the audit of calls.
+//!
+//! Approving and resolving need a permission that no role implies, so the service checks them and the routes admit viewers.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::call::{CallState, Resolution, Verdict};
+use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallCursor, CallFilter, CallView};
+use anthill_contracts::ports::identity::Role;
+use axum::Json;
+use http::StatusCode;
+use serde_json::Value;
+
+use crate::extract::{InBody, InPath, InQuery, Session};
+use crate::pages::length;
+use crate::problem::Problem;
+use crate::route::Route;
+use crate::wire::{ApprovalPath, Approving, CallPath, CallsQuery, Denial, JobPath, Page};
+
+/// Default number of calls on a page.
+const CALLS_DEFAULT: usize = 100;
+
+/// The permission that answering a request for approval needs.
+const APPROVER: &str = "the permission `approver` or the role `admin`";
+
+/// The routes.
+pub(crate) fn routes() -> Vec<Route> {
+    approvals().into_iter().chain(effects()).collect()
+}
+
+fn approvals() -> [Route; 4] {
+    let viewer = Role::Viewer;
+    [
+        Route::get(
+            "/v1/approvals",
+            viewer,
+            "List calls that need approval, oldest job first; without `state`, those that are waiting",
+            list_approvals,
+        )
+        .query::<CallsQuery>()
+        .answers::<Page<CallView>>(),
+        Route::get(
+            "/v1/approvals/{approval_id}",
+            viewer,
+            "Show the call that an approval covers",
+            show_approval,
+        )
+        .answers::<CallView>(),
+        Route::post(
+            "/v1/approvals/{approval_id}/approve",
+            viewer,
+            "Approve a call, optionally with edited arguments",
+            approve,
+        )
+        .requires(APPROVER)
+        .takes::<Approving>()
+        .answers::<CallView>(),
+        Route::post(
+            "/v1/approvals/{approval_id}/deny",
+            viewer,
+            "Deny a call, with a reason that the agent reads",
+            deny,
+        )
+        .requires(APPROVER)
+        .takes::<Denial>()
+        .answers::<CallView>(),
+    ]
+}
+
+fn effects() -> [Route; 5] {
+    let viewer = Role::Viewer;
+    [
+        Route::get(
+            "/v1/effects",
+            viewer,
+            "List the effect ledger, oldest job first: every write, and every other call that a rule applied to",
+            list_effects,
+        )
+        .query::<CallsQuery>()
+        .answers::<Page<CallView>>(),
+        Route::get(
+            "/v1/effects/{call_id}",
+            viewer,
+            "Show one call with its complete result",
+            show_effect,
+        )
+        .answers::<CallView>(),
+        Route::post(
+            "/v1/effects/{call_id}/resolve",
+            viewer,
+            "Record whether a write in doubt took effect",
+            resolve,
+        )
+        .requires("the permission `approver`, or the role `operator` or higher")
+        .takes::<Resolution>()
+        .answers::<CallView>(),
+        Route::post(
+            "/v1/jobs/{job_id}/compensate",
+            Role::Developer,
+            "Start undoing the writes of a job that has ended, latest first",
+            compensate,
+        ),
+        Route::get(
+            "/v1/audit/calls",
+            Role::Operator,
+            "List every tool call with its decision, approvers, key and outcome",
+            audit,
+        )
+        .query::<CallAuditQuery>()
+        .answers::<CallAudit>(),
+    ]
+}
+
+async fn list_approvals(
+    session: Session,
+    InQuery(mut query): InQuery<CallsQuery>,
+) -> Result<Json<Page<CallView>>, Problem> {
+    query.state.get_or_insert(CallState::Waiting);
+    let Json(mut page) = list_effects(session, InQuery(query)).await?;
+    page.rows.retain(|call| call.row.approval.is_some());
+    Ok(Json(page))
+}
+
+async fn list_effects(
+    session: Session,
+    InQuery(query): InQuery<CallsQuery>,
+) -> Result<Json<Page<CallView>>, Problem> {
+    let after = query.after.as_deref().map(str::parse).transpose();
+    let filter = CallFilter {
+        tenant: None,
+        job_id: query.job_id,
+        state: query.state,
+        id_prefix: query.id,
+        after: after.map_err(|error: String| Problem::refused(StatusCode::BAD_REQUEST, &error))?,
+        rows_max: length(query.limit, CALLS_DEFAULT)?,
+    };
+    let jobs = session.colony.jobs;
+    let rows = jobs.calls(filter.clone()).await?;
+    let Some(last) = rows.last() else {
+        return Ok(Json(Page { rows, next: None }));
+    };
+    let cursor = CallCursor {
+        job_id: last.row.job_id,
+        position: last.row.position,
+    };
+    // A page is also limited in bytes, so a short one need not be the last.
+    let following = jobs.calls(CallFilter {
+        after: Some(cursor),
+        rows_max: 1,
+        ..filter
+    });
+    let next = (!following.await?.is_empty()).then(|| cursor.to_string());
+    Ok(Json(Page { rows, next }))
+}
+
+async fn show_approval(
+    session: Session,
+    InPath(at): InPath<ApprovalPath>,
+) -> Result<Json<CallView>, Problem> {
+    show(&session, ("approval", at.approval_id.to_string())).await
+}
+
+async fn show_effect(session: Session, InPath(at): InPath<CallPath>) -> Result<Json<CallView>, Problem> {
+    show(&session, ("effect", at.call_id.to_string())).await
+}
+
+async fn show(session: &Session, (noun, id): (&str, String)) -> Result<Json<CallView>, Problem> {
+    let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
+    let filter = CallFilter {
+        id_prefix: Some(id),
+        rows_max: 1,
+        ..CallFilter::default()
+    };
+    let found = session.colony.jobs.calls(filter).await?.pop();
+    Ok(Json(found.ok_or(missing)?))
+}
+
+async fn approve(
+    session: Session,
+    InPath(at): InPath<ApprovalPath>,
+    InBody(body): InBody<Approving>,
+) -> Result<Json<CallView>, Problem> {
+    let edited = body.arguments.map(|fields| Arc::new(Value::Object(fields)));
+    let verdict = edited.map_or(Verdict::Approve, Verdict::Edit);
+    Ok(Json(
+        session.colony.control.approve(at.approval_id, verdict).await?,
+    ))
+}
+
+async fn deny(
+    session: Session,
+    InPath(at): InPath<ApprovalPath>,
+    InBody(body): InBody<Denial>,
+) -> Result<Json<CallView>, Problem> {
+    let verdict = Verdict::Deny(body.because);
+    Ok(Json(
+        session.colony.control.approve(at.approval_id, verdict).await?,
+    ))
+}
+
+async fn resolve(
+    session: Session,
+    InPath(at): InPath<CallPath>,
+    InBody(resolution): InBody<Resolution>,
+) -> Result<Json<CallView>, Problem> {
+    Ok(Json(
+        session.colony.control.resolve(at.call_id, resolution).await?,
+    ))
+}
+
+async fn compensate(session: Session, InPath(at): InPath<JobPath>) -> Result<(), Problem> {
+    Ok(session.colony.control.compensate(at.job_id).await?)
+}
+
+async fn audit(
+    session: Session,
+    InQuery(query): InQuery<CallAuditQuery>,
+) -> Result<Json<CallAudit>, Problem> {
+    Ok(Json(session.colony.jobs.audit_calls(query).await?))
+}
+
+#[cfg(test)]
+mod tests;
