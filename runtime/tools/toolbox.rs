@@ -7,7 +7,10 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox};
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::ports::tool::{
+    EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
+};
 use futures::future::{BoxFuture, FutureExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -144,6 +147,23 @@ impl Toolbox for StandardToolbox {
             });
             count(&tool.spec.name, if output.ok { "ok" } else { "refused" });
             output
+        }
+        .boxed()
+    }
+
+    fn write(&self, context: ToolContext, call: ToolCall, step: WriteStep) -> BoxFuture<'_, WriteOutcome> {
+        async move {
+            let tool = context.own.tools.get(&call.tool);
+            let (Some(tool), Some(own)) = (tool.filter(|tool| tool.effect.writes()), &self.own) else {
+                let message = format!("this node has no write tool `{}`", call.tool);
+                return WriteOutcome::Blocked(AgentFailure::defect(message));
+            };
+            let outcome = own.write(&context, (tool, &call), step).await;
+            if step == WriteStep::Send {
+                let is_done = matches!(outcome, WriteOutcome::Done(_));
+                count("of_bundle", if is_done { "ok" } else { "refused" });
+            }
+            outcome
         }
         .boxed()
     }

@@ -142,6 +142,7 @@ impl ReadFile {
             passages,
             is_unknown: false,
             hindrance: None,
+            note: None,
         }
     }
 }

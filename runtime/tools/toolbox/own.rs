@@ -1,18 +1,18 @@
-//! Tools that bundles bring: programs that read their arguments and write a result, and pages that are read over HTTP.
+//! Tools that bundles bring: programs that read their arguments and write a result, and HTTP requests.
 //!
 //! The runner checks arguments against their schema before it starts anything, and a result against its own before an
 //! agent is told. A failure is told in the words of the program or server. A call whose time was over or whose answer
 //! was lost counts as unknown, because it may have done its work. One that lacks a secret or a program is no failure of
-//! its agent: a person has to set or install that, and the job pauses until then.
+//! its agent: a person has to set or install that, and the job pauses until then. Tools that write go through
+//! [`writes`] instead.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anthill_contracts::ports::program::{Exit, Heard, Program, Programs, Told, Variables};
+use anthill_contracts::ports::program::{Programs, Variables};
 use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun};
 use anthill_contracts::secret::Vault;
-use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use jsonschema::Validator;
 use serde_json::Value;
 
@@ -21,6 +21,8 @@ use super::arguments::flaws;
 use super::output::OUTPUT_BYTES_MAX;
 
 mod pages;
+mod programs;
+mod writes;
 
 /// Most bytes of a result. A model is shown the first [`OUTPUT_BYTES_MAX`] of them.
 pub const RESULT_BYTES_MAX: usize = 1024 * 1024;
@@ -71,6 +73,7 @@ impl OwnToolRunner {
             passages: Vec::new(),
             is_unknown: false,
             hindrance: None,
+            note: None,
         }
     }
 
@@ -81,12 +84,18 @@ impl OwnToolRunner {
         (tool, call): (&OwnTool, &ToolCall),
     ) -> Result<String, ToolOutput> {
         let (name, args) = (&call.tool, &call.args);
-        if let Some(flaws) = self.misfit(&tool.arguments, args) {
-            return Err(ToolOutput::failure(format!("the arguments do not fit: {flaws}")));
+        if tool.effect.writes() {
+            return Err(ToolOutput::failure(format!(
+                "`{name}` writes, so it cannot be called here: only a worker's recorded call may run it"
+            )));
         }
+        self.check_arguments(tool, args)?;
         let running = async {
             match &tool.run {
-                ToolRun::Program(program) => self.program(program, context, args).await,
+                ToolRun::Program(program) => {
+                    let starting = programs::start(&self.ports.programs, program, context, Variables::new());
+                    programs::read(starting.await.map_err(ToolOutput::not_begun)?, args).await
+                }
                 ToolRun::Http(page) => {
                     let asked = (args, context.span);
                     self.pages.read(page, asked, &self.ports.vault).await
@@ -95,13 +104,8 @@ impl OwnToolRunner {
         };
         let seconds = tool.seconds_max();
         let ended = tokio::time::timeout(Duration::from_secs(u64::from(seconds)), running).await;
-        let late = || {
-            ToolOutput::unknown(format!(
-                "tool_timeout: `{name}` ran for {seconds} s, which is its limit"
-            ))
-        };
         let text = ended
-            .map_err(|_| late())?
+            .map_err(|_| ToolOutput::unknown(late(name, seconds)))?
             .map_err(|output| told_of(name, output))?;
         let Some(schema) = &tool.result else {
             return Ok(text);
@@ -115,6 +119,13 @@ impl OwnToolRunner {
                 "invalid result of `{name}`: {flaws}"
             ))),
             None => Ok(text),
+        }
+    }
+
+    fn check_arguments(&self, tool: &OwnTool, args: &Value) -> Result<(), ToolOutput> {
+        match self.misfit(&tool.arguments, args) {
+            Some(flaws) => Err(ToolOutput::failure(format!("the arguments do not fit: {flaws}"))),
+            None => Ok(()),
         }
     }
 
@@ -137,44 +148,11 @@ impl OwnToolRunner {
         validators.insert(schema.clone(), validator);
         found
     }
+}
 
-    /// Has a program read the arguments and write its result.
-    async fn program(
-        &self,
-        program: &Program,
-        context: &ToolContext,
-        args: &Value,
-    ) -> Result<String, ToolOutput> {
-        let (programs, files) = (Arc::clone(&self.ports.programs), Arc::clone(&context.own.files));
-        let starting = program.clone();
-        // It is told nothing of the task but where it stands in its trace: its result must depend on nothing but what it is
-        // asked.
-        let span = context.span.map(|span| (TRACEPARENT_VARIABLE, span.to_string()));
-        let variables: Variables = span.into_iter().collect();
-        let started = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
-        let started = started
-            .await
-            .map_err(|error| ToolOutput::failure(error.to_string()))?;
-        let mut process = started.map_err(ToolOutput::not_begun)?;
-        let mut told = Told {
-            bytes: format!("{args}\n").into_bytes(),
-            is_last: true,
-        };
-        let mut said = Vec::new();
-        loop {
-            match process.exchange(std::mem::take(&mut told)).await {
-                Heard::Line(line) => {
-                    said.extend_from_slice(&line);
-                    said.push(b'\n');
-                }
-                Heard::Ended(exit) => return made(&exit, said),
-                Heard::TooMuch(_) => return Err(too_long()),
-            }
-            if said.len() > RESULT_BYTES_MAX {
-                return Err(too_long());
-            }
-        }
-    }
+/// Describes a timeout.
+fn late(name: &str, seconds: u32) -> String {
+    format!("tool_timeout: `{name}` ran for {seconds} s, which is its limit")
 }
 
 /// What has become of a call, with the name of its tool where a person has to mend something: the agent knows what it
@@ -189,27 +167,6 @@ fn told_of(name: &str, output: ToolOutput) -> ToolOutput {
     }
 }
 
-/// What a program has made that has said this and ended like this.
-fn made(exit: &Exit, said: Vec<u8>) -> Result<String, ToolOutput> {
-    let was_killed = exit.signal.is_some() && exit.excess.is_none();
-    if exit.is_cut || was_killed {
-        return Err(ToolOutput::unknown(format!("it ended with {}", exit.words())));
-    }
-    if exit.code == Some(0) {
-        let text = String::from_utf8(said);
-        let text = text.map_err(|_| ToolOutput::failure("invalid result: expected text in UTF-8"))?;
-        return Ok(text.trim_end().to_owned());
-    }
-    // Some programs say on their standard output what is wrong.
-    let said = String::from_utf8_lossy(&said);
-    let said = match said.trim() {
-        said if exit.complaint.trim().is_empty() && !said.is_empty() => format!(": {said}"),
-        _ => String::new(),
-    };
-    let words = format!("it ended with {}{said}", exit.words());
-    Err(ToolOutput::failure(beginning_of_failure(&words)))
-}
-
 /// What is told of a failure. Secrets must have been taken out of these words: half of one is not known for a secret.
 fn beginning_of_failure(words: &str) -> String {
     words.chars().take(FAILURE_CHARS_MAX).collect()
@@ -219,6 +176,15 @@ fn too_long() -> ToolOutput {
     ToolOutput::failure(format!(
         "the result has more than {RESULT_BYTES_MAX} bytes, which is the most; ask for less"
     ))
+}
+
+/// Limits the result of a write. It has no advice to ask for less, because the call must not be repeated.
+fn shortened(text: &str) -> String {
+    if text.len() < RESULT_BYTES_MAX {
+        return text.to_owned();
+    }
+    let shown = &text[..text.floor_char_boundary(OUTPUT_BYTES_MAX)];
+    format!("{shown}\n[cut: the rest of the result is too long to keep]")
 }
 
 /// The beginning of a long result, with a marker that says so.

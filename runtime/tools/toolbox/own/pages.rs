@@ -5,11 +5,10 @@
 //! checked. For the same reason no proxy is used: it would look names up by itself. A page of a private network can be
 //! read where the list has its address and not a name.
 //!
-//! A page is only read, so an error that may pass counts as an unknown outcome: the next attempt asks again.
+//! A page is only read, so an error that may pass counts as an unknown outcome: the next attempt asks again. Writes
+//! obey the same address rules; see [`sends`].
 
 use std::error::Error;
-use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::fault::AgentFailure;
@@ -20,27 +19,98 @@ use anthill_contracts::secret::Vault;
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use anthill_text::redact::Redactor;
 use anthill_text::{encoding, page_url};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::dns::Resolve;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
-use reqwest::{Client, Response, StatusCode, Url};
+use reqwest::{Client, ClientBuilder, Response, StatusCode, Url};
 use serde_json::{Map, Value};
 
+use self::names::{PrivateName, PublicNames, SystemNames};
 use super::{RESULT_BYTES_MAX, beginning_of_failure, too_long};
+
+mod names;
+mod sends;
 
 /// How often a page may lead to another one.
 const HOPS_MAX: usize = 5;
 
-/// Reads pages.
+/// The HTTP clients of tools.
 pub(super) struct Pages {
     /// Made with the first page that is read.
     client: OnceLock<Result<Client, String>>,
+    /// The client for writes, created with the first one.
+    sender: OnceLock<Result<Client, String>>,
     /// Looks names of hosts up.
     names: Arc<dyn Resolve>,
 }
 
 /// Names of headers and their values.
 type Secrets = Vec<(String, String)>;
+
+/// A request that is ready to send.
+pub(super) struct Request<'a> {
+    call: &'a HttpCall,
+    url: Url,
+    /// Headers for the host of `url` only.
+    headers: HeaderMap,
+    /// Removes the secrets among them from responses.
+    redactor: Redactor,
+}
+
+impl<'a> Request<'a> {
+    /// Checks the URL against the tool's hosts, and loads the secret headers.
+    pub(super) async fn new(
+        call: &'a HttpCall,
+        url: Url,
+        span: Option<TraceParent>,
+        vault: &Arc<dyn Vault>,
+    ) -> Result<Self, ToolOutput> {
+        check_host(&url, call)?;
+        let secrets = secrets(call, vault).await?;
+        // `Bearer TOKEN` may come back without its first word.
+        let parts = secrets.iter().flat_map(|(name, value)| {
+            let last = value.rsplit(' ').next().unwrap_or_default();
+            [(name.as_str(), value.as_str()), (name.as_str(), last)]
+        });
+        let mut headers = headers(&secrets)?;
+        if let Some(span) = span.and_then(|span| HeaderValue::try_from(span.to_string()).ok()) {
+            headers.insert(TRACEPARENT, span);
+        }
+        Ok(Self {
+            call,
+            url,
+            headers,
+            redactor: Redactor::new(parts),
+        })
+    }
+
+    /// Adds the header that carries an idempotency key.
+    pub(super) fn add_key(&mut self, name: &str, key: &str) -> Result<(), ToolOutput> {
+        self.headers
+            .extend(headers(&vec![(name.to_owned(), key.to_owned())])?);
+        Ok(())
+    }
+
+    /// Redacts the text of a failure, then shortens it.
+    fn failure(&self, text: &str) -> String {
+        beginning_of_failure(&self.redactor.text(text))
+    }
+
+    fn redacted(&self, output: ToolOutput) -> ToolOutput {
+        ToolOutput {
+            text: self.failure(&output.text),
+            ..output
+        }
+    }
+
+    /// Reads the redacted text of a response.
+    async fn text(&self, response: Response) -> Result<String, ToolOutput> {
+        match text_of(response, &self.redactor).await {
+            Ok(text) => Ok(self.redactor.text(&text).into_owned()),
+            Err(output) => Err(self.redacted(output)),
+        }
+    }
+}
 
 impl Default for Pages {
     fn default() -> Self {
@@ -52,6 +122,7 @@ impl Pages {
     fn new(names: Arc<dyn Resolve>) -> Self {
         Self {
             client: OnceLock::new(),
+            sender: OnceLock::new(),
             names,
         }
     }
@@ -60,52 +131,42 @@ impl Pages {
     pub(super) async fn read(
         &self,
         page: &HttpCall,
-        asked: (&Value, Option<TraceParent>),
+        (args, span): (&Value, Option<TraceParent>),
         vault: &Arc<dyn Vault>,
     ) -> Result<String, ToolOutput> {
-        let secrets = secrets(page, vault).await?;
-        // `Bearer TOKEN` may come back without its first word.
-        let parts = secrets.iter().flat_map(|(name, value)| {
-            let last = value.rsplit(' ').next().unwrap_or_default();
-            [(name.as_str(), value.as_str()), (name.as_str(), last)]
-        });
-        let redactor = Redactor::new(parts);
-        let read = self.follow(page, asked, (&secrets, &redactor)).await;
-        match read {
-            Ok(text) => Ok(redactor.text(&text).into_owned()),
-            Err(output) => Err(ToolOutput {
-                text: beginning_of_failure(&redactor.text(&output.text)),
-                ..output
-            }),
-        }
+        let url = page_url::filled(&page.url, args.as_object().unwrap_or(&Map::new()));
+        let request = Request::new(page, url.map_err(|text| invalid(&text))?, span, vault).await?;
+        let followed = self.follow(&request).await;
+        let (response, _) = followed.map_err(|output| request.redacted(output))?;
+        request.text(response).await
     }
 
-    async fn follow(
-        &self,
-        page: &HttpCall,
-        (args, span): (&Value, Option<TraceParent>),
-        (secrets, redactor): (&Secrets, &Redactor),
-    ) -> Result<String, ToolOutput> {
-        let none = Map::new();
-        let url = page_url::filled(&page.url, args.as_object().unwrap_or(&none));
-        let mut url = url.map_err(ToolOutput::failure)?;
-        let (client, mut headers) = (self.client()?, headers(secrets)?);
-        if let Some(span) = span.and_then(|span| HeaderValue::try_from(span.to_string()).ok()) {
-            headers.insert(TRACEPARENT, span);
+    /// Reads the page of a probe; `None` if its own URL responds with 404. A 404 after a redirect is a failure, because it
+    /// may come from a login page and says nothing about the write.
+    pub(super) async fn probe(&self, request: &Request<'_>) -> Result<Option<String>, ToolOutput> {
+        let followed = self.follow(request).await;
+        let (response, hops) = followed.map_err(|output| request.redacted(output))?;
+        if hops == 0 && response.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
         }
-        let home = url.origin();
-        for _ in 0..=HOPS_MAX {
-            if let Some(refusal) = page_url::refusal(&url, &page.hosts) {
-                return Err(ToolOutput::failure(refusal));
+        request.text(response).await.map(Some)
+    }
+
+    /// Returns the final response to a `GET`, and the number of redirects that led to it.
+    async fn follow(&self, request: &Request<'_>) -> Result<(Response, usize), ToolOutput> {
+        let client = self.client.get_or_init(|| built(self.builder()));
+        let client = client.as_ref().map_err(ToolOutput::failure)?;
+        let mut url = request.url.clone();
+        for hops in 0..=HOPS_MAX {
+            check_host(&url, request.call)?;
+            let mut hop = client.get(url.clone());
+            if url.origin() == request.url.origin() {
+                hop = hop.headers(request.headers.clone());
             }
-            let mut request = client.get(url.clone());
-            if url.origin() == home {
-                request = request.headers(headers.clone());
-            }
-            let response = request.send().await.map_err(|error| lost(&error))?;
+            let response = hop.send().await.map_err(|error| lost(&error))?;
             match leads_to(&url, &response) {
                 Some(next) => url = next,
-                None => return text_of(response, redactor).await,
+                None => return Ok((response, hops)),
             }
         }
         Err(ToolOutput::failure(format!(
@@ -113,20 +174,30 @@ impl Pages {
         )))
     }
 
-    fn client(&self) -> Result<&Client, ToolOutput> {
-        let client = self.client.get_or_init(|| {
-            // The provider is set once for the whole process; where another client has set it, this fails and does no
-            // harm.
-            let _ = rustls::crypto::ring::default_provider().install_default();
-            let builder = Client::builder()
-                .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
-                .redirect(Policy::none())
-                .no_proxy()
-                .dns_resolver(PublicNames(Arc::clone(&self.names)));
-            builder.build().map_err(|error| error.to_string())
-        });
-        client.as_ref().map_err(ToolOutput::failure)
+    /// The settings that both clients share.
+    fn builder(&self) -> ClientBuilder {
+        // The provider is set once for the whole process; where another client has set it, this fails and does no
+        // harm.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        Client::builder()
+            .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            .no_proxy()
+            .dns_resolver(PublicNames(Arc::clone(&self.names)))
     }
+}
+
+fn built(builder: ClientBuilder) -> Result<Client, String> {
+    builder.build().map_err(|error| error.to_string())
+}
+
+/// The failure for a URL that cannot be requested. Its text may repeat arguments of any length.
+pub(super) fn invalid(text: &str) -> ToolOutput {
+    ToolOutput::failure(beginning_of_failure(text))
+}
+
+fn check_host(url: &Url, call: &HttpCall) -> Result<(), ToolOutput> {
+    page_url::refusal(url, &call.hosts).map_or(Ok(()), |refusal| Err(ToolOutput::failure(refusal)))
 }
 
 /// The values that a page's headers take from elsewhere.
@@ -153,12 +224,12 @@ async fn secrets(page: &HttpCall, vault: &Arc<dyn Vault>) -> Result<Secrets, Too
 
 fn headers(secrets: &Secrets) -> Result<HeaderMap, ToolOutput> {
     let header = |(name, value): &(String, String)| {
-        let invalid =
+        let wrong =
             |expected: &str| ToolOutput::failure(format!("invalid header `{name}`: expected {expected}"));
         let key = HeaderName::from_bytes(name.as_bytes()).ok();
         let key = key.filter(|_| page_url::is_header(name));
-        let key = key.ok_or_else(|| invalid("a name such as `authorization`"))?;
-        let mut held = HeaderValue::from_str(value).map_err(|_| invalid("one line of text"))?;
+        let key = key.ok_or_else(|| wrong("a name such as `authorization`"))?;
+        let mut held = HeaderValue::from_str(value).map_err(|_| wrong("one line of text"))?;
         held.set_sensitive(true);
         Ok((key, held))
     };
@@ -174,20 +245,29 @@ fn leads_to(url: &Url, response: &Response) -> Option<Url> {
         .then(|| url.join(location).ok())?
 }
 
+/// Reads a body until it ends or exceeds [`RESULT_BYTES_MAX`]. After an error, `bytes` holds the part that arrived.
+async fn read_body(mut response: Response, bytes: &mut Vec<u8>) -> reqwest::Result<()> {
+    while bytes.len() <= RESULT_BYTES_MAX
+        && let Some(more) = response.chunk().await?
+    {
+        bytes.extend_from_slice(&more);
+    }
+    Ok(())
+}
+
 /// The text of an answer, read up to its bound.
-async fn text_of(mut response: Response, redactor: &Redactor) -> Result<String, ToolOutput> {
+async fn text_of(response: Response, redactor: &Redactor) -> Result<String, ToolOutput> {
     let (status, encoding) = (response.status(), encoding_of(response.headers()));
     let mut bytes = Vec::new();
-    while let Some(more) = response.chunk().await.map_err(|error| lost(&error))? {
-        bytes.extend_from_slice(&more);
-        if bytes.len() > RESULT_BYTES_MAX {
-            return Err(if status.is_success() {
-                too_long()
-            } else {
-                // What was read may end with half of a secret, so none of it is told.
-                refused(status, &format!("more than {RESULT_BYTES_MAX} bytes"))
-            });
-        }
+    let read = read_body(response, &mut bytes).await;
+    read.map_err(|error| lost(&error))?;
+    if bytes.len() > RESULT_BYTES_MAX {
+        return Err(if status.is_success() {
+            too_long()
+        } else {
+            // What was read may end with half of a secret, so none of it is told.
+            refused(status, &format!("more than {RESULT_BYTES_MAX} bytes"))
+        });
     }
     if !status.is_success() {
         // JSON may write a secret in escapes, and is known for JSON only where nothing stands before it.
@@ -246,89 +326,6 @@ fn lost(error: &reqwest::Error) -> ToolOutput {
     } else {
         ToolOutput::unknown(text)
     }
-}
-
-/// A name that stands for no public address.
-#[derive(Debug)]
-struct PrivateName(String);
-
-impl fmt::Display for PrivateName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "`{}` resolves to a loopback or private address, which is allowed only if `hosts` and `url` name the \
-             address itself",
-            self.0
-        )
-    }
-}
-
-impl Error for PrivateName {}
-
-/// Looks names up as every program of this machine does.
-struct SystemNames;
-
-impl Resolve for SystemNames {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let found: Vec<SocketAddr> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            Ok(Box::new(found.into_iter()) as Addrs)
-        })
-    }
-}
-
-/// Keeps the public ones of the addresses that are found for a name.
-struct PublicNames(Arc<dyn Resolve>);
-
-impl Resolve for PublicNames {
-    fn resolve(&self, name: Name) -> Resolving {
-        let asked = name.as_str().to_owned();
-        let finding = self.0.resolve(name);
-        Box::pin(async move {
-            let public: Vec<SocketAddr> = finding.await?.filter(|found| is_public(found.ip())).collect();
-            if public.is_empty() {
-                return Err(PrivateName(asked).into());
-            }
-            Ok(Box::new(public.into_iter()) as Addrs)
-        })
-    }
-}
-
-/// Whether an address is one of the public network, and none of this machine, a private network or a cloud's own
-/// services.
-fn is_public(address: IpAddr) -> bool {
-    let [high, low] = match address {
-        IpAddr::V4(address) => return is_public_v4(address),
-        // Other ways of writing an address of version 4.
-        IpAddr::V6(address) => match address.segments() {
-            [0, 0, 0, 0, 0, 0xffff, high, low]
-            | [0x64, 0xff9b, 0, 0, 0, 0, high, low]
-            | [0x2002, high, low, ..] => [high, low],
-            // Below lie tunnels and tests, and two more ranges for examples.
-            [0x2001, second, ..] => return second >= 0x200 && second != 0xdb8,
-            [0x3fff, 0..=0xfff, ..] => return false,
-            [first, ..] => return first & 0xe000 == 0x2000,
-        },
-    };
-    is_public_v4(Ipv4Addr::from_bits(u32::from(high) << 16 | u32::from(low)))
-}
-
-const fn is_public_v4(address: Ipv4Addr) -> bool {
-    !matches!(
-        address.octets(),
-        [0 | 10 | 127 | 224..=255, ..]
-            | [100, 64..=127, ..]
-            // Here one cloud has what others have at 169.254.169.254.
-            | [168, 63, 129, 16]
-            | [169, 254, ..]
-            | [172, 16..=31, ..]
-            | [192, 168, ..]
-            | [192, 0, 0 | 2, _]
-            | [192, 88, 99, _]
-            | [198, 18 | 19, ..]
-            | [198, 51, 100, _]
-            | [203, 0, 113, _]
-    )
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Process, ProgramFiles};
-use anthill_contracts::ports::tool::{EffectClass, HttpCall};
+use anthill_contracts::ports::program::{Exit, Heard, Process, Program, ProgramFiles, Told};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod};
 use anthill_contracts::secret::SecretRef;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -108,6 +108,9 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
         arguments: Arc::new(schema),
         result: result.map(Arc::new),
         run,
+        key: None,
+        probe: None,
+        undo: None,
     };
     let ports = OwnToolPorts {
         programs: Arc::new(Scripts),
@@ -175,6 +178,7 @@ async fn what_a_person_has_to_mend_is_no_failure_of_the_agent() {
         hosts: vec!["127.0.0.1:9".to_owned()],
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),
         seconds_max: 10,
+        method: HttpMethod::Get,
     };
     let lacks_secret = output_of((ToolRun::Http(page), &json!({})), None, false).await;
     let lacks_program = output(("lack", "`jq` is not installed"), None, true).await;

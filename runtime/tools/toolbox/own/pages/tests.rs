@@ -1,7 +1,9 @@
 //! Pages of listed hosts are read, and none besides; what was secret in a request does not come back.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
+use anthill_contracts::ports::tool::HttpMethod;
 use anthill_contracts::secret::SecretRef;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -92,6 +94,7 @@ async fn read_with(pages: &Pages, url: &str, hosts: &[String]) -> Result<String,
         hosts: hosts.to_vec(),
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),
         seconds_max: 10,
+        method: HttpMethod::Get,
     };
     let vault = Arc::new(Token) as Arc<dyn Vault>;
     pages.read(&page, (&json!({}), Some(SPAN)), &vault).await
@@ -220,39 +223,5 @@ async fn hops_and_bytes_are_bounded() {
         (format!("long/{}", RESULT_BYTES_MAX + 1), false),
     ] {
         assert_eq!(servers.read(&path, &hosts).await.is_ok(), ok, "{path}");
-    }
-}
-
-#[test]
-fn private_addresses_are_known_in_every_form() {
-    let table = [
-        ("93.184.216.34", true),
-        ("2606:2800:220:1::1", true),
-        ("2001:4860:4860::8888", true),
-        ("64:ff9b::5db8:d822", true),
-        ("127.0.0.1", false),
-        ("10.1.2.3", false),
-        ("172.16.0.1", false),
-        ("172.32.0.1", true),
-        ("192.168.1.1", false),
-        ("169.254.169.254", false),
-        ("100.100.100.200", false),
-        ("0.0.0.0", false),
-        ("255.255.255.255", false),
-        ("::1", false),
-        ("::", false),
-        ("::ffff:127.0.0.1", false),
-        ("64:ff9b::a9fe:a9fe", false),
-        ("2002:7f00:1::", false),
-        ("fd00:ec2::254", false),
-        ("fe80::1", false),
-        ("2001:db8::1", false),
-    ];
-    for (address, expected) in table {
-        assert_eq!(
-            is_public(address.parse().expect("an address")),
-            expected,
-            "{address}"
-        );
     }
 }

@@ -3,9 +3,12 @@
 //! Every URL and address is checked against the functions that decide. A real client gets only those that lead to a canary on
 //! loopback, so no packet leaves the machine even if the guard is broken.
 
-use std::net::{Ipv6Addr, TcpListener as Listener};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener as Listener};
 use std::sync::Mutex;
 use std::time::Duration;
+
+use anthill_text::page_url::is_public;
+use reqwest::dns::{Addrs, Name, Resolving};
 
 use super::*;
 
@@ -474,6 +477,7 @@ async fn no_header_says_who_is_asked() {
             hosts: vec![host.clone()],
             headers: BTreeMap::from([(name.to_owned(), "env:TOKEN".parse().expect("a place"))]),
             seconds_max: 10,
+            method: HttpMethod::Get,
         };
         let vault = Arc::new(Token) as Arc<dyn Vault>;
         canary.check(name, &pages.read(&page, (&json!({}), None), &vault).await);

@@ -1,0 +1,110 @@
+//! Sends a write over HTTP, once, and classifies the response.
+//!
+//! Each send opens its own connection. A pooled one may have been closed by the server, which the client cannot tell from
+//! a lost response, or hides by sending the request again.
+
+use std::time::Duration;
+
+use anthill_contracts::ports::tool::{HttpMethod, WriteOutcome};
+use anthill_text::encoding;
+use reqwest::header::{CONTENT_TYPE, HeaderValue};
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
+use serde_json::{Map, Value};
+
+use super::super::{OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, shortened};
+use super::{Pages, Request, built, encoding_of, lost, read_body, refused};
+
+/// Timeout for connecting. Unlike the tool's own timeout, it proves that nothing was sent.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Pages {
+    /// Sends a request with these fields as its JSON body, within the tool's timeout.
+    pub(in super::super) async fn send(
+        &self,
+        request: &Request<'_>,
+        body: Map<String, Value>,
+    ) -> WriteOutcome {
+        let sending = match self.sending(request, body) {
+            Ok(sending) => sending,
+            Err(error) => return WriteOutcome::NoEffect(error),
+        };
+        let error = match sending.send().await {
+            Ok(response) => return outcome(request, response).await,
+            Err(error) => error,
+        };
+        let failure = lost(&error);
+        let text = request.failure(&failure.text);
+        if error.is_builder() || !failure.is_unknown {
+            WriteOutcome::NoEffect(text)
+        } else if error.is_connect() {
+            WriteOutcome::NotSent(text)
+        } else if error.is_timeout() {
+            let seconds = request.call.seconds_max;
+            WriteOutcome::Unknown(format!("tool_timeout: no response within {seconds} s"))
+        } else {
+            WriteOutcome::Unknown(text)
+        }
+    }
+
+    fn sending(&self, request: &Request<'_>, body: Map<String, Value>) -> Result<RequestBuilder, String> {
+        let client = self.sender.get_or_init(|| {
+            let builder = self.builder().http1_only().connect_timeout(CONNECT_TIMEOUT);
+            built(builder.pool_max_idle_per_host(0).retry(reqwest::retry::never()))
+        });
+        let method = match request.call.method {
+            HttpMethod::Get => return Err("a write cannot use `GET`".to_owned()),
+            HttpMethod::Post => Method::POST,
+            HttpMethod::Put => Method::PUT,
+            HttpMethod::Patch => Method::PATCH,
+            HttpMethod::Delete => Method::DELETE,
+        };
+        let has_body = method != Method::DELETE || !body.is_empty();
+        let mut headers = request.headers.clone();
+        let mut sending = client.as_ref()?.request(method, request.url.clone());
+        if has_body {
+            let json = HeaderValue::from_static("application/json");
+            headers.entry(CONTENT_TYPE).or_insert(json);
+            sending = sending.body(Value::Object(body).to_string());
+        }
+        // The client's timeout also ends a stalled body, and leaves the status that has already arrived.
+        let timeout = Duration::from_secs(u64::from(request.call.seconds_max));
+        Ok(sending.headers(headers).timeout(timeout))
+    }
+}
+
+/// Classifies a response by its status alone.
+async fn outcome(request: &Request<'_>, response: Response) -> WriteOutcome {
+    let status = response.status();
+    let body = best_text(request, response).await;
+    if status.is_success() || status == StatusCode::SEE_OTHER {
+        return WriteOutcome::Done(body);
+    }
+    let text = request.failure(&refused(status, &body).text);
+    match status.as_u16() {
+        429 => WriteOutcome::NotSent(text),
+        307 | 308 | 400..=407 | 409..=499 => WriteOutcome::NoEffect(text),
+        _ => WriteOutcome::Unknown(text),
+    }
+}
+
+/// Returns as much of a body as can be read, redacted.
+async fn best_text(request: &Request<'_>, response: Response) -> String {
+    let encoding = encoding_of(response.headers());
+    let mut bytes = Vec::new();
+    let read = read_body(response, &mut bytes).await;
+    let text = encoding::decode(&bytes, encoding);
+    let text = text.unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
+    let text = request.redactor.text(&text);
+    if read.is_ok() && bytes.len() <= RESULT_BYTES_MAX {
+        return shortened(&text);
+    }
+    // An incomplete body may end with part of a secret, which the redactor cannot recognize.
+    let end = text.floor_char_boundary(text.len().saturating_sub(request.redactor.longest()));
+    let shown = &text[..end.min(text.floor_char_boundary(OUTPUT_BYTES_MAX))];
+    let cause = if read.is_ok() {
+        "is too long to keep"
+    } else {
+        "did not arrive"
+    };
+    format!("{shown}\n[cut: the rest of the result {cause}]")
+}

@@ -1,0 +1,104 @@
+//! Runs the program of a tool or probe: the arguments go to its input, and its output is the result.
+
+use std::sync::Arc;
+
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::ports::program::{Exit, Heard, Process, Program, Programs, Told, Variables};
+use anthill_contracts::ports::tool::{ToolContext, ToolOutput, WriteOutcome};
+use anthill_contracts::trace::TRACEPARENT_VARIABLE;
+use serde_json::Value;
+
+use super::{RESULT_BYTES_MAX, beginning_of_failure, shortened, too_long};
+
+/// The exit code with which a write reports that it changed nothing: `EX_DATAERR` of `sysexits.h`.
+const REJECTED: i32 = 65;
+
+/// Starts a program. It learns nothing about the task except its span, so that its result depends only on its arguments.
+pub(super) async fn start(
+    programs: &Arc<dyn Programs>,
+    program: &Program,
+    context: &ToolContext,
+    mut variables: Variables,
+) -> Result<Box<dyn Process>, AgentFailure> {
+    let (programs, files) = (Arc::clone(programs), Arc::clone(&context.own.files));
+    let program = program.clone();
+    variables.extend(
+        context
+            .span
+            .map(|span| (TRACEPARENT_VARIABLE.into(), span.to_string())),
+    );
+    let started = tokio::task::spawn_blocking(move || programs.start(&program, &files, &variables));
+    started.await.unwrap_or_else(|error| {
+        Err(AgentFailure {
+            concerns_job: false,
+            ..AgentFailure::defect(error.to_string())
+        })
+    })
+}
+
+/// Returns the result of a program that only reads.
+pub(super) async fn read(mut process: Box<dyn Process>, args: &Value) -> Result<String, ToolOutput> {
+    let mut said = Vec::new();
+    let Heard::Ended(exit) = collect(&mut *process, args, &mut said).await else {
+        return Err(too_long());
+    };
+    let was_killed = exit.signal.is_some() && exit.excess.is_none();
+    if exit.is_cut || was_killed {
+        return Err(ToolOutput::unknown(format!("it ended with {}", exit.words())));
+    }
+    if exit.code != Some(0) {
+        return Err(ToolOutput::failure(failure(&exit, &said)));
+    }
+    let text = String::from_utf8(said);
+    let text = text.map_err(|_| ToolOutput::failure("invalid result: expected text in UTF-8"))?;
+    Ok(text.trim_end().to_owned())
+}
+
+/// Returns the outcome of a program that writes.
+pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOutcome {
+    let mut said = Vec::new();
+    let mut heard = collect(&mut *process, args, &mut said).await;
+    // Only the exit code decides the outcome, so output beyond the limit is discarded and the program keeps running.
+    let exit = loop {
+        match heard {
+            Heard::Line(_) => heard = process.exchange(Told::default()).await,
+            Heard::Ended(exit) => break exit,
+            Heard::TooMuch(bytes) => {
+                return WriteOutcome::Unknown(format!("it was killed for printing more than {bytes} bytes"));
+            }
+        }
+    };
+    match exit.code {
+        // A child that was killed may have been doing the work.
+        Some(0) if !exit.is_cut => WriteOutcome::Done(shortened(String::from_utf8_lossy(&said).trim_end())),
+        Some(REJECTED) if !exit.is_cut => WriteOutcome::NoEffect(failure(&exit, &said)),
+        _ => WriteOutcome::Unknown(failure(&exit, &said)),
+    }
+}
+
+/// Passes the arguments and collects output until the program ends or exceeds the limit. Returns the last event.
+async fn collect(process: &mut dyn Process, args: &Value, said: &mut Vec<u8>) -> Heard {
+    let mut told = Told {
+        bytes: format!("{args}\n").into_bytes(),
+        is_last: true,
+    };
+    loop {
+        let heard = process.exchange(std::mem::take(&mut told)).await;
+        let Heard::Line(line) = &heard else { return heard };
+        said.extend_from_slice(line);
+        said.push(b'\n');
+        if said.len() > RESULT_BYTES_MAX {
+            return heard;
+        }
+    }
+}
+
+/// Describes a failed run. Some programs print their error on standard output.
+fn failure(exit: &Exit, said: &[u8]) -> String {
+    let said = String::from_utf8_lossy(said);
+    let said = match said.trim() {
+        said if exit.complaint.trim().is_empty() && !said.is_empty() => format!(": {said}"),
+        _ => String::new(),
+    };
+    beginning_of_failure(&format!("it ended with {}{said}", exit.words()))
+}

@@ -1,0 +1,163 @@
+//! Sends or probes one call of a write tool. Nothing here retries: the job's ledger decides what may be repeated.
+//!
+//! A write that took effect is done whatever its result looks like, so results are not checked against their contract.
+
+use std::time::Duration;
+
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::ports::program::{Process, Program};
+use anthill_contracts::ports::tool::{
+    HttpCall, OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome, WriteStep,
+};
+use anthill_text::page_url::{self, KEY_PLACEHOLDER};
+use serde_json::Value;
+
+use super::pages::{Request, invalid};
+use super::{OwnToolRunner, late, programs, told_of};
+
+/// One call of a write tool.
+struct Write<'a> {
+    runner: &'a OwnToolRunner,
+    context: &'a ToolContext,
+    tool: &'a OwnTool,
+    call: &'a ToolCall,
+}
+
+impl OwnToolRunner {
+    /// Sends a call or runs its probe.
+    pub(in super::super) async fn write(
+        &self,
+        context: &ToolContext,
+        (tool, call): (&OwnTool, &ToolCall),
+        step: WriteStep,
+    ) -> WriteOutcome {
+        let write = Write {
+            runner: self,
+            context,
+            tool,
+            call,
+        };
+        let ended = match step {
+            WriteStep::Send => write.send().await,
+            WriteStep::Probe => write.probe().await,
+        };
+        ended.unwrap_or_else(|failure| {
+            let ToolOutput { text, hindrance, .. } = told_of(&call.tool, failure);
+            match (hindrance, step) {
+                (Some(reason), _) => WriteOutcome::Blocked(AgentFailure {
+                    reason,
+                    detail: text,
+                    concerns_job: true,
+                }),
+                (None, WriteStep::Send) => WriteOutcome::NoEffect(text),
+                (None, WriteStep::Probe) => WriteOutcome::Unknown(format!("the probe failed: {text}")),
+            }
+        })
+    }
+}
+
+impl Write<'_> {
+    /// Sends the call. An error means that nothing was sent.
+    async fn send(&self) -> Result<WriteOutcome, ToolOutput> {
+        let args = &self.call.args;
+        self.runner.check_arguments(self.tool, args)?;
+        let outcome = match &self.tool.run {
+            ToolRun::Program(program) => match self.start(program).await {
+                Ok(process) => {
+                    let sent = self
+                        .limited(program.seconds_max, programs::send(process, args))
+                        .await;
+                    sent.unwrap_or_else(|timeout| WriteOutcome::Unknown(timeout.text))
+                }
+                Err(failure) if failure.concerns_job => return Err(ToolOutput::not_begun(failure)),
+                // Starting it panicked, possibly after the process was created.
+                Err(failure) => WriteOutcome::Unknown(failure.detail),
+            },
+            ToolRun::Http(http) => {
+                let mut body = args.as_object().cloned().unwrap_or_default();
+                body.retain(|name, _| page_url::placeholders(&http.url).all(|used| used != name));
+                self.runner.pages.send(&self.request(http).await?, body).await
+            }
+        };
+        Ok(match outcome {
+            WriteOutcome::Done(text) if self.tool.result.is_some() && text.trim().is_empty() => {
+                WriteOutcome::Done(Value::Null.to_string())
+            }
+            outcome => outcome,
+        })
+    }
+
+    /// Runs the probe. An error means that it gave no answer.
+    async fn probe(&self) -> Result<WriteOutcome, ToolOutput> {
+        let args = &self.call.args;
+        let probe = self.tool.probe.as_ref();
+        let probe = probe.ok_or_else(|| ToolOutput::failure("the tool has no probe"))?;
+        self.runner.check_arguments(self.tool, args)?;
+        let found = match &probe.run {
+            ToolRun::Program(program) => {
+                let process = self.start(program).await.map_err(ToolOutput::not_begun)?;
+                Some(
+                    self.limited(program.seconds_max, programs::read(process, args))
+                        .await??,
+                )
+            }
+            ToolRun::Http(http) => {
+                let request = self.request(http).await?;
+                self.limited(http.seconds_max, self.runner.pages.probe(&request))
+                    .await??
+            }
+        };
+        match found {
+            Some(text) if is_yes(&text, &probe.at).map_err(ToolOutput::failure)? => {
+                Ok(WriteOutcome::Done(text))
+            }
+            _ => Ok(WriteOutcome::NoEffect(
+                "the probe found no trace of the call".to_owned(),
+            )),
+        }
+    }
+
+    /// Starts a program with the key in its environment. No timeout applies, because abandoning the start would leave a
+    /// process that runs after its outcome was reported.
+    async fn start(&self, program: &Program) -> Result<Box<dyn Process>, AgentFailure> {
+        let name = match self.tool.run {
+            ToolRun::Program(_) => self.tool.key.as_ref().map(|key| key.name.clone().into()),
+            ToolRun::Http(_) => Some(page_url::KEY_VARIABLE.into()),
+        };
+        let variables = name.map(|name| (name, self.context.call_id.to_string()));
+        let host = &self.runner.ports.programs;
+        programs::start(host, program, self.context, variables.into_iter().collect()).await
+    }
+
+    /// Prepares a request with the key in its URL and header.
+    async fn request<'a>(&self, http: &'a HttpCall) -> Result<Request<'a>, ToolOutput> {
+        let key = self.context.call_id.to_string();
+        let mut values = self.call.args.as_object().cloned().unwrap_or_default();
+        values.insert(KEY_PLACEHOLDER.to_owned(), key.as_str().into());
+        let url = page_url::filled_for_write(&http.url, &values).map_err(|text| invalid(&text))?;
+        let mut request = Request::new(http, url, self.context.span, &self.runner.ports.vault).await?;
+        if let (ToolRun::Http(_), Some(header)) = (&self.tool.run, &self.tool.key) {
+            request.add_key(&header.name, &key)?;
+        }
+        Ok(request)
+    }
+
+    async fn limited<T>(&self, seconds: u32, work: impl Future<Output = T>) -> Result<T, ToolOutput> {
+        let ended = tokio::time::timeout(Duration::from_secs(u64::from(seconds)), work).await;
+        ended.map_err(|_| ToolOutput::unknown(late(&self.call.tool, seconds)))
+    }
+}
+
+/// Whether a probe's result says that the write took effect.
+fn is_yes(text: &str, at: &str) -> Result<bool, String> {
+    let result: Value = serde_json::from_str(text).map_err(|error| format!("expected JSON ({error})"))?;
+    match result.pointer(at) {
+        None => Err(format!("its result has no value at `{at}`")),
+        Some(Value::Null | Value::Bool(false)) => Ok(false),
+        Some(Value::Array(items)) => Ok(!items.is_empty()),
+        Some(_) => Ok(true),
+    }
+}
+
+#[cfg(test)]
+mod tests;
