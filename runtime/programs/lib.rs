@@ -16,14 +16,15 @@ use std::{fs, io};
 
 use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Programs, Variables};
+use anthill_contracts::ports::program::{Network, Process, Program, ProgramFiles, Programs, Variables};
 use anthill_contracts::secret::{SecretRef, Vault};
 use anthill_text::redact::{Redactor, is_secret};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::runtime::Handle;
 
 use crate::keeper::{Keeper, MARK};
 use crate::place::Folders;
+use crate::proxy::Proxy;
 use crate::running::{Belongings, Running};
 use crate::sandbox::{Places, Sandbox};
 use crate::scratch::Scratches;
@@ -33,6 +34,7 @@ use crate::warden::Warden;
 mod confinement;
 mod keeper;
 mod place;
+mod proxy;
 mod running;
 #[cfg(target_os = "linux")]
 mod sandbox;
@@ -40,11 +42,12 @@ mod sandbox;
 #[path = "sandbox/none.rs"]
 mod sandbox;
 mod scratch;
+mod spawn;
 mod traces;
 mod warden;
 
 pub use confinement::Holds;
-pub use sandbox::holds;
+pub use sandbox::{check_host_lists, holds, launch_if_requested};
 
 /// Variables that every program is given, beside those that name its scratch folder.
 const USUAL_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
@@ -178,7 +181,7 @@ impl Host {
             .env_clear()
             .envs(given)
             .envs(versions.map(|folder| ("ASDF_DATA_DIR", folder)))
-            .envs(variables.iter().map(|(name, value)| (name, value)))
+            .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .current_dir(folder)
             .process_group(0)
             .stdin(Stdio::piped())
@@ -223,21 +226,30 @@ impl Programs for Host {
             .env(MARK, &mark)
             .envs(SCRATCH_VARIABLES.map(|name| (name, scratch.path())))
             .envs(given.iter().map(|(name, value)| (name, value)));
+        let hosts = match &program.may.network {
+            Network::Hosts(hosts) if !hosts.is_empty() => {
+                proxy::announce(&mut command);
+                hosts.as_slice()
+            }
+            _ => &[],
+        };
         let places = Places {
             bundle: &folder,
             scratch: scratch.path(),
         };
         let (sandbox, runtime) = (self.sandbox().map_err(refused)?, Handle::current());
         let outside = self.keeper.shell().filter(|_| sandbox.holds_signals());
-        let started = sandbox.within((&program.may, &places), move || {
-            let child = {
+        let name = program.argv.first().cloned().unwrap_or_default();
+        let started = sandbox.within((&program.may, &places), move |spawner| {
+            let spawned = {
                 let _within = runtime.enter();
-                spawn(&mut command)?
+                spawner.spawn(&mut command, &name)?
             };
             let (insider, duty) = outside.and_then(Insider::here).unzip();
-            Ok(((child, insider), move || duty.map_or((), Duty::fulfil)))
+            Ok(((spawned, insider), move || duty.map_or((), Duty::fulfil)))
         });
-        let (child, insider) = started.map_err(refused)?;
+        let ((child, listener), insider) = started.map_err(refused)?;
+        let proxy = listener.map(|listener| Proxy::start(listener, hosts));
         let belongings = Belongings {
             keeper: Arc::clone(&self.keeper),
             warden: Arc::clone(&self.warden),
@@ -245,6 +257,7 @@ impl Programs for Host {
             folder: hold,
             scratch,
             traces: Traces { mark, insider },
+            proxy: proxy.transpose().map_err(refused)?,
         };
         let running = Running::new(child, &program.may, belongings);
         Ok(Box::new(running.map_err(refused)?))
@@ -321,28 +334,6 @@ fn asdf(path: &OsString) -> Option<PathBuf> {
 
 fn is_program(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
-}
-
-/// Most tries to start a program whose file is busy.
-const TRIES_MAX: u32 = 50;
-
-/// Starts a program. One that was just written may still be open in a process that is being started beside it.
-fn spawn(command: &mut Command) -> io::Result<Child> {
-    until_free(|| command.spawn())
-}
-
-/// Tries something again as long as a file that it needs is busy.
-fn until_free<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let mut tries = 1;
-    loop {
-        match start() {
-            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < TRIES_MAX => {
-                tries += 1;
-                std::thread::yield_now();
-            }
-            started => return started,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ use tokio::time::Sleep;
 
 use crate::keeper::Keeper;
 use crate::place::FolderHold;
+use crate::proxy::Proxy;
 use crate::scratch::Scratch;
 use crate::traces::Traces;
 use crate::warden::{Excess, Warden};
@@ -59,6 +60,8 @@ pub(crate) struct Belongings {
     pub(crate) folder: FolderHold,
     pub(crate) scratch: Scratch,
     pub(crate) traces: Traces,
+    /// Only for a program with a host list.
+    pub(crate) proxy: Option<Proxy>,
 }
 
 /// A program that runs.
@@ -100,6 +103,7 @@ struct Group {
     id: Pid,
     keeper: Arc<Keeper>,
     warden: Arc<Warden>,
+    proxy: Option<Proxy>,
     /// Whether its id may belong to another process by now.
     is_over: bool,
 }
@@ -114,6 +118,8 @@ impl Group {
 
     fn end(&mut self) {
         if !std::mem::replace(&mut self.is_over, true) {
+            // Processes that left the group are killed later, but lose the network now.
+            self.proxy = None;
             self.warden.forget(self.id);
             self.keeper.end(self.id);
         }
@@ -144,6 +150,7 @@ impl Running {
             folder,
             scratch,
             traces,
+            proxy,
         } = belongings;
         let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let id = id.ok_or_else(|| io::Error::other("it has already exited"))?;
@@ -153,6 +160,7 @@ impl Running {
             id,
             keeper,
             warden,
+            proxy,
             is_over: false,
         };
         group.keeper.take(id)?;

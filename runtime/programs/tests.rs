@@ -9,6 +9,7 @@ use anthill_contracts::ports::program::{Exit, Heard, Told};
 
 use super::*;
 use crate::running::{COMPLAINT_BYTES_MAX, HELD_BYTES_MAX, LINE_BYTES_MAX, OUTPUT_BYTES_MAX, SILENCE_MAX};
+use crate::spawn::{TRIES_MAX, until_free};
 
 #[cfg(target_os = "linux")]
 mod abuses;

@@ -113,6 +113,7 @@ pub(super) fn doctor(
         system_clock(&*clock),
         open_file_limit(),
         sandbox(anthill_programs::holds()),
+        host_lists(anthill_programs::check_host_lists()),
     ];
     checks.extend(data((config, &setting.call), &clock));
     checks.extend(providers(config, &clock));
@@ -217,6 +218,18 @@ fn sandbox(holds: Holds) -> Check {
         named(open)
     );
     Check::new("sandbox", Verdict::Warning, detail)
+}
+
+/// Reports whether programs can be restricted to the hosts that they list.
+fn host_lists(checked: io::Result<()>) -> Check {
+    match checked {
+        Ok(()) => Check::new(
+            "host lists",
+            Verdict::Good,
+            "a host list in `may.network` is enforced",
+        ),
+        Err(error) => Check::new("host lists", Verdict::Warning, error.to_string()),
+    }
 }
 
 /// The data directory, as far as there is one; the doctor makes none.

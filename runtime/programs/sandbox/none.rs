@@ -3,11 +3,15 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::ExitCode;
 
 use anthill_contracts::ports::program::Permits;
+use tokio::process::{Child, Command};
 
 use crate::confinement::Holds;
+use crate::spawn::until_free;
 
 /// Nothing that programs are held to.
 pub(crate) struct Sandbox;
@@ -18,6 +22,16 @@ pub(crate) struct Places<'a> {
     pub(crate) bundle: &'a Path,
     /// Where it may write.
     pub(crate) scratch: &'a Path,
+}
+
+/// Starts a program directly.
+pub(crate) struct Spawner;
+
+impl Spawner {
+    /// Starts the program. It never has a proxy.
+    pub(crate) fn spawn(self, command: &mut Command, _: &str) -> io::Result<(Child, Option<TcpListener>)> {
+        Ok((until_free(|| command.spawn())?, None))
+    }
 }
 
 impl Sandbox {
@@ -35,11 +49,27 @@ impl Sandbox {
     pub(crate) fn within<T, Then: FnOnce()>(
         &self,
         (may, _): (&Permits, &Places<'_>),
-        start: impl FnOnce() -> io::Result<(T, Then)>,
+        start: impl FnOnce(Spawner) -> io::Result<(T, Then)>,
     ) -> io::Result<T> {
         holds().check(may.strict)?;
-        start().map(|(started, _)| started)
+        if !may.network.is_open() && !may.network.is_off() {
+            check_host_lists()?;
+        }
+        start(Spawner).map(|(started, _)| started)
     }
+}
+
+/// Always fails on this system.
+pub fn check_host_lists() -> io::Result<()> {
+    Err(io::Error::other(
+        "a host list in `may.network` can only be enforced on Linux; use an HTTP tool, or set `may.network` to `true` to \
+         allow every host",
+    ))
+}
+
+/// This system needs no launcher.
+pub fn launch_if_requested(_: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
+    None
 }
 
 /// Nothing on this system.

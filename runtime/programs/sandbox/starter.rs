@@ -54,7 +54,8 @@ impl Starter {
     }
 }
 
-fn start(work: Work) {
+/// Runs the work on a new thread, which inherits the filters of this one.
+pub(super) fn start(work: Work) {
     // It stays in the program's confinement and becomes its insider.
     let insider = thread::Builder::new().name("insider".to_owned());
     if let Err(error) = insider.stack_size(STACK_BYTES).spawn(work) {

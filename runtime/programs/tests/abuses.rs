@@ -669,7 +669,7 @@ async fn what_a_program_was_allowed_it_can_do() {
         outside.fill("import socket\nsocket.create_connection(('127.0.0.1', TCP), 5)\nprint('connected')");
     let connecting = Program {
         may: Permits {
-            network: true,
+            network: Network::All(true),
             ..permits()
         },
         ..program(&["python3", "-c", &script])

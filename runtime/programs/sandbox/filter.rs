@@ -1,0 +1,302 @@
+//! The seccomp filters of programs: system calls that are denied, ignored, or reported as unknown.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use anthill_contracts::ports::program::Permits;
+use landlock::ABI;
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
+};
+
+use super::starter::Starter;
+
+/// The first version that keeps programs from emptying files which they may not write. It came with Linux 6.2.
+pub(super) const KEEPS_WHOLE: ABI = ABI::V3;
+
+/// System calls that reach beyond the program's own processes and files, and that no program needs for its work.
+const DENIED: [libc::c_long; 49] = [
+    libc::SYS_acct,
+    libc::SYS_add_key,
+    libc::SYS_adjtimex,
+    libc::SYS_bpf,
+    libc::SYS_chroot,
+    libc::SYS_clock_adjtime,
+    libc::SYS_clock_settime,
+    libc::SYS_delete_module,
+    libc::SYS_finit_module,
+    libc::SYS_fsconfig,
+    libc::SYS_fsmount,
+    libc::SYS_fsopen,
+    libc::SYS_init_module,
+    libc::SYS_io_uring_enter,
+    libc::SYS_io_uring_register,
+    libc::SYS_io_uring_setup,
+    libc::SYS_kcmp,
+    libc::SYS_kexec_load,
+    libc::SYS_keyctl,
+    libc::SYS_mount,
+    libc::SYS_mount_setattr,
+    libc::SYS_move_mount,
+    libc::SYS_mq_open,
+    libc::SYS_msgget,
+    libc::SYS_open_by_handle_at,
+    libc::SYS_open_tree,
+    libc::SYS_perf_event_open,
+    libc::SYS_pidfd_getfd,
+    libc::SYS_pivot_root,
+    libc::SYS_process_vm_readv,
+    libc::SYS_process_vm_writev,
+    libc::SYS_ptrace,
+    libc::SYS_quotactl,
+    libc::SYS_reboot,
+    libc::SYS_request_key,
+    libc::SYS_semget,
+    libc::SYS_setdomainname,
+    libc::SYS_sethostname,
+    libc::SYS_setns,
+    libc::SYS_setsid,
+    libc::SYS_settimeofday,
+    libc::SYS_shmat,
+    libc::SYS_shmget,
+    libc::SYS_swapoff,
+    libc::SYS_swapon,
+    libc::SYS_syslog,
+    libc::SYS_umount2,
+    libc::SYS_unshare,
+    libc::SYS_userfaultfd,
+];
+
+/// More of them, whose names depend on the machine.
+#[cfg(target_arch = "x86_64")]
+const DENIED_HERE: [libc::c_long; 3] = [libc::SYS_ioperm, libc::SYS_iopl, libc::SYS_kexec_file_load];
+/// `kexec_file_load`, which `libc` does not name for every C library; all newer machines share its number.
+#[cfg(not(target_arch = "x86_64"))]
+const DENIED_HERE: [libc::c_long; 1] = [294];
+
+/// System calls that must look as if the kernel did not know them, so that programs fall back to others. The flags of
+/// `clone3` lie in memory, where no filter can look; programs fall back to `clone`. What is written to a `memfd` counts
+/// as memory of no process; programs fall back to files.
+const UNKNOWN: [libc::c_long; 3] = [libc::SYS_clone3, libc::SYS_memfd_create, libc::SYS_memfd_secret];
+
+/// System calls that change permissions, owners, times or extended attributes of files. Landlock does not look at them, and a filter
+/// cannot see whose file is meant. They succeed and change nothing: `touch`, `cp -p`, `tar` and `git` would end at an error.
+const IGNORED: [libc::c_long; 15] = [
+    libc::SYS_fchmod,
+    libc::SYS_fchmodat,
+    libc::SYS_fchown,
+    libc::SYS_fchownat,
+    libc::SYS_fremovexattr,
+    libc::SYS_fsetxattr,
+    libc::SYS_lremovexattr,
+    libc::SYS_lsetxattr,
+    libc::SYS_removexattr,
+    libc::SYS_setxattr,
+    libc::SYS_utimensat,
+    // `fchmodat2`, `setxattrat`, `removexattrat` and `file_setattr` have these numbers on all machines.
+    452,
+    463,
+    466,
+    469,
+];
+
+/// Their older forms, which newer machines do not have.
+#[cfg(target_arch = "x86_64")]
+const IGNORED_HERE: [libc::c_long; 6] = [
+    libc::SYS_chmod,
+    libc::SYS_chown,
+    libc::SYS_futimesat,
+    libc::SYS_lchown,
+    libc::SYS_utime,
+    libc::SYS_utimes,
+];
+#[cfg(not(target_arch = "x86_64"))]
+const IGNORED_HERE: [libc::c_long; 0] = [];
+
+/// Requests of `ioctl` that set flags of a file, such as that it cannot be removed, and need it open for reading only:
+/// `FS_IOC_SETFLAGS` in both of its sizes, and `FS_IOC_FSSETXATTR`.
+const SET_FLAGS: [u64; 3] = [0x4008_6602, 0x4004_6602, 0x401c_5820];
+
+/// The bits of a socket's type that say its kind; the others are flags.
+const SOCKET_KIND: u64 = 0xf;
+
+/// System calls that change the process which their first argument names: its limits, or the processor time that it
+/// gets.
+const CHANGE_PROCESS: [libc::c_long; 5] = [
+    libc::SYS_prlimit64,
+    libc::SYS_sched_setaffinity,
+    libc::SYS_sched_setattr,
+    libc::SYS_sched_setparam,
+    libc::SYS_sched_setscheduler,
+];
+
+/// System calls that change a priority. Their second argument names a process or, where the first one has the value
+/// given here, a user; 0 would then be the program's own user, with every process of that user.
+const CHANGE_PRIORITY: [(libc::c_long, u64); 2] = [(libc::SYS_setpriority, 2), (libc::SYS_ioprio_set, 3)];
+
+/// Flags of `clone` that make namespaces, in which a program could do more than outside.
+const NAMESPACES: [libc::c_int; 7] = [
+    libc::CLONE_NEWCGROUP,
+    libc::CLONE_NEWIPC,
+    libc::CLONE_NEWNET,
+    libc::CLONE_NEWNS,
+    libc::CLONE_NEWPID,
+    libc::CLONE_NEWUSER,
+    libc::CLONE_NEWUTS,
+];
+
+/// On x86-64 every system call has a second number with this bit.
+#[cfg(target_arch = "x86_64")]
+const SECOND_NUMBER: Option<i64> = Some(0x4000_0000);
+#[cfg(not(target_arch = "x86_64"))]
+const SECOND_NUMBER: Option<i64> = None;
+
+/// Filters of system calls: for those that look unknown, those that are denied, and those that are ignored.
+pub(super) struct Filter(Vec<BpfProgram>);
+
+impl Filter {
+    /// For threads with these permits, which this version of Landlock holds as well.
+    pub(super) fn new(may: &Permits, landlock: ABI) -> io::Result<Self> {
+        let compile = |rules: BTreeMap<i64, Vec<SeccompRule>>, errno: i32| -> Result<BpfProgram, String> {
+            let errno = u32::try_from(errno).map_err(|error| error.to_string())?;
+            let arch = std::env::consts::ARCH.try_into();
+            let arch = arch.map_err(|error: seccompiler::BackendError| error.to_string())?;
+            let filter = SeccompFilter::new(rules, SeccompAction::Allow, SeccompAction::Errno(errno), arch);
+            let filter = filter.map_err(|error| error.to_string())?;
+            BpfProgram::try_from(filter).map_err(|error| error.to_string())
+        };
+        let always = |call: libc::c_long| (call, Vec::new());
+        let mut denied: BTreeMap<i64, Vec<SeccompRule>> =
+            DENIED.into_iter().chain(DENIED_HERE).map(always).collect();
+        denied.extend(on_others().map_err(io::Error::other)?);
+        denied.insert(libc::SYS_clone, flagged(&NAMESPACES).map_err(io::Error::other)?);
+        let sockets = if may.network.is_off() {
+            Ok(Vec::new())
+        } else {
+            internet_only()
+        };
+        denied.insert(libc::SYS_socket, sockets.map_err(io::Error::other)?);
+        denied.insert(libc::SYS_socketpair, unbound_pairs().map_err(io::Error::other)?);
+        let mut unknown: BTreeMap<i64, Vec<SeccompRule>> = UNKNOWN.into_iter().map(always).collect();
+        if (ABI::V1..KEEPS_WHOLE).contains(&landlock) {
+            denied.extend(emptying().map_err(io::Error::other)?);
+            // Its flags lie in memory, where no filter can look.
+            unknown.extend([always(libc::SYS_openat2)]);
+        }
+        let mut filters = vec![(unknown, libc::ENOSYS), (denied, libc::EPERM)];
+        if !may.attributes {
+            let mut ignored: BTreeMap<i64, Vec<SeccompRule>> =
+                IGNORED.into_iter().chain(IGNORED_HERE).map(always).collect();
+            ignored.insert(libc::SYS_ioctl, setting_flags().map_err(io::Error::other)?);
+            filters.push((ignored, 0));
+        }
+        let compiled = filters
+            .into_iter()
+            .map(|(rules, errno)| compile(twice(rules), errno));
+        let compiled: Result<Vec<BpfProgram>, String> = compiled.collect();
+        compiled.map(Self).map_err(io::Error::other)
+    }
+
+    pub(super) fn starter(self) -> io::Result<Starter> {
+        Starter::new(self.0)
+    }
+
+    /// Applies the filters to this thread and everything that it starts.
+    pub(super) fn apply(&self) -> io::Result<()> {
+        let mut filters = self.0.iter();
+        let applied = filters.try_for_each(|filter| seccompiler::apply_filter(filter));
+        applied.map_err(io::Error::other)
+    }
+}
+
+/// The same rules for the second numbers of the calls.
+fn twice(rules: BTreeMap<i64, Vec<SeccompRule>>) -> BTreeMap<i64, Vec<SeccompRule>> {
+    let Some(bit) = SECOND_NUMBER else {
+        return rules;
+    };
+    let second: Vec<_> = rules
+        .iter()
+        .map(|(call, rules)| (call | bit, rules.clone()))
+        .collect();
+    rules.into_iter().chain(second).collect()
+}
+
+/// A rule for each of these flags in the first argument.
+fn flagged(flags: &[libc::c_int]) -> Result<Vec<SeccompRule>, String> {
+    let rule = |flag: &libc::c_int| {
+        let flag = u64::from(flag.cast_unsigned());
+        condition(0, SeccompCmpOp::MaskedEq(flag), flag).and_then(|one| rule_of(vec![one]))
+    };
+    flags.iter().map(rule).collect()
+}
+
+/// Matches calls that change another process than the calling one, which all of them know as 0.
+fn on_others() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
+    let other = |argument| condition(argument, SeccompCmpOp::Ne, 0).and_then(|one| rule_of(vec![one]));
+    let mut rules = BTreeMap::new();
+    for call in CHANGE_PROCESS {
+        rules.insert(call, vec![other(0)?]);
+    }
+    for (call, user) in CHANGE_PRIORITY {
+        let of_user = condition(0, SeccompCmpOp::Eq, user).and_then(|one| rule_of(vec![one]))?;
+        rules.insert(call, vec![other(1)?, of_user]);
+    }
+    Ok(rules)
+}
+
+/// Matches calls that empty a file without opening it for writing, which is all that older versions of Landlock look at. So
+/// `ftruncate` needs no rule.
+fn emptying() -> Result<BTreeMap<i64, Vec<SeccompRule>>, String> {
+    // Both together open a file for neither reading nor writing, and still empty it.
+    let neither = libc::O_WRONLY | libc::O_RDWR;
+    let mask = u64::from((libc::O_TRUNC | neither).cast_unsigned());
+    let opening = |argument| -> Result<Vec<SeccompRule>, String> {
+        let rule = |mode: libc::c_int| {
+            let flags = u64::from((libc::O_TRUNC | mode).cast_unsigned());
+            condition(argument, SeccompCmpOp::MaskedEq(mask), flags).and_then(|one| rule_of(vec![one]))
+        };
+        [libc::O_RDONLY, neither].into_iter().map(rule).collect()
+    };
+    Ok(BTreeMap::from([
+        (libc::SYS_truncate, Vec::new()),
+        #[cfg(target_arch = "x86_64")]
+        (libc::SYS_open, opening(1)?),
+        (libc::SYS_openat, opening(2)?),
+    ]))
+}
+
+/// Matches sockets of every kind but those of the internet. Sockets of this machine lead to services that do what they are
+/// asked, whatever this program may do.
+fn internet_only() -> Result<Vec<SeccompRule>, String> {
+    let other_than = |family: libc::c_int| condition(0, SeccompCmpOp::Ne, u64::from(family.cast_unsigned()));
+    let neither = vec![other_than(libc::AF_INET)?, other_than(libc::AF_INET6)?];
+    Ok(vec![rule_of(neither)?])
+}
+
+/// Matches pairs of sockets that can send to others than each other: one for datagrams reaches every such socket of the machine by
+/// its path. The kernel takes a raw one for the same.
+fn unbound_pairs() -> Result<Vec<SeccompRule>, String> {
+    let number = |value: libc::c_int| u64::from(value.cast_unsigned());
+    let of_kind = |kind| condition(1, SeccompCmpOp::MaskedEq(SOCKET_KIND), number(kind));
+    let conditions = [
+        condition(0, SeccompCmpOp::Ne, number(libc::AF_UNIX))?,
+        of_kind(libc::SOCK_DGRAM)?,
+        of_kind(libc::SOCK_RAW)?,
+    ];
+    conditions.into_iter().map(|one| rule_of(vec![one])).collect()
+}
+
+/// Matches the requests of [`SET_FLAGS`].
+fn setting_flags() -> Result<Vec<SeccompRule>, String> {
+    let rule = |request| condition(1, SeccompCmpOp::Eq, request).and_then(|one| rule_of(vec![one]));
+    SET_FLAGS.into_iter().map(rule).collect()
+}
+
+fn condition(argument: u8, operator: SeccompCmpOp, value: u64) -> Result<SeccompCondition, String> {
+    SeccompCondition::new(argument, SeccompCmpArgLen::Dword, operator, value)
+        .map_err(|error| error.to_string())
+}
+
+fn rule_of(conditions: Vec<SeccompCondition>) -> Result<SeccompRule, String> {
+    SeccompRule::new(conditions).map_err(|error| error.to_string())
+}

@@ -1,0 +1,208 @@
+//! Launcher: a second instance of this executable that isolates itself and then becomes the program.
+//!
+//! An unprivileged process needs a user namespace to create a network namespace, and the kernel gives one only to a process
+//! with a single thread. The launcher inherits Landlock from the thread that starts it, and applies the filter itself.
+//!
+//! Its standard input is a socket to the parent. It sends one byte with two descriptors (the proxy's listener, and the pipe to
+//! the program's input), or else the text of an error. A successful `exec` closes the socket; a failed one reports its error.
+
+use std::convert::Infallible;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
+use std::mem::MaybeUninit;
+use std::net::TcpListener;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anthill_contracts::ports::program::{Network, Permits};
+use landlock::ABI;
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+use tokio::process::{Child, ChildStdin};
+
+use super::filter::Filter;
+use super::namespace;
+use crate::spawn::until_free;
+
+/// The first argument of a launcher. It is followed by the Landlock version, `may.attributes`, the program's path and its `argv`.
+const FLAG: &str = "--launch-isolated-program";
+
+/// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
+/// the launcher before it is isolated.
+const PREFIX: &str = "ANTHILL_LAUNCH_";
+
+/// The longest wait for a launcher.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The executable that can act as a launcher. Unset in an application that never calls [`launch_if_requested`].
+static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
+
+/// Starts one program through a launcher.
+pub(crate) struct Launcher {
+    path: &'static Path,
+    settings: [String; 2],
+}
+
+impl Launcher {
+    /// Returns `None` if this executable cannot act as a launcher.
+    pub(super) fn new(may: &Permits, landlock: ABI) -> Option<Self> {
+        Some(Self {
+            path: EXECUTABLE.get()?,
+            settings: [(landlock as i32).to_string(), may.attributes.to_string()],
+        })
+    }
+
+    /// The file that Landlock must allow to run.
+    pub(super) const fn path(&self) -> &Path {
+        self.path
+    }
+
+    /// Starts the program that its bundle calls `name`, and returns it with the listener for its proxy.
+    pub(super) fn spawn(&self, program: &Command, name: &str) -> io::Result<(Child, TcpListener)> {
+        let (command, channel) = self.command(program, name)?;
+        let mut child = tokio::process::Command::from(command)
+            .kill_on_drop(true)
+            .spawn()?;
+        let [listener, input] = receive(channel)?;
+        child.stdin = Some(ChildStdin::from_std(input.into())?);
+        Ok((child, listener.into()))
+    }
+
+    /// Launches an empty program.
+    pub(super) fn check(&self) -> io::Result<()> {
+        let (mut command, channel) = self.command(Command::new("/bin/sh").args(["-c", ":"]), "sh")?;
+        let mut child = command.spawn()?;
+        drop(command);
+        let received = receive(channel);
+        // It may have exited already.
+        let _ = child.kill();
+        child.wait()?;
+        received.map(drop)
+    }
+
+    /// Returns the launcher's command and the parent's end of the socket. The command holds the other end until it is dropped.
+    fn command(&self, program: &Command, name: &str) -> io::Result<(Command, UnixStream)> {
+        let (ours, theirs) = UnixStream::pair()?;
+        let path = program.get_program();
+        let variables = program.get_envs().filter_map(|(name, value)| {
+            let mut prefixed = OsString::from(PREFIX);
+            prefixed.push(name);
+            Some((prefixed, value?))
+        });
+        let mut command = Command::new(self.path);
+        command
+            .arg(FLAG)
+            .args(&self.settings)
+            .args([path, if name.contains('/') { path } else { name.as_ref() }])
+            .args(program.get_args())
+            .env_clear()
+            .envs(variables)
+            .current_dir(program.get_current_dir().unwrap_or(Path::new("/")))
+            .process_group(0)
+            .stdin(OwnedFd::from(theirs))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        Ok((command, ours))
+    }
+}
+
+/// Lets an unprivileged process enforce host lists. Call it first in `main`, with the process's arguments, before any thread starts.
+///
+/// Returns `None` in an ordinary process. In one that was started as a launcher it returns only on failure, with the exit code.
+pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Option<ExitCode> {
+    let mut arguments = arguments.into_iter().skip(1);
+    if arguments.next().is_none_or(|first| first != FLAG) {
+        // This link still works after an upgrade has replaced the file.
+        EXECUTABLE.get_or_init(|| "/proc/self/exe".into());
+        return None;
+    }
+    if let Ok(channel) = io::stdin().as_fd().try_clone_to_owned() {
+        let mut channel = UnixStream::from(channel);
+        let Err(error) = launch(&arguments.collect::<Vec<_>>(), &channel);
+        // The parent may be gone.
+        let _ = channel.write_all(error.to_string().as_bytes());
+    }
+    Some(ExitCode::FAILURE)
+}
+
+fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible> {
+    let [landlock, attributes, path, name, arguments @ ..] = arguments else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let landlock: i32 = landlock.to_string_lossy().parse().map_err(io::Error::other)?;
+    let may = Permits {
+        network: Network::All(true),
+        attributes: attributes == "true",
+        ..Permits::default()
+    };
+    let isolate = || {
+        namespace::gain_privilege()?;
+        let listener = namespace::enter()?;
+        Filter::new(&may, landlock.into())?.apply()?;
+        io::Result::Ok(listener)
+    };
+    let listener = isolate().map_err(namespace::unenforced)?;
+    let (input, writer) = io::pipe()?;
+    send(channel, &[listener.into(), writer.into()])?;
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a launcher has no configuration, and only passes these on"
+    )]
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.as_bytes().strip_prefix(PREFIX.as_bytes())?;
+        Some((OsStr::from_bytes(name).to_owned(), value))
+    });
+    let mut command = Command::new(path);
+    command
+        .arg0(name)
+        .args(arguments)
+        .env_clear()
+        .envs(variables)
+        .stdin(input);
+    until_free(|| Err(command.exec()))
+}
+
+fn send(channel: &UnixStream, descriptors: &[OwnedFd; 2]) -> io::Result<()> {
+    let descriptors = descriptors.each_ref().map(OwnedFd::as_fd);
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(channel, &[IoSlice::new(b"\n")], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+/// Waits until the launcher has become the program, and returns the descriptors that it sent.
+fn receive(mut channel: UnixStream) -> io::Result<[OwnedFd; 2]> {
+    channel.set_read_timeout(Some(TIMEOUT))?;
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let mut first = [0];
+    let received = rustix::io::retry_on_intr(|| {
+        let data = &mut [IoSliceMut::new(&mut first)];
+        recvmsg(&channel, data, &mut control, RecvFlags::CMSG_CLOEXEC)
+    });
+    let lost = |error: io::Error| io::Error::other(format!("the launcher did not respond: {error}"));
+    let mut text = first[..received.map_err(|error| lost(error.into()))?.bytes].to_vec();
+    let descriptors: Vec<OwnedFd> = match control.drain().next() {
+        Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
+        _ => Vec::new(),
+    };
+    channel.read_to_end(&mut text).map_err(lost)?;
+    match String::from_utf8_lossy(&text).trim() {
+        "" => descriptors
+            .try_into()
+            .map_err(|_| lost(io::ErrorKind::UnexpectedEof.into())),
+        error => Err(io::Error::other(error)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,21 @@
+//! Retries the start of a program whose file is busy. A file that was just written may still be open in a process that is
+//! being started at the same time.
+
+use std::io;
+
+/// Most tries to start a program whose file is busy.
+pub(crate) const TRIES_MAX: u32 = 50;
+
+/// Tries something again as long as a file that it needs is busy.
+pub(crate) fn until_free<T>(mut start: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let mut tries = 1;
+    loop {
+        match start() {
+            Err(error) if error.kind() == io::ErrorKind::ExecutableFileBusy && tries < TRIES_MAX => {
+                tries += 1;
+                std::thread::yield_now();
+            }
+            started => return started,
+        }
+    }
+}
