@@ -12,6 +12,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{Append, Store, StoreError};
 
+pub mod calls;
 pub mod cases;
 pub mod control;
 pub mod knowledge;
@@ -81,6 +82,9 @@ pub async fn read_models(make: &impl Fn() -> Subject) {
     reading::memos_are_found_by_their_tenant(make()).await;
     reading::reads_see_what_was_acknowledged(make()).await;
     reading::spending_is_summed_by_tenant_and_hour(make()).await;
+    calls::a_call_is_read_as_it_changes(make()).await;
+    calls::calls_are_filtered_and_paged(make()).await;
+    calls::the_ledger_changes_after_the_end_of_its_job(make()).await;
     removal::each_job_has_its_size_until_it_is_removed(make()).await;
 }
 

@@ -24,5 +24,7 @@ mod uploads;
 pub use bundles::BundleFolder;
 pub use encoding::{decode_events, encode_events};
 pub use memory::MemoryKnowledge;
-pub use sqlite::{ControlDb, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, check_formats, verify_trail};
+pub use sqlite::{
+    ControlDb, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, check_formats, verify_trail,
+};
 pub use uploads::UploadFolder;

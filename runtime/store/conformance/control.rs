@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::store::{StoreError, TrailReport};
 
 use ControlSpace::{Keys, Submissions};
 
@@ -20,6 +24,28 @@ pub async fn run(make: impl Fn() -> Open) {
     of_writers_at_the_same_time_one_wins(make()).await;
     rows_are_listed_by_their_names(make()).await;
     what_is_too_long_is_refused(make()).await;
+    concurrent_writers_keep_the_audit_log_verifiable(make()).await;
+}
+
+/// Writers with their own connections append to the same chains.
+pub async fn concurrent_writers_keep_the_audit_log_verifiable(open: Open) {
+    let append = async |store: Arc<dyn ControlStore>| {
+        for count in 0..COUNTS {
+            let mut entry = AuditEntry::new(
+                (&Caller::owner(), Timestamp(count)),
+                "reload",
+                "",
+                AuditEntry::DONE,
+            );
+            entry.tenant = (count % 2 == 0).then(TenantId::default);
+            assert_eq!(store.record(entry, None).await, Ok(true));
+        }
+    };
+    assert_eq!(open().verify_trail().await, Ok(TrailReport::default()));
+    futures::future::join_all((0..WRITERS).map(|_| append(open()))).await;
+    let report = open().verify_trail().await.expect("a read");
+    assert_eq!((report.entries, report.flaws), (WRITERS * COUNTS, Vec::new()));
+    assert!(report.head.is_some());
 }
 
 fn row(name: &str, version: u64, value: &[u8]) -> ControlRow {

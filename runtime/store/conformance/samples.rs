@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{
-    ArtifactId, JobId, NodeId, ReceiptId, SignalId, StepId, TaskId, TenantId, ToolCallId,
+    ApprovalId, ArtifactId, JobId, NodeId, ReceiptId, SignalId, StepId, TaskId, TenantId, ToolCallId,
 };
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust, Violation};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits, Usd};
+use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, DeferredEnd, Verdict};
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
 use anthill_contracts::job::level::Level;
@@ -24,6 +25,8 @@ use anthill_contracts::knowledge::signal::{
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::store::JobStatus;
+use anthill_contracts::ports::tool::EffectClass;
 
 /// The job of the samples.
 pub fn job_id() -> JobId {
@@ -264,7 +267,77 @@ pub fn events() -> Vec<JobEvent> {
         to: "local/spare".parse().expect("a model's name"),
         critic: false,
     });
+    events.extend(ledger_events(reader(0)));
     events
+}
+
+/// Returns the decision that a write of a task needs one approval. `seq` is its step.
+pub fn call(task_id: TaskId, seq: u32) -> CallDecision {
+    CallDecision {
+        call_id: ToolCallId::derive(StepId::derive(task_id, seq), "refund", "{}"),
+        seq,
+        tool: "refund".to_owned(),
+        effect: EffectClass::IdempotentWrite,
+        arguments: body("arguments").digest(),
+        reason: Some(body("reason").digest()),
+        decision: Decision::Ask,
+        rule: Some("large-refunds".to_owned()),
+        message: "refunds above 50 need approval".to_owned(),
+        approval: Some(ApprovalTerms {
+            binding: Digest::of(b"tool and rule"),
+            quorum: 1,
+            approvers: vec!["key k3Jx90aQ".to_owned()],
+            expires_at: Timestamp(1_700_000_002_000),
+        }),
+        undoes: None,
+    }
+}
+
+/// Returns the events of a write that is edited, sent and replayed, and the start of a compensation.
+fn ledger_events(task_id: TaskId) -> Vec<JobEvent> {
+    let (first, second) = (Box::new(call(task_id, 1)), call(task_id, 2));
+    let call_id = first.call_id;
+    let approval_id = ApprovalId::derive(call_id, None, Digest::of(b"tool and rule"), first.arguments);
+    vec![
+        JobEvent::CallDecided { task_id, call: first },
+        JobEvent::TaskParked { task_id },
+        JobEvent::ApprovalAnswered {
+            task_id,
+            call_id,
+            approval_id,
+            by: "key k3Jx90aQ".to_owned(),
+            verdict: Verdict::Edit(Arc::new(serde_json::json!({ "amount": 49.5, "order": "A-1" }))),
+        },
+        JobEvent::TaskResumed { task_id },
+        JobEvent::EffectPrepared {
+            task_id,
+            call_id,
+            at: Timestamp(1_700_000_001_500),
+        },
+        JobEvent::CallSettled {
+            task_id,
+            call_id,
+            state: CallState::Done,
+            result: Some(body("result").digest()),
+            detail: "found in the shop".to_owned(),
+            by: Some("user 1000".to_owned()),
+        },
+        JobEvent::EffectReplayed {
+            task_id,
+            call_id: second.call_id,
+            seq: second.seq,
+            of: call_id,
+        },
+        JobEvent::CompensationStarted {
+            by: Some("user 1000".to_owned()),
+            then: Box::new(DeferredEnd {
+                status: JobStatus::Failed,
+                reason: Some(ReasonCode::ModelError),
+                detail: "no answer".to_owned(),
+                output: None,
+            }),
+        },
+    ]
 }
 
 /// What a reader was shown: a text, and an action that was withheld to measure it.

@@ -68,9 +68,25 @@ fn golden_frames_decode() {
     }
 }
 
+/// Returns the first format that has this kind of event.
+const fn first_format(event: &JobEvent) -> u8 {
+    match event {
+        JobEvent::CallDecided { .. }
+        | JobEvent::ApprovalAnswered { .. }
+        | JobEvent::EffectPrepared { .. }
+        | JobEvent::CallSettled { .. }
+        | JobEvent::EffectReplayed { .. }
+        | JobEvent::TaskParked { .. }
+        | JobEvent::TaskResumed { .. }
+        | JobEvent::CompensationStarted { .. } => 4,
+        JobEvent::ModelFellBack { .. } => 3,
+        _ => 1,
+    }
+}
+
 fn check_golden_frames(format: u8) {
     let (folder, mut bodies) = (golden_folder(format), Vec::new());
-    let is_in_format = |event: &JobEvent| format >= 3 || event.kind() != "model_fell_back";
+    let is_in_format = |event: &JobEvent| format >= first_format(event);
     for event in samples::events().into_iter().filter(is_in_format) {
         let path = folder.join(format!("{}.frame", event.kind()));
         let body = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

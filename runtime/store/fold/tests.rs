@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::event::Wording;
+use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::Counted;
@@ -63,6 +64,37 @@ fn succeeded(task_id: TaskId) -> JobEvent {
         reused: None,
         memo: None,
     }
+}
+
+#[test]
+fn a_question_shows_its_rendered_wording_if_it_has_one() {
+    let node = PlanNode {
+        instructions: Some("Refund {{ order }}?".to_owned()),
+        ..PlanNode::new("confirm", NodeKind::Ask)
+    };
+    let task_id = TaskId::derive(samples::job_id(), "confirm", None);
+    let shown = |wording: Option<Wording>| {
+        let journal = Journal::submitted().with(vec![
+            JobEvent::PlanProposed {
+                plan: Plan::from_iter([node.clone()]),
+                author: "test".to_owned(),
+            },
+            JobEvent::TaskStarted { task_id, attempt: 1 },
+            JobEvent::QuestionAsked {
+                task_id,
+                until: None,
+                wording: wording.map(Box::new),
+            },
+        ]);
+        let question = journal.row(task_id).question.expect("it was asked");
+        (question.text, question.about)
+    };
+    assert_eq!(shown(None), ("Refund {{ order }}?".to_owned(), BTreeMap::new()));
+    let wording = Wording {
+        text: "Refund A-1?".to_owned(),
+        about: [("order".to_owned(), "A-1".to_owned())].into(),
+    };
+    assert_eq!(shown(Some(wording.clone())), (wording.text, wording.about));
 }
 
 #[test]
@@ -157,7 +189,7 @@ fn a_task_that_no_plan_announced_is_shown_under_its_id() {
         attempt: 1,
     };
     let journal = Journal::submitted().with(vec![started]);
-    assert_eq!(journal.fold.task(0).node, stray.to_string());
+    assert_eq!(journal.fold.task(0).node, UNDOING);
 }
 
 #[test]

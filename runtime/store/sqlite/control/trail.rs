@@ -167,7 +167,8 @@ fn stored(row: &Row<'_>) -> rusqlite::Result<(AuditEntry, bool)> {
         object: row.get(5)?,
         outcome: row.get(6)?,
     };
-    let is_intact = tenant.is_some() == entry.tenant.is_some() && row.get::<_, Vec<u8>>(7)? == hash_of(&entry);
+    let is_intact =
+        tenant.is_some() == entry.tenant.is_some() && row.get::<_, Vec<u8>>(7)? == hash_of(&entry);
     Ok((entry, is_intact))
 }
 

@@ -24,13 +24,21 @@ impl Reader {
             passing.take(filter.rows_max).collect::<Vec<_>>()
         };
         if let Some(job_id) = filter.job_id {
-            return self.of_job(job_id, tables, |views| calls::list(views, &filter, |_| true), folded);
+            return self.of_job(
+                job_id,
+                tables,
+                |views| calls::list(views, &filter, |_| true),
+                folded,
+            );
         }
-        let (mut rows, to_fold) =
-            self.current(tables, |views, is_current| calls::list(views, &filter, is_current))?;
+        let (mut rows, to_fold) = self.current(tables, |views, is_current| {
+            calls::list(views, &filter, is_current)
+        })?;
         for job_id in to_fold {
             let is_before_page = filter.after.is_some_and(|after| job_id < after.job_id);
-            let is_behind_page = rows.get(filter.rows_max - 1).is_some_and(|last| last.job_id < job_id);
+            let is_behind_page = rows
+                .get(filter.rows_max - 1)
+                .is_some_and(|last| last.job_id < job_id);
             if !is_before_page && !is_behind_page {
                 rows.extend(self.fold_unless_damaged(job_id)?.into_iter().flat_map(&folded));
                 rows.sort_by_key(|row| (row.job_id, row.position));
@@ -82,7 +90,10 @@ fn passes(filter: &CallFilter, row: &CallRow) -> bool {
         position: row.position,
     };
     let has_prefix = |prefix: &str| {
-        let approval_id = row.approval.as_ref().map(|approval| approval.approval_id.to_string());
+        let approval_id = row
+            .approval
+            .as_ref()
+            .map(|approval| approval.approval_id.to_string());
         row.call_id.to_string().starts_with(prefix) || approval_id.is_some_and(|id| id.starts_with(prefix))
     };
     filter.tenant.as_ref().is_none_or(|tenant| *tenant == row.tenant)

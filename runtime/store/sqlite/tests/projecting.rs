@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::calls::{CallFilter, CallRow};
 use anthill_contracts::ports::store::{
     ArtifactRow, Close, Costs, JobFilter, JobRow, JournalStore, Memo, ReadModels, StepRow, TaskRow,
 };
@@ -22,6 +23,7 @@ type Rows = (
     Vec<Vec<ArtifactRow>>,
     Option<Memo>,
     BTreeMap<TenantId, Costs>,
+    Vec<CallRow>,
 );
 
 async fn rows(store: &SqliteStore) -> Rows {
@@ -46,6 +48,7 @@ async fn rows(store: &SqliteStore) -> Rows {
         artifacts,
         memo,
         store.spent(Timestamp(0)).await.expect("a read"),
+        store.calls(CallFilter::default()).await.expect("a read"),
     )
 }
 
@@ -65,6 +68,7 @@ async fn written(dir: &Path) -> Rows {
     assert_eq!(rows.0.len(), 3);
     assert!(rows.4.is_some() && rows.2.iter().all(|steps| !steps.is_empty()));
     assert_eq!(rows.5.len(), 1, "one tenant has spent something");
+    assert_eq!(rows.6.len(), 6, "each job has a write and its replay");
     rows
 }
 
@@ -91,7 +95,7 @@ async fn rows_are_the_same_after_the_tables_were_broken() {
     assert_eq!(rows(&open(folder.path())).await, expected, "projected anew");
     for change in [
         "PRAGMA user_version = 7",
-        "UPDATE jobs SET row = '{}'; UPDATE tasks SET row = 'no json'",
+        "UPDATE jobs SET row = '{}'; UPDATE tasks SET row = 'no json'; UPDATE calls SET row = '{}'",
         "DELETE FROM cursors; DELETE FROM tasks",
         "UPDATE cursors SET seq = 2, head = zeroblob(32)",
         "UPDATE cursors SET seq = 100000",

@@ -5,10 +5,11 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use anthill_contracts::ports::calls::CallFilter;
 use anthill_contracts::ports::store::{AuditReport, BlobStore, Close, JobFilter, JournalStore, ReadModels};
 
 use super::*;
-use crate::conformance::{Lead, samples};
+use crate::conformance::{Lead, calls, samples};
 use crate::sqlite::directory::JOURNAL_FILE;
 
 #[tokio::test]
@@ -56,6 +57,42 @@ async fn it_reads_beside_a_running_writer_and_sees_every_acknowledged_frame() {
     );
     assert_eq!(reader.verify(None).await.expect("an audit").flaws, []);
     assert!(reader.blob(samples::body("a").digest()).await.is_ok());
+}
+
+#[tokio::test]
+async fn it_merges_the_calls_of_lagging_jobs_with_those_in_the_tables() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let options = StoreOptions {
+        project_linger: std::time::Duration::from_hours(1),
+        ..StoreOptions::default()
+    };
+    let store: Arc<dyn Store> = Arc::new(open_with(folder.path(), options).expect("it opens"));
+    let mut leads = calls::write_ledgers(&store).await;
+    let reader = SqliteStore::open_read_only(folder.path()).expect("it opens beside it");
+    // No job is projected, then all are, and then all but one.
+    calls::check_ledgers(&reader).await;
+    calls::check_ledgers(&*store).await;
+    calls::check_ledgers(&reader).await;
+    for lead in &mut leads {
+        lead.append(vec![JobEvent::InputsChanged { paths: Vec::new() }], Vec::new())
+            .await;
+        calls::check_ledgers(&reader).await;
+        store.open_calls().await.expect("a read");
+    }
+    // The tables still have the rows of a job that was just removed.
+    store
+        .remove(leads[0].job_id, leads[0].seq)
+        .await
+        .expect("it is removed");
+    let seen = (
+        reader.calls(CallFilter::default()).await,
+        reader.open_calls().await,
+    );
+    assert_eq!(seen.0.as_ref().map(Vec::len), Ok(6));
+    assert_eq!(
+        seen,
+        (store.calls(CallFilter::default()).await, store.open_calls().await)
+    );
 }
 
 #[tokio::test]

@@ -66,14 +66,19 @@ pub(crate) fn list(
 fn list_sql(filter: &CallFilter) -> String {
     let (index, of_id) = match filter.id_prefix.as_deref() {
         // Ids start with `approval_` or `call_`, so the first letter selects the column.
-        Some(prefix) if prefix.starts_with('a') => {
-            ("INDEXED BY calls_by_approval", "approval_id >= ?5 AND approval_id < ?6")
-        }
+        Some(prefix) if prefix.starts_with('a') => (
+            "INDEXED BY calls_by_approval",
+            "approval_id >= ?5 AND approval_id < ?6",
+        ),
         Some(_) => ("INDEXED BY calls_by_id", "call_id >= ?5 AND call_id < ?6"),
         None if filter.state.is_some() => ("INDEXED BY calls_by_state", "true"),
         None => ("", "true"),
     };
-    let of_state = if filter.state.is_some() { "state = ?4" } else { "true" };
+    let of_state = if filter.state.is_some() {
+        "state = ?4"
+    } else {
+        "true"
+    };
     format!(
         "SELECT job_id, row FROM calls {index}
          WHERE (job_id, position) > (?1, ?2) AND job_id <= ?3 AND {of_state} AND {of_id}
@@ -97,7 +102,12 @@ pub(crate) fn open(
             if is_current(JobId::from_bytes(row.get(0)?)) {
                 let tenant = TenantId::try_from(row.get::<_, String>(1)?);
                 let tenant = tenant.map_err(|error| unreadable(1, Box::new(error)))?;
-                add_open(open.entry(tenant).or_default(), state, row.get(2)?, Timestamp(row.get(3)?));
+                add_open(
+                    open.entry(tenant).or_default(),
+                    state,
+                    row.get(2)?,
+                    Timestamp(row.get(3)?),
+                );
             }
         }
     }

@@ -129,7 +129,12 @@ impl Root {
 
 /// Returns the link of an entry: a hash over the previous link, its number and its own hash.
 pub(super) fn link(previous: Digest, number: i64, hash: &[u8]) -> Digest {
-    Digest::of_parts([b"audit link", &previous.as_bytes()[..], &number.to_le_bytes(), hash])
+    Digest::of_parts([
+        b"audit link",
+        &previous.as_bytes()[..],
+        &number.to_le_bytes(),
+        hash,
+    ])
 }
 
 /// Returns the number of entries ever appended to these chains.

@@ -21,7 +21,8 @@ pub(super) fn cap(conn: &Connection, tenant: Option<&str>, entries_max: u32) -> 
 
 /// Removes the entries that precede the first one at or after `before`, and older findings. Returns the number of entries.
 pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<usize> {
-    let condition = "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";
+    let condition =
+        "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";
     let removed = remove(conn, condition, params![before.0, i64::MAX])?;
     let (found, all) = (Root::load(conn)?, Chain::load_all(conn)?);
     let mut root = found.clone();

@@ -40,11 +40,16 @@ pub fn verify_trail(dir: &Path) -> Result<Option<TrailReport>, StoreError> {
 }
 
 fn verify(conn: &Connection, format: u32) -> rusqlite::Result<TrailReport> {
-    match (has_column(conn, "audit", "link")?, has_column(conn, "audit_chains", "seal")?) {
+    match (
+        has_column(conn, "audit", "link")?,
+        has_column(conn, "audit_chains", "seal")?,
+    ) {
         (true, true) => verify_chains(conn),
         (false, false) if format < FORMAT_CHAINED && has_column(conn, "audit", "hash")? => verify_rows(conn),
         (false, false) if format < FORMAT_LOGGED => Ok(TrailReport::default()),
-        _ => Ok(unusable("a table of the audit log was changed or removed".to_owned())),
+        _ => Ok(unusable(
+            "a table of the audit log was changed or removed".to_owned(),
+        )),
     }
 }
 
@@ -57,8 +62,11 @@ fn verify_chains(conn: &Connection) -> rusqlite::Result<TrailReport> {
         }
     }
     walk.flaws.extend(missing_chains(&root, &all));
-    walk.flaws.extend(root.findings.into_iter().map(|finding| finding.flaw));
-    let heads = all.iter().flat_map(|(name, chain)| [name.as_bytes(), chain.head.as_bytes()]);
+    walk.flaws
+        .extend(root.findings.into_iter().map(|finding| finding.flaw));
+    let heads = all
+        .iter()
+        .flat_map(|(name, chain)| [name.as_bytes(), chain.head.as_bytes()]);
     Ok(TrailReport {
         entries: walk.entries,
         head: (!all.is_empty()).then(|| Digest::of_parts(heads)),
@@ -125,7 +133,9 @@ impl Walk {
         self.entries += 1;
         match self.flaws.len() {
             ..FLAWS_MAX => self.flaws.extend(flaw),
-            FLAWS_MAX => self.flaws.extend(flaw.map(|_| "further flawed entries are not listed".to_owned())),
+            FLAWS_MAX => self
+                .flaws
+                .extend(flaw.map(|_| "further flawed entries are not listed".to_owned())),
             _ => {}
         }
     }
