@@ -9,6 +9,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::{KeyControl, KeyRequest, KeyRow, Role};
 use anthill_contracts::ports::store::StoreError;
 use anthill_policy::key::KeyText;
+use clap::builder::{EnumValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 
@@ -40,7 +41,11 @@ pub struct CreateArguments {
     pub name: String,
     /// Role that determines the key's permissions
     #[arg(long, value_name = "ROLE", default_value = "viewer")]
-    pub role: RoleFlag,
+    #[arg(value_parser = EnumValueParser::<RoleFlag>::new().try_map(Role::try_from))]
+    pub role: Role,
+    /// Let the key approve and deny tool calls, and resolve effects in doubt; admin keys always can
+    #[arg(long)]
+    pub approver: bool,
     /// Tenant whose jobs and knowledge the key can access [default: all tenants for `metrics` and `admin`, otherwise
     /// `default`]
     #[arg(long, value_name = "NAME")]
@@ -63,16 +68,22 @@ pub enum RoleFlag {
     Operator,
     /// Can also create API keys
     Admin,
+    /// Not a role; parsed only so that the error can name `--approver`
+    #[value(hide = true)]
+    Approver,
 }
 
-impl From<RoleFlag> for Role {
-    fn from(flag: RoleFlag) -> Self {
+impl TryFrom<RoleFlag> for Role {
+    type Error = &'static str;
+
+    fn try_from(flag: RoleFlag) -> Result<Self, Self::Error> {
         match flag {
-            RoleFlag::Metrics => Self::Metrics,
-            RoleFlag::Viewer => Self::Viewer,
-            RoleFlag::Developer => Self::Developer,
-            RoleFlag::Operator => Self::Operator,
-            RoleFlag::Admin => Self::Admin,
+            RoleFlag::Metrics => Ok(Self::Metrics),
+            RoleFlag::Viewer => Ok(Self::Viewer),
+            RoleFlag::Developer => Ok(Self::Developer),
+            RoleFlag::Operator => Ok(Self::Operator),
+            RoleFlag::Admin => Ok(Self::Admin),
+            RoleFlag::Approver => Err("`approver` is a permission, not a role: use `--approver`"),
         }
     }
 }
@@ -117,9 +128,10 @@ async fn create(
     let ends = |time: Millis| Timestamp(boot::clock().now().0.saturating_add(time.0));
     let made = keys.create(KeyRequest {
         name: asked.name,
-        role: asked.role.into(),
+        role: asked.role,
         tenant: asked.tenant,
         expires_at: asked.expires.map(ends),
+        approver: asked.approver,
     });
     let made = made.await?;
     if console.is_json() {
@@ -128,11 +140,16 @@ async fn create(
     }
     console.line(&made.key)?;
     if !is_quiet {
-        let KeyRow { id, role, .. } = &made.row;
-        let (role, tenant, end) = (role.as_str(), tenant_of(&made.row), end_of(&made.row));
+        let id = &made.row.id;
+        let (role, tenant, end) = (role_of(&made.row), tenant_of(&made.row), end_of(&made.row));
         notices::notice(&format!(
             "key {id}: {role}, {tenant}, {end}; the key is shown only once"
         ));
+        if made.row.approver {
+            notices::notice(&format!(
+                "to name this key in a policy rule, use `approvers = [\"key {id}\"]`"
+            ));
+        }
     }
     Ok(0)
 }
@@ -147,7 +164,7 @@ fn list(rows: &[KeyRow], console: &mut Console) -> Result<u8, Failure> {
         table.add_row([
             row.id.clone(),
             words::name(&row.name).into_owned(),
-            row.role.as_str().to_owned(),
+            role_of(row),
             tenant_of(row),
             words::moment(row.created_at),
             row.used_at.map_or_else(|| "never".to_owned(), words::moment),
@@ -168,6 +185,11 @@ async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Re
         console.line(format!("{id} is revoked"))?;
     }
     Ok(0)
+}
+
+fn role_of(row: &KeyRow) -> String {
+    let permission = if row.approver { "+approver" } else { "" };
+    format!("{}{permission}", row.role.as_str())
 }
 
 fn tenant_of(row: &KeyRow) -> String {

@@ -27,6 +27,9 @@ pub struct OidcConfig {
     pub role_claim: String,
     /// Role granted to each of these roles or groups. If several match, the highest applies. Since 0.1.
     pub roles: BTreeMap<String, Role>,
+    /// Roles or groups that grant the permission `approver` to callers whom `roles` makes a viewer or more. Since 0.1.
+    #[serde(default)]
+    pub approvers: BTreeSet<String>,
     /// Value of `tenant_claim` that gives an admin access to all tenants. None by default. Since 0.1.
     #[serde(default)]
     pub all_tenants: Option<String>,

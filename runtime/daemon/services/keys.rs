@@ -73,6 +73,9 @@ struct Record {
     used_at: Option<Timestamp>,
     /// The hash of its text.
     hash: Digest,
+    /// Whether it has the permission `approver`.
+    #[serde(default)]
+    approver: bool,
 }
 
 impl Record {
@@ -101,7 +104,8 @@ impl Record {
 
     /// What is on record of a caller who makes or revokes it.
     fn entry(&self, id: &str, by: (&Caller, Timestamp), command: &str) -> AuditEntry {
-        let object = format!("{id} ({}, {})", self.name, self.role.as_str());
+        let permission = if self.approver { ", approver" } else { "" };
+        let object = format!("{id} ({}, {}{permission})", self.name, self.role.as_str());
         AuditEntry {
             tenant: self.tenant.clone(),
             ..AuditEntry::new(by, command, &object, AuditEntry::DONE)
@@ -117,6 +121,7 @@ impl Record {
             created_at: self.created_at,
             expires_at: self.expires_at,
             used_at: self.used_at,
+            approver: self.approver,
         }
     }
 }
@@ -197,6 +202,7 @@ impl Keys {
             role: Role::Admin,
             tenant: None,
             expires_at: None,
+            approver: false,
         };
         if let Some(file) = given
             && self.0.take_given(&given_key(file)?, &request).await?
@@ -278,6 +284,7 @@ impl Shared {
             role: record.role,
             tenant: record.tenant.clone(),
             is_owner: false,
+            is_approver: record.approver,
         };
         let noted = record.used_at;
         if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_NOTED_EVERY) {
@@ -373,6 +380,7 @@ impl Shared {
             expires_at: request.expires_at,
             used_at: None,
             hash: Digest::from_bytes(*parts.hash.as_bytes()),
+            approver: request.approver,
         }
     }
 
@@ -547,6 +555,11 @@ impl KeyDesk {
         }
         if request.expires_at.is_some_and(|end| end <= self.keys.clock.now()) {
             return refused("invalid API key expiry: the time is in the past".to_owned());
+        }
+        if request.approver && request.role < Role::Viewer {
+            let message = "a metrics key cannot be an approver: approvers must read the calls, so use the role viewer or \
+                           a higher one";
+            return refused(message.to_owned());
         }
         let tenant = match request.tenant {
             Some(tenant) if !self.caller.sees(&tenant) => {

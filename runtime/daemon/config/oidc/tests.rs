@@ -10,6 +10,7 @@ fn providers_are_reached_safely_and_told_apart() {
         tenant_claim: "tenant".to_owned(),
         role_claim: "groups".to_owned(),
         roles: [("staff".to_owned(), Role::Developer)].into(),
+        approvers: BTreeSet::new(),
         all_tenants: None,
     };
     let check = |name: &str, change: fn(&mut OidcConfig), expected: Option<&str>| {

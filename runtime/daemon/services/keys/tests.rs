@@ -71,6 +71,7 @@ fn asked(role: Role, tenant: Option<&str>) -> KeyRequest {
         role,
         tenant: tenant.map(tenant_id),
         expires_at: None,
+        approver: false,
     }
 }
 
@@ -84,6 +85,7 @@ fn caller(role: Role, tenant: Option<&str>) -> Caller {
         role,
         tenant: tenant.map(tenant_id),
         is_owner: false,
+        is_approver: false,
     }
 }
 
@@ -121,6 +123,36 @@ async fn a_key_stands_for_its_caller_until_it_is_revoked() {
     check_refused(holder(&bed.keys, &made.key).await, &codes::CALLER_UNKNOWN);
     check_refused(desk.revoke(made.row.id).await, &codes::KEY_NOT_FOUND);
     assert_eq!(desk.list().await, Ok(Vec::new()));
+}
+
+#[tokio::test]
+async fn the_approver_permission_is_stored_listed_and_logged() {
+    let bed = bed().await;
+    let desk = bed.keys.control(&Caller::owner());
+    let approver = |role| KeyRequest {
+        approver: true,
+        ..asked(role, None)
+    };
+    check_refused(
+        desk.create(approver(Role::Metrics)).await,
+        &codes::REQUEST_INVALID,
+    );
+    let made = desk
+        .create(approver(Role::Viewer))
+        .await
+        .expect("a viewer may approve");
+    assert!(desk.list().await.expect("a list")[0].approver);
+    let entries = bed.control.trail(None, None, 1).await.expect("a read");
+    assert_eq!(
+        entries[0].object,
+        format!("{} (ci, viewer, approver)", made.row.id)
+    );
+    let operator = bed.make(Role::Operator, None).await;
+    let later = opened(&bed.control, &bed.clock).await;
+    for (key, expected) in [(made.key, true), (operator.key, false)] {
+        let caller = holder(&later, &key).await.expect("it is valid");
+        assert_eq!(caller.may_approve(), expected, "{caller:?}");
+    }
 }
 
 #[tokio::test]
@@ -413,10 +445,12 @@ fn a_record_is_read_as_it_was_first_written() {
         expires_at: None,
         used_at: Some(Timestamp(2)),
         hash: Digest::from_bytes([7; 32]),
+        approver: false,
     };
     let head = b"\x97\xa2ci\xa9developer\xa3web\xcd\x03\xe8\xc0\x02\xc4\x20";
     let value = [head.as_slice(), &[7; 32]].concat();
-    assert_eq!(record.write(), Ok(value.clone()));
+    let with_permission = [b"\x98", &value[1..], b"\xc2"].concat();
+    assert_eq!(record.write(), Ok(with_permission));
     let row = ControlRow {
         name: "id".to_owned(),
         version: 1,

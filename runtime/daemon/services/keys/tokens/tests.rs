@@ -104,6 +104,7 @@ async fn tokens_count_beside_keys_as_long_as_the_configuration_names_their_issue
         role: Role::Viewer,
         tenant: None,
         expires_at: None,
+        approver: false,
     };
     let made = keys.control(&Caller::owner()).create(request).await;
     let key = made.expect("the owner may").key;

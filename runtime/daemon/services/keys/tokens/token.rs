@@ -107,6 +107,7 @@ pub(super) fn holder(
         role,
         tenant: tenant_of(&claims, config, role)?,
         is_owner: false,
+        is_approver: role >= Role::Viewer && is_approver(&claims, config),
     })
 }
 
@@ -161,6 +162,11 @@ fn role_of(claims: &Value, config: &OidcConfig) -> Result<Role, Refusal> {
     let named = texts(claims, &config.role_claim);
     let roles = named.filter_map(|name| config.roles.get(name).copied());
     roles.max().ok_or(Refusal::Role)
+}
+
+/// Whether the claims name a role or group that has the permission `approver`.
+fn is_approver(claims: &Value, config: &OidcConfig) -> bool {
+    texts(claims, &config.role_claim).any(|name| config.approvers.contains(name))
 }
 
 /// The one tenant that the claims name, or `None` where they stand for all.

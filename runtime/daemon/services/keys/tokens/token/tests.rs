@@ -13,6 +13,7 @@ const NOW: u64 = 1_800_000_000;
 
 fn config() -> OidcConfig {
     let roles = [
+        ("scrapers", Role::Metrics),
         ("guests", Role::Viewer),
         ("staff", Role::Developer),
         ("platform", Role::Admin),
@@ -23,6 +24,7 @@ fn config() -> OidcConfig {
         tenant_claim: "tenant".to_owned(),
         role_claim: "groups".to_owned(),
         roles: roles.map(|(group, role)| (group.to_owned(), role)).into(),
+        approvers: ["finance".to_owned()].into(),
         all_tenants: Some("all".to_owned()),
     }
 }
@@ -56,6 +58,7 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
             role,
             tenant: tenant.map(|name| name.parse().expect("a tenant")),
             is_owner: false,
+            is_approver: false,
         });
         let token = signed(&json!({ "alg": "EdDSA", "kid": "new" }), &claims, 1);
         assert_eq!(read(&token), expected, "{changes}");
@@ -98,6 +101,25 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
         json!({ "tenant": "all", "groups": ["platform"] }),
         Ok((Role::Admin, None)),
     );
+}
+
+#[test]
+fn a_group_grants_the_approver_permission_to_callers_who_have_a_role() {
+    let check = |groups: Value, expected: Result<bool, Refusal>| {
+        let mut claims = claims();
+        claims["groups"] = groups.clone();
+        let token = signed(&json!({ "alg": "EdDSA", "kid": "new" }), &claims, 1);
+        assert_eq!(
+            read(&token).map(|caller| caller.may_approve()),
+            expected,
+            "{groups}"
+        );
+    };
+    check(json!(["guests", "finance"]), Ok(true));
+    check(json!(["platform"]), Ok(true));
+    check(json!(["staff", "Finance"]), Ok(false));
+    check(json!(["scrapers", "finance"]), Ok(false));
+    check(json!(["finance"]), Err(Refusal::Role));
 }
 
 #[test]
