@@ -1,1 +1,15 @@
 //! Policy files: CEL rules that allow, deny or ask about tool calls.
+//!
+//! A [`PolicyFile`] is parsed and checked once. A [`LivePolicy`] holds the operator's file and adds a bundle's on top. Nothing
+//! here does I/O or reads a clock, and every failure to evaluate a rule denies the call.
+
+mod case;
+mod condition;
+mod file;
+mod live;
+mod ruling;
+
+pub use case::{Case, Spent};
+pub use file::{Author, Flaw, PolicyFile};
+pub use live::{LivePolicy, Settings};
+pub use ruling::{Explanation, RuleOutcome, RuleResult, explain};

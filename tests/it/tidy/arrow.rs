@@ -16,7 +16,7 @@ fn rank(package: &str) -> Option<u8> {
         "anthill-contracts" => 0,
         "anthill-text" | "anthill-otp" => 1,
         "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
-        | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" => 2,
+        | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules" => 2,
         "anthill-brief" | "anthill-gossip" => 3,
         "anthill-actors" | "anthill-knowledge" => 4,
         "anthill-supervisors" => 5,
@@ -37,6 +37,9 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
     };
     if from == "anthill-actors" && ["anthill-signals", "anthill-gossip"].contains(&to.name.as_str()) {
         return Some(format!("must reach `{}` through a port", to.name));
+    }
+    if to.name == "anthill-rules" && from != "anthill-daemon" {
+        return Some(format!("must reach `{}` through a port or the daemon", to.name));
     }
     let allowed = match rank(from) {
         Some(source) => target < source,
@@ -110,6 +113,11 @@ fn an_edge_off_the_arrow_is_found() {
         KIT,
         vec![edge("anthill-supervisors", None), edge("anthill", None)],
         &["anthill-kit: must not depend on `anthill`"],
+    );
+    check(
+        "anthill-supervisors",
+        vec![edge("anthill-rules", None)],
+        &["anthill-supervisors: must reach `anthill-rules` through a port or the daemon"],
     );
     check(
         "anthill-extra",

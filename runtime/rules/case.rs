@@ -1,0 +1,113 @@
+//! A hypothetical call: an entry of `[[tests]]`, or the subject of `anthill policy explain`.
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::budget::{Amount, Usd};
+use anthill_contracts::job::call::Decision;
+use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
+use anthill_contracts::ports::tool::EffectClass;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// The facts of a call, and the expected decision if it is a test.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Case {
+    /// The line of the test in its file.
+    #[serde(skip)]
+    pub line: usize,
+    /// A label for reports.
+    pub name: Option<String>,
+    /// The job's tenant.
+    pub tenant: TenantId,
+    /// The name of the job's bundle.
+    pub bundle: Option<String>,
+    /// The calling role.
+    pub role: String,
+    /// The tool's name.
+    pub tool: String,
+    /// The tool's effect class; [`Self::EFFECT`] if unknown.
+    pub effect: Option<EffectClass>,
+    /// The arguments.
+    pub args: Value,
+    /// The job's usage so far.
+    pub spent: Spent,
+    /// Whether the task has read untrusted text.
+    pub untrusted: bool,
+    /// Whether the job is a draft.
+    pub draft: bool,
+    /// Whether the call compensates another one.
+    pub undo: bool,
+    /// The expected decision.
+    pub expect: Option<Decision>,
+    /// A rule that is expected among the deciding ones.
+    pub rule: Option<String>,
+}
+
+/// The fields of the variable `spent`.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Spent {
+    usd: Option<Usd>,
+    tokens_in: u64,
+    tokens_out: u64,
+    tool_calls: u64,
+    steps: u64,
+    writes: u64,
+}
+
+impl Default for Case {
+    fn default() -> Self {
+        Self {
+            line: 0,
+            name: None,
+            tenant: TenantId::default(),
+            bundle: None,
+            role: String::new(),
+            tool: String::new(),
+            effect: None,
+            args: Value::Object(Map::new()),
+            spent: Spent::default(),
+            untrusted: false,
+            draft: false,
+            undo: false,
+            expect: None,
+            rule: None,
+        }
+    }
+}
+
+impl Case {
+    /// The default effect class. It is a write that is allowed by default, so that an expected `ask` must come from the file.
+    pub const EFFECT: EffectClass = EffectClass::IdempotentWrite;
+
+    /// Returns the facts that rules see.
+    pub fn facts(&self) -> CallFacts<'_> {
+        CallFacts {
+            tenant: &self.tenant,
+            bundle: self.bundle.as_deref().unwrap_or_default(),
+            role: &self.role,
+            tool: &self.tool,
+            effect: self.effect.unwrap_or(Self::EFFECT),
+            args: &self.args,
+            spent: Amount {
+                usd_micro: self.spent.usd.map_or(0, |usd| usd.0),
+                tokens_in: self.spent.tokens_in,
+                tokens_out: self.spent.tokens_out,
+                tool_calls: self.spent.tool_calls,
+                steps: self.spent.steps,
+                ..Amount::ZERO
+            },
+            writes: self.spent.writes,
+            is_untrusted: self.untrusted,
+            is_draft: self.draft,
+            is_undo: self.undo,
+        }
+    }
+
+    /// Whether a ruling is the expected one.
+    pub fn is_met_by(&self, ruling: &PolicyRuling) -> bool {
+        let mut deciding = ruling.rule.iter().flat_map(|names| names.split(','));
+        let has_rule = |expected: &String| deciding.any(|name| name == expected);
+        self.expect == Some(ruling.decision) && self.rule.as_ref().is_none_or(has_rule)
+    }
+}

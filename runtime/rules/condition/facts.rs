@@ -1,0 +1,94 @@
+//! The facts of a call as CEL variables.
+
+use std::collections::HashMap;
+
+use anthill_contracts::ports::policy::CallFacts;
+use cel::common::types::{
+    CelBool, CelDouble, CelInt, CelList, CelMap, CelMapKey, CelNull, CelString, CelUInt,
+};
+use cel::common::value::Val;
+use serde_json::Value;
+
+/// The names of the variables, in the order of their values.
+pub(super) const VARIABLES: [&str; 10] = [
+    "args",
+    "tool",
+    "effect",
+    "tenant",
+    "bundle",
+    "role",
+    "spent",
+    "untrusted",
+    "draft",
+    "undo",
+];
+
+/// The fields of `spent`, in the order of their values.
+pub(super) const SPENT: [&str; 6] = ["usd", "tokens_in", "tokens_out", "tool_calls", "steps", "writes"];
+
+type Boxed<'a> = Box<dyn Val + 'a>;
+
+/// The values of the variables for one call. Strings are borrowed.
+pub(crate) struct Variables<'a>([Boxed<'a>; VARIABLES.len()]);
+
+impl<'a> Variables<'a> {
+    /// Converts the facts.
+    pub(crate) fn of(facts: &CallFacts<'a>) -> Self {
+        let text = |text: &'a str| Box::new(CelString::from(text)) as Boxed<'a>;
+        let flag = |flag| Box::new(CelBool::from(flag)) as Boxed<'a>;
+        let spent: [Boxed<'a>; SPENT.len()] = [
+            Box::new(CelDouble::from(facts.spent.usd_micro as f64 / 1e6)),
+            count(facts.spent.tokens_in),
+            count(facts.spent.tokens_out),
+            count(facts.spent.tool_calls),
+            count(facts.spent.steps),
+            count(facts.writes),
+        ];
+        Self([
+            json(facts.args),
+            text(facts.tool),
+            text(facts.effect.as_str()),
+            text(facts.tenant.as_str()),
+            text(facts.bundle),
+            text(facts.role),
+            map(SPENT.into_iter().zip(spent)),
+            flag(facts.is_untrusted),
+            flag(facts.is_draft),
+            flag(facts.is_undo),
+        ])
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&dyn Val> {
+        let index = VARIABLES.iter().position(|known| *known == name)?;
+        Some(&*self.0[index])
+    }
+}
+
+/// Converts to `int` where it fits, because that is the type of a literal such as `1`.
+fn count<'a>(count: u64) -> Boxed<'a> {
+    match i64::try_from(count) {
+        Ok(count) => Box::new(CelInt::from(count)),
+        Err(_) => Box::new(CelUInt::from(count)),
+    }
+}
+
+fn map<'a>(entries: impl Iterator<Item = (&'a str, Boxed<'a>)>) -> Boxed<'a> {
+    let entries = entries.map(|(key, value)| (CelMapKey::from(key), value));
+    Box::new(CelMap::from(entries.collect::<HashMap<_, _>>()))
+}
+
+fn json(value: &Value) -> Boxed<'_> {
+    match value {
+        Value::Null => Box::new(CelNull),
+        Value::Bool(flag) => Box::new(CelBool::from(*flag)),
+        Value::Number(number) => match (number.as_u64(), number.as_i64()) {
+            (Some(unsigned), _) => count(unsigned),
+            (None, Some(negative)) => Box::new(CelInt::from(negative)),
+            // Every ordering of NaN fails, and so denies.
+            (None, None) => Box::new(CelDouble::from(number.as_f64().unwrap_or(f64::NAN))),
+        },
+        Value::String(text) => Box::new(CelString::from(text.as_str())),
+        Value::Array(items) => Box::new(CelList::from(items.iter().map(json).collect::<Vec<_>>())),
+        Value::Object(fields) => map(fields.iter().map(|(key, value)| (key.as_str(), json(value)))),
+    }
+}

@@ -1,0 +1,349 @@
+//! A policy file: its TOML form, its validation, and its compiled rules.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::is_name;
+use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::call::Decision;
+use anthill_contracts::ports::policy::PolicyRuling;
+use serde::Deserialize;
+use serde_json::json;
+use toml::Spanned;
+
+use crate::case::Case;
+use crate::condition::Condition;
+
+/// The prefix of the names of a bundle's rules.
+const BUNDLE: &str = "bundle:";
+
+const MESSAGE_CHARS_MAX: usize = 500;
+const QUORUM_MAX: u32 = 16;
+const APPROVERS_MAX: usize = 64;
+const EXPIRES_MAX: Millis = Millis(365 * 24 * 60 * 60 * 1000);
+const NAME_REMEDY: &str = "use lowercase letters, digits, `-` and `_`";
+
+/// The author of a file. A bundle can only tighten the policy, and has lower limits because tenants can push one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Author {
+    /// The operator of the process.
+    Operator,
+    /// The author of a bundle.
+    Bundle,
+}
+
+/// An error in a policy file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flaw {
+    /// The line, from 1.
+    pub line: usize,
+    /// The problem and its remedy.
+    pub message: String,
+}
+
+/// A valid policy file. The default has no rules.
+#[derive(Debug, Default)]
+pub struct PolicyFile {
+    pub(crate) default: Option<Decision>,
+    pub(crate) rules: Vec<Rule>,
+    tests: Vec<Case>,
+    digest: Option<Digest>,
+}
+
+/// A compiled rule.
+#[derive(Debug)]
+pub(crate) struct Rule {
+    pub(crate) name: String,
+    tools: Option<BTreeSet<String>>,
+    pub(crate) when: Option<Condition>,
+    pub(crate) decision: Decision,
+    pub(crate) message: String,
+    pub(crate) quorum: u32,
+    pub(crate) approvers: Option<BTreeSet<String>>,
+    pub(crate) expires: Millis,
+    /// Hash of all fields. Stored approvals depend on how it is computed.
+    pub(crate) digest: Digest,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FileForm {
+    default: Option<Spanned<Decision>>,
+    #[serde(default)]
+    rules: Vec<Spanned<RuleForm>>,
+    #[serde(default)]
+    tests: Vec<Spanned<Case>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RuleForm {
+    name: String,
+    tools: Option<BTreeSet<String>>,
+    when: Option<Spanned<String>>,
+    decision: Decision,
+    #[serde(default)]
+    message: String,
+    quorum: Option<u32>,
+    approvers: Option<BTreeSet<String>>,
+    expires: Option<Millis>,
+}
+
+/// The state of validating one file.
+struct Reader {
+    author: Author,
+    /// The offset of each line break.
+    breaks: Vec<usize>,
+    names: BTreeSet<String>,
+    patterns_left: usize,
+    flaws: Vec<Flaw>,
+}
+
+impl Author {
+    /// Maximum size of a file.
+    pub const fn bytes_max(self) -> usize {
+        match self {
+            Self::Operator => 1024 * 1024,
+            Self::Bundle => 64 * 1024,
+        }
+    }
+
+    const fn rules_max(self) -> usize {
+        match self {
+            Self::Operator => 2000,
+            Self::Bundle => 200,
+        }
+    }
+
+    const fn patterns_max(self) -> usize {
+        match self {
+            Self::Operator => 256,
+            Self::Bundle => 16,
+        }
+    }
+}
+
+impl Flaw {
+    /// Describes the first flaw of a file in one line, and counts the others.
+    pub fn summary(file: impl fmt::Display, flaws: &[Self]) -> String {
+        match flaws {
+            [] => file.to_string(),
+            [only] => format!("{file}:{only}"),
+            [first, others @ ..] => format!("{file}:{first} (and {} more)", others.len()),
+        }
+    }
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.line, self.message)
+    }
+}
+
+impl PolicyFile {
+    /// The name of a bundle's file.
+    pub const IN_BUNDLE: &str = "policy.toml";
+
+    /// Parses, validates and compiles a file, or returns its flaws in the order of their lines.
+    pub fn parse(text: &str, author: Author) -> Result<Self, Vec<Flaw>> {
+        if text.len() > author.bytes_max() {
+            let message = format!("the file is larger than {} bytes; shorten it", author.bytes_max());
+            return Err(vec![Flaw { line: 1, message }]);
+        }
+        let mut reader = Reader {
+            author,
+            breaks: text.match_indices('\n').map(|(offset, _)| offset).collect(),
+            names: BTreeSet::new(),
+            patterns_left: author.patterns_max(),
+            flaws: Vec::new(),
+        };
+        match toml::from_str(text) {
+            Ok(form) => {
+                let file = reader.file(form, Digest::of(text.as_bytes()));
+                if reader.flaws.is_empty() {
+                    return Ok(file);
+                }
+            }
+            Err(error) => reader.reject(error.span().map_or(0, |span| span.start), error.message()),
+        }
+        reader.flaws.sort_by_key(|flaw| flaw.line);
+        Err(reader.flaws)
+    }
+
+    /// Returns the number of rules.
+    pub fn rule_count(&self) -> usize {
+        self.rules.len()
+    }
+
+    /// Returns the entries of `[[tests]]`.
+    pub fn tests(&self) -> &[Case] {
+        &self.tests
+    }
+
+    /// Returns the names in the rules' `tools` filters.
+    pub fn tools(&self) -> BTreeSet<&str> {
+        let filters = self.rules.iter().filter_map(|rule| rule.tools.as_ref());
+        filters.flatten().map(String::as_str).collect()
+    }
+
+    /// Returns the hash of the text, if the value was parsed from one.
+    pub fn digest(&self) -> Option<Digest> {
+        self.digest
+    }
+}
+
+impl Rule {
+    /// Whether the rule's filter covers a tool.
+    pub(crate) fn covers(&self, tool: &str) -> bool {
+        self.tools.as_ref().is_none_or(|tools| tools.contains(tool))
+    }
+}
+
+impl Reader {
+    fn line(&self, offset: usize) -> usize {
+        1 + self.breaks.partition_point(|at| *at < offset)
+    }
+
+    fn reject(&mut self, offset: usize, message: impl Into<String>) {
+        let (line, message) = (self.line(offset), message.into());
+        self.flaws.push(Flaw { line, message });
+    }
+
+    fn file(&mut self, mut form: FileForm, digest: Digest) -> PolicyFile {
+        if let Some(default) = &form.default
+            && (self.author, *default.get_ref()) == (Author::Bundle, Decision::Allow)
+        {
+            let message = "a bundle cannot set `default = \"allow\"`; remove it, or use `ask` or `deny`";
+            self.reject(default.span().start, message);
+        }
+        let rules_max = self.author.rules_max();
+        if let Some(surplus) = form.rules.get(rules_max) {
+            let message = format!("the file has more than {rules_max} rules; combine some with `||`");
+            self.reject(surplus.span().start, message);
+            form.rules.truncate(rules_max);
+        }
+        PolicyFile {
+            default: form.default.map(Spanned::into_inner),
+            rules: form.rules.into_iter().map(|rule| self.rule(rule)).collect(),
+            tests: form.tests.into_iter().map(|test| self.test(test)).collect(),
+            digest: Some(digest),
+        }
+    }
+
+    fn rule(&mut self, form: Spanned<RuleForm>) -> Rule {
+        let (offset, form) = (form.span().start, form.into_inner());
+        if let Err(problem) = self.check_rule(&form).and_then(|()| check_terms(&form)) {
+            self.reject(offset, format!("rule `{}`: {problem}", form.name));
+        }
+        let when = form.when.as_ref().and_then(|source| {
+            let compiled = Condition::compile(source.get_ref(), &mut self.patterns_left);
+            let reject =
+                |problem| self.reject(source.span().start, format!("rule `{}`: {problem}", form.name));
+            compiled.map_err(reject).ok()
+        });
+        let name = match self.author {
+            Author::Operator => form.name,
+            Author::Bundle => format!("{BUNDLE}{}", form.name),
+        };
+        let quorum = form.quorum.unwrap_or(1);
+        let expires = form.expires.unwrap_or(PolicyRuling::EXPIRES);
+        let source = form.when.map(Spanned::into_inner);
+        let (tools, decision, message, approvers) = (form.tools, form.decision, form.message, form.approvers);
+        let fields = json!([
+            name, tools, source, decision, message, quorum, approvers, expires.0
+        ]);
+        Rule {
+            name,
+            tools,
+            when,
+            decision,
+            message,
+            quorum,
+            approvers,
+            expires,
+            digest: Digest::of(fields.to_string().as_bytes()),
+        }
+    }
+
+    fn check_rule(&mut self, form: &RuleForm) -> Result<(), String> {
+        if !is_name(&form.name) {
+            return Err(format!("invalid name; {NAME_REMEDY}"));
+        }
+        if !self.names.insert(form.name.clone()) {
+            return Err("an earlier rule has the same name; rename one".to_owned());
+        }
+        if (self.author, form.decision) == (Author::Bundle, Decision::Allow) {
+            return Err("a bundle can only tighten the policy; use `ask` or `deny`".to_owned());
+        }
+        if form.tools.as_ref().is_some_and(BTreeSet::is_empty) {
+            return Err("`tools` is empty; name a tool, or omit the key to cover all tools".to_owned());
+        }
+        if let Some(tool) = form.tools.iter().flatten().find(|tool| !is_name(tool)) {
+            return Err(format!(
+                "invalid tool name `{tool}`; name each tool in full, or omit `tools` to cover all"
+            ));
+        }
+        if form.message.chars().count() > MESSAGE_CHARS_MAX {
+            return Err(format!(
+                "`message` is longer than {MESSAGE_CHARS_MAX} characters; shorten it"
+            ));
+        }
+        Ok(())
+    }
+
+    fn test(&mut self, test: Spanned<Case>) -> Case {
+        let (offset, mut test) = (test.span().start, test.into_inner());
+        if test.tool.is_empty() || test.expect.is_none() {
+            self.reject(offset, "the test is incomplete; set `tool` and `expect`");
+        }
+        if !test.args.is_object() {
+            self.reject(
+                offset,
+                "the test's `args` is not a table; write `args = { NAME = VALUE }`",
+            );
+        }
+        if let Some(rule) = &mut test.rule
+            && self.author == Author::Bundle
+            && self.names.contains(rule)
+        {
+            rule.insert_str(0, BUNDLE);
+        }
+        test.line = self.line(offset);
+        test
+    }
+}
+
+/// Checks the keys that only an `ask` rule has.
+fn check_terms(form: &RuleForm) -> Result<(), String> {
+    let has_terms = form.quorum.is_some() || form.approvers.is_some() || form.expires.is_some();
+    if has_terms && form.decision != Decision::Ask {
+        return Err("`quorum`, `approvers` and `expires` apply only to `ask`; remove them".to_owned());
+    }
+    let quorum = form.quorum.unwrap_or(1);
+    if !(1..=QUORUM_MAX).contains(&quorum) {
+        return Err(format!("invalid quorum {quorum}; use 1 to {QUORUM_MAX}"));
+    }
+    if let Some(approvers) = &form.approvers {
+        if approvers.len() < quorum as usize {
+            return Err(format!(
+                "a quorum of {quorum} needs more approvers than the {} named; add some, or omit `approvers`",
+                approvers.len()
+            ));
+        }
+        if approvers.len() > APPROVERS_MAX || approvers.iter().any(|name| name.trim().is_empty()) {
+            return Err(format!(
+                "invalid `approvers`; list at most {APPROVERS_MAX} callers, such as `key k3Jx90aQ`"
+            ));
+        }
+    }
+    match form.expires {
+        Some(expires) if expires.0 == 0 || expires.0 > EXPIRES_MAX.0 => {
+            Err("invalid `expires`; use a duration above 0 and up to `365d`".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+//! The policy of a process: the operator's settings, which can be replaced at any time, and a cache of bundles' rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::ports::policy::{CallFacts, Policy, PolicyRuling, Rules};
+
+use crate::file::{Author, Flaw, PolicyFile};
+use crate::ruling;
+
+/// Maximum number of cached bundle files.
+const CACHED_MAX: usize = 64;
+
+/// The operator's part of the policy.
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// The operator's rules.
+    pub file: PolicyFile,
+    /// Whether the submitter of a job may approve its calls.
+    pub self_approval: bool,
+    /// Whether all tenants are in draft mode.
+    pub draft: bool,
+    /// Tenants in draft mode.
+    pub draft_tenants: BTreeSet<TenantId>,
+    /// Roles and tools that may use an open network in draft mode, as `BUNDLE/NAME`.
+    pub draft_safe: BTreeSet<String>,
+}
+
+/// A [`Policy`] whose settings can be replaced. [`Rules`] that it has handed out follow the replacement.
+#[derive(Debug)]
+pub struct LivePolicy {
+    current: Arc<Current>,
+    compiled: Mutex<BTreeMap<Digest, Arc<PolicyFile>>>,
+}
+
+#[derive(Debug)]
+struct Current(RwLock<Arc<Settings>>);
+
+#[derive(Debug)]
+struct BundleRules {
+    current: Arc<Current>,
+    bundle: String,
+    file: Arc<PolicyFile>,
+}
+
+impl Current {
+    fn get(&self) -> Arc<Settings> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+impl LivePolicy {
+    /// Creates a policy.
+    pub fn new(settings: Settings) -> Self {
+        Self {
+            current: Arc::new(Current(RwLock::new(Arc::new(settings)))),
+            compiled: Mutex::default(),
+        }
+    }
+
+    /// Creates a policy from the text of the operator's file, with default settings.
+    pub fn from_text(text: &str) -> Result<Self, String> {
+        let file =
+            PolicyFile::parse(text, Author::Operator).map_err(|flaws| Flaw::summary("policy", &flaws))?;
+        Ok(Self::new(Settings {
+            file,
+            ..Settings::default()
+        }))
+    }
+
+    /// Returns the current settings.
+    pub fn settings(&self) -> Arc<Settings> {
+        self.current.get()
+    }
+
+    /// Replaces the settings for all later decisions.
+    pub fn replace(&self, settings: Settings) {
+        *self.current.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+    }
+
+    fn compile(&self, text: &str) -> Result<Arc<PolicyFile>, String> {
+        let lock = || self.compiled.lock().unwrap_or_else(PoisonError::into_inner);
+        let digest = Digest::of(text.as_bytes());
+        if let Some(file) = lock().get(&digest) {
+            return Ok(Arc::clone(file));
+        }
+        let parsed = PolicyFile::parse(text, Author::Bundle);
+        let file = Arc::new(parsed.map_err(|flaws| Flaw::summary(PolicyFile::IN_BUNDLE, &flaws))?);
+        let mut compiled = lock();
+        if compiled.len() >= CACHED_MAX {
+            compiled.pop_first();
+        }
+        compiled.insert(digest, Arc::clone(&file));
+        Ok(file)
+    }
+}
+
+impl Policy for LivePolicy {
+    fn rules(&self, bundle: &Bundle) -> Result<Arc<dyn Rules>, String> {
+        let file = bundle.policy.as_deref().map(|text| self.compile(text));
+        Ok(Arc::new(BundleRules {
+            current: Arc::clone(&self.current),
+            bundle: bundle.name.clone(),
+            file: file.transpose()?.unwrap_or_default(),
+        }))
+    }
+
+    fn allows_self_approval(&self) -> bool {
+        self.current.get().self_approval
+    }
+}
+
+impl Rules for BundleRules {
+    fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling {
+        ruling::decide(&self.current.get().file, &self.file, facts, |_, _| {})
+    }
+
+    fn may_apply(&self, tool: &str) -> bool {
+        let settings = self.current.get();
+        let mut rules = settings.file.rules.iter().chain(&self.file.rules);
+        rules.any(|rule| rule.covers(tool))
+    }
+
+    fn is_draft(&self, tenant: &TenantId) -> bool {
+        let settings = self.current.get();
+        settings.draft || settings.draft_tenants.contains(tenant)
+    }
+
+    fn is_safe_in_draft(&self, name: &str) -> bool {
+        let entry = format!("{}/{name}", self.bundle);
+        self.current.get().draft_safe.contains(&entry)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,187 @@
+//! Decisions through the ports: how rules and defaults combine, and what a replacement changes.
+
+use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::call::Decision::{self, Allow, Ask, Deny};
+use anthill_contracts::ports::tool::EffectClass::{self, IdempotentWrite, Irreversible, Read};
+use serde_json::json;
+
+use super::*;
+use crate::case::Case;
+
+const DAY: u64 = 24 * 60 * 60 * 1000;
+
+fn rule(name: &str, decision: &str, keys: &str) -> String {
+    format!("[[rules]]\nname = '{name}'\ndecision = '{decision}'\n{keys}\n")
+}
+
+fn bundle(policy: &str) -> Bundle {
+    Bundle {
+        name: "shop".to_owned(),
+        policy: Some(policy.to_owned()),
+        ..Bundle::default()
+    }
+}
+
+fn refund(rules: &dyn Rules, effect: EffectClass) -> PolicyRuling {
+    let case = Case {
+        tool: "refund".to_owned(),
+        effect: Some(effect),
+        args: json!({ "amount": 80 }),
+        ..Case::default()
+    };
+    rules.decide(&case.facts())
+}
+
+fn decide(operator: &str, of_bundle: &str, effect: EffectClass) -> PolicyRuling {
+    let policy = LivePolicy::from_text(operator).expect("valid rules");
+    refund(&*policy.rules(&bundle(of_bundle)).expect("valid rules"), effect)
+}
+
+#[test]
+fn the_strictest_matching_rule_wins_and_defaults_cover_unmatched_writes() {
+    let check = |operator: &str, of_bundle: &str, effect, decision: Decision, rule: Option<&str>| {
+        let ruling = decide(operator, of_bundle, effect);
+        let found = (ruling.decision, ruling.rule.as_deref());
+        assert_eq!(found, (decision, rule), "{operator}\n{of_bundle}");
+    };
+    let [allow, ask, deny] = ["allow", "ask", "deny"].map(|word| rule(word, word, ""));
+    let unmatched =
+        rule("big", "deny", "when = 'args.amount > 99'") + &rule("mail", "deny", "tools = ['mail']");
+    let closed = "default = 'deny'\n";
+    check(&unmatched, "", IdempotentWrite, Allow, None);
+    check(&unmatched, "", Irreversible, Ask, None);
+    check("default = 'allow'", "", Irreversible, Allow, None);
+    check(closed, "", IdempotentWrite, Deny, None);
+    check(closed, closed, Read, Allow, None);
+    check(
+        &format!("{closed}{allow}"),
+        "",
+        Irreversible,
+        Allow,
+        Some("allow"),
+    );
+    check(&format!("{ask}{allow}"), "", Read, Ask, Some("ask"));
+    check(&format!("{allow}{deny}{ask}"), "", Read, Deny, Some("deny"));
+    check(&allow, &ask, IdempotentWrite, Ask, Some("bundle:ask"));
+    check(&allow, closed, IdempotentWrite, Deny, None);
+    check(closed, &ask, IdempotentWrite, Deny, None);
+    check(&deny, &ask, IdempotentWrite, Deny, Some("deny"));
+    check(&ask, &ask, IdempotentWrite, Ask, Some("ask,bundle:ask"));
+    assert_eq!(
+        decide("", "", Irreversible),
+        PolicyRuling::default_for(Irreversible)
+    );
+}
+
+#[test]
+fn a_rule_that_fails_denies_whatever_its_decision() {
+    let operator = rule("any", "allow", "") + &rule("small", "allow", "when = 'args.total < 5'");
+    let ruling = decide(&operator, &rule("check", "ask", ""), Read);
+    assert_eq!((ruling.decision, ruling.rule.as_deref()), (Deny, Some("small")));
+    assert_eq!(
+        ruling.message,
+        "rule `small` cannot be evaluated: no such key `total`"
+    );
+}
+
+#[test]
+fn asking_rules_combine_to_their_strictest_terms() {
+    let operator = rule(
+        "a",
+        "ask",
+        "quorum = 2\nexpires = '30d'\napprovers = ['x', 'y', 'z']\nmessage = 'large'",
+    );
+    let narrower = rule(
+        "b",
+        "ask",
+        "expires = '9d'\napprovers = ['w', 'x', 'y']\nmessage = 'new'",
+    );
+    let ruling = decide(&operator, &narrower, Irreversible);
+    assert_eq!(
+        (ruling.decision, ruling.quorum, ruling.expires),
+        (Ask, 2, Millis(9 * DAY))
+    );
+    assert_eq!(ruling.approvers, ["x", "y"]);
+    assert_eq!(ruling.message, "large; new");
+
+    let ruling = decide(
+        &operator,
+        &rule("b", "ask", "approvers = ['w', 'x']"),
+        Irreversible,
+    );
+    assert_eq!(ruling.decision, Deny);
+    assert!(ruling.message.contains("quorum of 2"), "{}", ruling.message);
+}
+
+#[test]
+fn a_bundle_cannot_extend_the_expiry_of_the_operators_default() {
+    let longer = rule("b", "ask", "expires = '30d'");
+    assert_eq!(decide("", &longer, Irreversible).expires, Millis(7 * DAY));
+    assert_eq!(
+        decide("default = 'ask'", &longer, IdempotentWrite).expires,
+        Millis(7 * DAY)
+    );
+    assert_eq!(decide("", &longer, IdempotentWrite).expires, Millis(30 * DAY));
+}
+
+#[test]
+fn the_digest_covers_the_deciding_rules_and_nothing_else() {
+    let digest = |text: &str| decide(text, "", Irreversible).digest;
+    let (first, second) = (rule("a", "ask", ""), rule("b", "ask", ""));
+    let unrelated = rule("c", "allow", "") + &rule("d", "deny", "when = 'false'");
+    assert_eq!(
+        digest(&format!("{first}{second}")),
+        digest(&format!(
+            "default = 'deny'\n{second}# A comment.\n{unrelated}{first}"
+        ))
+    );
+    let edits = [
+        "tools = ['refund']",
+        "when = 'true'",
+        "message = 'why'",
+        "quorum = 2",
+        "approvers = ['x']",
+        "expires = '1d'",
+    ];
+    let edited = edits.map(|keys| rule("a", "ask", keys));
+    let others = [format!("{first}{second}"), first, second, rule("a", "deny", "")];
+    let digests: BTreeSet<Digest> = edited.iter().chain(&others).map(|text| digest(text)).collect();
+    assert_eq!(digests.len(), edited.len() + others.len());
+}
+
+#[test]
+fn rules_that_were_handed_out_follow_a_replacement() {
+    let policy = LivePolicy::new(Settings::default());
+    let rules = policy
+        .rules(&bundle(&rule("b", "ask", "tools = ['mail']")))
+        .expect("valid rules");
+    let acme: TenantId = "acme".parse().expect("a tenant");
+    assert!(rules.may_apply("mail") && !rules.may_apply("refund"));
+    assert!(!rules.is_draft(&acme) && !policy.allows_self_approval());
+    policy.replace(Settings {
+        file: PolicyFile::parse(&rule("stop", "deny", ""), Author::Operator).expect("valid rules"),
+        self_approval: true,
+        draft: false,
+        draft_tenants: [acme.clone()].into(),
+        draft_safe: ["shop/lookup".to_owned(), "other/fetch".to_owned()].into(),
+    });
+    assert_eq!(refund(&*rules, Read).decision, Deny);
+    assert!(rules.may_apply("refund") && policy.allows_self_approval());
+    assert!(rules.is_draft(&acme) && !rules.is_draft(&TenantId::default()));
+    assert!(rules.is_safe_in_draft("lookup") && !rules.is_safe_in_draft("fetch"));
+}
+
+#[test]
+fn compiled_bundle_rules_are_shared_and_the_cache_is_bounded() {
+    let policy = LivePolicy::new(Settings::default());
+    let compile = |index: usize| policy.compile(&format!("# {index}")).expect("a comment is valid");
+    assert!(Arc::ptr_eq(&compile(0), &compile(0)));
+    for index in 0..2 * CACHED_MAX {
+        compile(index);
+    }
+    assert_eq!(policy.compiled.lock().expect("no panic").len(), CACHED_MAX);
+    let error = policy
+        .rules(&bundle(&rule("a", "allow", "")))
+        .expect_err("it loosens");
+    assert!(error.starts_with("policy.toml:1: rule `a`"), "{error}");
+}
