@@ -18,6 +18,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::policy::NoRules;
 use anthill_contracts::ports::store::{Close, JobStatus, JournalStore, Store};
 use anthill_knowledge::Params;
 use anthill_models::{ModelsConfig, Registry};
@@ -185,6 +186,7 @@ impl Rig {
             Arc::new(anthill_brief::extract::answer),
         )?);
         let arguments = NodeArguments {
+            policy: Arc::new(NoRules),
             node_id: NodeId::new(clock.now().0, random()),
             clock: Arc::clone(&clock),
             random: Arc::new(random),

@@ -21,6 +21,9 @@ pub const DATA_DIR: &str = "--data-dir";
 /// The option that names the configuration.
 pub const CONFIG: &str = "--config";
 
+/// The option that names the policy file.
+pub const POLICY: &str = "--policy";
+
 /// The option that names a daemon.
 pub const SERVER: &str = "--server";
 
@@ -28,7 +31,7 @@ pub const SERVER: &str = "--server";
 const WITHOUT_OPTIONS: [&str; 3] = ["help", "explain", "schema"];
 
 /// Further commands that ask no daemon: they look at files of this machine, or work on a node of their own.
-const WITHOUT_SERVER: [&str; 10] = [
+const WITHOUT_SERVER: [&str; 11] = [
     "bench",
     "bundle check",
     "completions",
@@ -37,6 +40,7 @@ const WITHOUT_SERVER: [&str; 10] = [
     "init",
     "node ca",
     "node join",
+    "policy",
     "role",
     "serve",
 ];
@@ -80,17 +84,19 @@ impl Call {
     /// The call of a command line that could not be read, with its options as far as they can be made out.
     pub fn typed(words: &[OsString]) -> Self {
         let call = Self::of(words.first().map_or(OsStr::new(PROGRAM), OsString::as_os_str));
-        [DATA_DIR, CONFIG, SERVER].into_iter().fold(call, |call, option| {
-            let behind = words
-                .windows(2)
-                .find(|pair| pair[0] == option)
-                .map(|pair| pair[1].clone());
-            let within = words.iter().find_map(|word| {
-                let value = word.to_str()?.strip_prefix(option)?.strip_prefix('=')?;
-                Some(OsString::from(value))
-            });
-            call.with(option, behind.or(within).as_deref().map(Path::new))
-        })
+        [DATA_DIR, CONFIG, POLICY, SERVER]
+            .into_iter()
+            .fold(call, |call, option| {
+                let behind = words
+                    .windows(2)
+                    .find(|pair| pair[0] == option)
+                    .map(|pair| pair[1].clone());
+                let within = words.iter().find_map(|word| {
+                    let value = word.to_str()?.strip_prefix(option)?.strip_prefix('=')?;
+                    Some(OsString::from(value))
+                });
+                call.with(option, behind.or(within).as_deref().map(Path::new))
+            })
     }
 
     /// The same call with an option and its value, where it was given.

@@ -2,12 +2,15 @@
 //!
 //! Each command has a file in `cli/` that carries it out. Texts that begin with `///` are the help that people read.
 
+mod approval;
 mod artifact;
 mod audit;
 mod bench;
 mod bundle;
+mod calls;
 mod completions;
 mod doctor;
+mod effect;
 mod eval;
 mod explain;
 mod gc;
@@ -17,6 +20,7 @@ mod key;
 mod knowledge;
 mod node;
 mod plan;
+mod policy;
 mod prefix;
 mod prices;
 mod reload;
@@ -49,10 +53,14 @@ use crate::job_file::BudgetFlag;
 use crate::setting::Setting;
 use crate::{logging, own_output};
 
+pub use approval::ApprovalCommand;
+pub use audit::CallsArguments;
+pub use effect::EffectCommand;
 pub use hold::HoldCommand;
 pub use key::KeyCommand;
 pub use knowledge::KnowledgeCommand;
 pub use node::NodeCommand;
+pub use policy::PolicyCommand;
 pub use prices::PricesCommand;
 pub use run::Verdict;
 pub use tenant::TenantCommand;
@@ -99,6 +107,15 @@ pub struct Common {
         hide_env_values = true
     )]
     pub config: Option<PathBuf>,
+    /// Policy file with rules for tool calls; overrides `policy.file` in the configuration
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "ANTHILL_POLICY",
+        hide_env_values = true
+    )]
+    pub policy: Option<PathBuf>,
     /// Daemon to connect to: `http://HOST:PORT` or a socket path [default: the data directory's daemon]
     #[arg(
         long,
@@ -134,6 +151,9 @@ pub struct Common {
     /// Whether `--server` was typed, and does not stand in the environment alone; no option.
     #[arg(skip)]
     pub asks_server: bool,
+    /// The policy file, if `--policy` was typed and not taken from the environment; no option.
+    #[arg(skip)]
+    pub typed_policy: Option<PathBuf>,
 }
 
 /// The commands.
@@ -166,6 +186,15 @@ pub enum Command {
     /// Inspect, resume and cancel jobs
     #[command(subcommand)]
     Job(JobCommand),
+    /// Review, approve and deny tool calls
+    #[command(subcommand)]
+    Approval(ApprovalCommand),
+    /// Inspect the writes of jobs, and resolve those in doubt
+    #[command(subcommand)]
+    Effect(EffectCommand),
+    /// Check, test and explain the rules for tool calls
+    #[command(subcommand)]
+    Policy(PolicyCommand),
     /// Pause, degrade and resume work.
     #[command(flatten)]
     Hold(HoldCommand),
@@ -205,7 +234,7 @@ pub enum Command {
     /// Manage a fleet of daemons that share what they learn
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Show the audit log and verify the journal
+    /// Show the audit log and tool calls, and verify the journal
     #[command(subcommand)]
     Audit(AuditCommand),
     /// Remove finished jobs and uploads that are past their retention period
@@ -412,6 +441,9 @@ pub struct RunArguments {
     /// What is to be done.
     #[command(flatten)]
     pub job: JobArguments,
+    /// Record and list the job's writes without executing them
+    #[arg(long)]
+    pub draft: bool,
     /// What the end is given and shown.
     #[command(flatten)]
     pub ending: RunOptions,
@@ -575,6 +607,14 @@ pub enum JobCommand {
         work: String,
         /// Your rating of the work
         verdict: Verdict,
+    },
+    /// Undo the writes of a finished job, the latest first
+    ///
+    /// Runs the tool that each write names in `undo`, under the same policy as any other call. Exits with 0 if no write
+    /// remains in effect. Running it again skips the writes that are already undone.
+    Compensate {
+        /// Job ID, ID prefix, or name (selects the newest job with that name)
+        job: String,
     },
     /// Cancel a job permanently
     Cancel {
@@ -780,7 +820,9 @@ pub enum AuditCommand {
         #[arg(long, value_name = "NUMBER")]
         before: Option<u64>,
     },
-    /// Verify the journal's hash chain and every body that it references
+    /// List tool calls with their decision, approvers, idempotency key and outcome, oldest first
+    Calls(CallsArguments),
+    /// Verify the hash chains of the journal and the audit log, and every body that the journal references
     Verify {
         /// Verify only this job
         #[arg(long, value_name = "JOB")]
@@ -868,6 +910,8 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Arguments,
     let mut arguments = Arguments::from_arg_matches(&matches)?;
     arguments.common.program = program;
     arguments.common.asks_server = types_server(&matches);
+    let is_typed = matches.value_source("policy") == Some(ValueSource::CommandLine);
+    arguments.common.typed_policy = arguments.common.policy.clone().filter(|_| is_typed);
     Ok(arguments)
 }
 
@@ -906,6 +950,9 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Serve => serve::serve(&common, console),
         Command::Reload => reload::reload(&common, console),
         Command::Job(command) => job::perform(&common, command, console),
+        Command::Approval(command) => approval::perform(&common, command, console),
+        Command::Effect(command) => effect::perform(&common, command, console),
+        Command::Policy(command) => policy::run(&common, &command, console),
         Command::Hold(command) => hold::perform(&common, command, console),
         Command::Artifact(command) => artifact::perform(&common, command, console),
         Command::Knowledge(command) => knowledge::perform(&common, command, console),
@@ -917,6 +964,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Audit(AuditCommand::List { limit, before }) => {
             audit::list(&common, (before, limit as usize), console)
         }
+        Command::Audit(AuditCommand::Calls(arguments)) => audit::calls::list(&common, &arguments, console),
         Command::Audit(AuditCommand::Verify { job }) => audit::verify(&common, job.as_deref(), console),
         Command::Gc { dry_run } => gc::gc(&common, dry_run, console),
         Command::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
@@ -935,6 +983,7 @@ impl Common {
             log: self.log.clone(),
             log_format: self.log_format,
             metrics_addr,
+            policy: self.policy.clone(),
         };
         let config = Config::load(self.config.as_deref(), overrides.clone())?;
         let bars = MultiProgress::new();
@@ -959,6 +1008,7 @@ impl Common {
         Call::of(&self.program)
             .with(call::DATA_DIR, self.data_dir.as_deref())
             .with(call::CONFIG, self.config.as_deref())
+            .with(call::POLICY, self.policy.as_deref())
             .with(call::SERVER, self.named_server().map(Path::new))
     }
 

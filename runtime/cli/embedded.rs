@@ -9,6 +9,7 @@ use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
@@ -29,6 +30,15 @@ use crate::signals::Signals;
 
 /// Exit code of a command that a signal has stopped.
 pub(crate) const STOPPED: u8 = 130;
+
+/// The notice that a trial runs as a draft.
+pub(crate) const DRAFT_NOTICE: &str =
+    "running as a draft: calls of tools that write are recorded, not executed";
+
+/// Whether trials of a bundle must be drafts. Their ledger is deleted afterwards, so no write could be resolved or undone.
+pub(crate) fn needs_draft(bundle: &Bundle) -> bool {
+    bundle.tools.values().any(|tool| tool.effect.writes())
+}
 
 /// The node with its folder.
 pub(crate) struct EmbeddedNode {

@@ -39,7 +39,7 @@ use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::job_file::{self, JobFlags};
-use crate::{bundles, document};
+use crate::{bundles, document, embedded};
 
 pub use commit::at_commit;
 pub use compare::{Comparison, Figure, Tally};
@@ -228,6 +228,7 @@ fn one(home: &Path, name: String, bundle: &Path) -> Result<ReadyEval, UserError>
     spec.bundle = Some(BundleRef::Folder(bundle.to_owned()));
     spec.budget = above(&eval.budget, &spec.budget);
     spec.work.workers_max = 1;
+    spec.draft |= embedded::needs_draft(bundles::open(bundle)?.bundle());
     let folder = match &eval.job {
         EvalJob::Inline(_) => home,
         EvalJob::File(_) => file.parent().unwrap_or(home),

@@ -7,10 +7,13 @@ pub mod call;
 pub mod commands;
 mod connect;
 pub mod console;
+mod edit;
 mod embedded;
 pub mod evals;
 pub mod export;
 pub mod job_file;
+mod job_policy;
+mod ledger;
 mod logging;
 pub mod offline;
 pub mod outputs;
@@ -116,6 +119,8 @@ fn usage(error: &clap::Error) -> Result<u8, Failure> {
 fn where_listed(rendered: &str) -> Option<&'static str> {
     let lists = [
         ("<JOB>", "job list"),
+        ("<APPROVAL>", "approval list"),
+        ("<CALL>", "effect list"),
         ("<ARTIFACT>", "artifact list JOB"),
         ("<SIGNAL>", "knowledge list"),
     ];

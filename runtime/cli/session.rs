@@ -4,6 +4,9 @@
 //! first one pauses the job durably and says how to go on, and the second one ends the process at once; both are safe:
 //! what was acknowledged is on the disk in either case. A job of a daemon goes on without its watcher.
 
+mod approving;
+mod compensating;
+mod prompt;
 pub(crate) mod watching;
 
 use std::path::PathBuf;
@@ -20,20 +23,25 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{Resumption, Submission};
 use anthill_contracts::ports::store::{JobRow, JobStatus};
+use serde_json::json;
 
 use crate::call::Call;
+use crate::config::Config;
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
 use crate::export::{self, ResultFolder, report};
+use crate::ledger::CallAnswer;
 use crate::outputs::{Outputs, Target};
 use crate::results::{self, ResultFile};
 use crate::services::health::Vitals;
+use crate::session::approving::{Approver, Asked};
 use crate::session::watching::Stop;
 use crate::setting::Setting;
 use crate::telemetry::{self, MetricsServer};
-use crate::view::summary::{ResultSummary, Summary, standing};
+use crate::view::effects::Effects;
+use crate::view::summary::{ResultSummary, standing};
 use crate::view::{Audience, View};
-use crate::{boot, bundles};
+use crate::{boot, bundles, job_policy};
 
 /// A job under way with its view.
 pub struct Session<'a> {
@@ -43,6 +51,9 @@ pub struct Session<'a> {
     outputs: Outputs,
     call: Call,
     hint: Option<&'static str>,
+    approver: Approver,
+    /// The policy file of this process's node, if any.
+    policy: Option<PathBuf>,
     _metrics: Option<MetricsServer>,
 }
 
@@ -52,6 +63,8 @@ pub(crate) enum Continuation {
     Resume(Resumption),
     /// With the answer to the question of a task.
     Answer(TaskId, String),
+    /// With an approval, a denial or a resolution.
+    Call(CallAnswer),
 }
 
 impl Continuation {
@@ -72,19 +85,19 @@ struct Begun {
 
 impl<'a> Session<'a> {
     /// Finds the daemon, or else opens the data directory, starts a node, and serves metrics where that is wanted.
-    /// `check` is made before the directory is touched; a daemon checks by itself.
+    /// `configure` returns the node's configuration and may reject the job, before the directory is touched; a daemon needs neither.
     pub(crate) async fn open(
         setting: &Setting,
         (audience, console): (Audience, &'a mut Console),
-        check: impl FnOnce() -> Result<(), UserError>,
+        configure: impl FnOnce() -> Result<Config, UserError>,
     ) -> Result<Self, Failure> {
         let view = View::new(audience, setting.bars.clone());
-        let (place, metrics) = if let Some(place) = Workplace::with_daemon(setting).await? {
-            (place, None)
+        let (place, metrics, policy) = if let Some(place) = Workplace::with_daemon(setting).await? {
+            (place, None, None)
         } else {
-            check()?;
+            let config = configure()?;
             let metrics = serve_metrics(setting, &view)?;
-            (Workplace::own(&setting.config).await?, metrics)
+            (Workplace::own(&config).await?, metrics, config.policy.file)
         };
         let outputs = match Outputs::open(&connect::record_dir(setting)) {
             Ok(outputs) => outputs,
@@ -97,6 +110,8 @@ impl<'a> Session<'a> {
             outputs: outputs.configured(setting.config_file.as_deref()),
             call: setting.call.clone(),
             hint: None,
+            approver: Approver::default(),
+            policy,
             _metrics: metrics,
         })
     }
@@ -141,6 +156,9 @@ impl<'a> Session<'a> {
             },
         };
         let job_id = self.place.control.submit(submission).await?;
+        if let Some(policy) = &self.policy {
+            job_policy::record(self.outputs.data_dir(), job_id, policy).await?;
+        }
         Ok(Begun {
             job_id,
             from_seq: 1,
@@ -178,6 +196,7 @@ impl<'a> Session<'a> {
         let resumed = match how {
             Continuation::Resume(how) => control.resume(job_id, how).await,
             Continuation::Answer(task_id, text) => control.answer(job_id, task_id, text).await,
+            Continuation::Call(answer) => self.answer(&answer).await,
         };
         match resumed {
             Ok(()) => {
@@ -191,6 +210,40 @@ impl<'a> Session<'a> {
             }
             Err(problem) => self.refuse(problem).await,
         }
+    }
+
+    /// Submits an answer to a call, and reports what it did.
+    async fn answer(&mut self, answer: &CallAnswer) -> Result<(), UserError> {
+        let answered = answer.submit(&*self.place.control).await?;
+        self.approver.skip(&answered.row);
+        if self.console.is_json() {
+            // The job is running again, and must not stop because its output has no reader.
+            let _ = self.console.object(&json!({ "call": answered }));
+        } else {
+            self.view.say(&answer.outcome(&answered.row, &self.call));
+        }
+        Ok(())
+    }
+
+    /// Undoes the writes of a job that has ended, and returns the exit code.
+    pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, Failure> {
+        let seq = self.row(job_id).await?.seq;
+        watching::show_past(&*self.place.jobs, &mut self.view, (job_id, seq)).await?;
+        if let Err(problem) = self.place.control.compensate(job_id).await {
+            return self.refuse(problem).await;
+        }
+        let Some(row) = self.finish(job_id, seq + 1).await? else {
+            return Ok(crate::signals::KILLED_EXIT);
+        };
+        let jobs = &*self.place.jobs;
+        let exit = if row.status.is_terminal() {
+            compensating::report(jobs, &row, self.console).await
+        } else {
+            let summary = watching::summary(jobs, (&row, &self.call), None).await?;
+            summary.print(self.console).and_then(|()| verdict(&row))
+        };
+        self.place.close().await?;
+        exit
     }
 
     async fn refuse(self, problem: UserError) -> Result<u8, Failure> {
@@ -235,30 +288,63 @@ impl<'a> Session<'a> {
         let body = self.place.jobs.body(row.job_id, digest).await?;
         let spec = self.spec(row.job_id).await?;
         let mut files = results::files_of(&row.name, body.bytes())?;
-        files.push(report::of(row, spec.bundle.as_ref(), (target.asked, &files))?);
+        let effects = Effects::read(&*self.place.jobs, row).await?;
+        files.push(report::of(
+            (row, &effects),
+            spec.bundle.as_ref(),
+            (target.asked, &files),
+        )?);
         Ok(Some((body, files)))
     }
 
     async fn follow(mut self, begun: Begun) -> Result<u8, Failure> {
-        let Begun { job_id, .. } = begun;
-        let end = self.watch(&begun).await;
+        match self.finish(begun.job_id, begun.from_seq).await? {
+            Some(row) => self.conclude(&row, &begun.target).await,
+            None => Ok(crate::signals::KILLED_EXIT),
+        }
+    }
+
+    /// Follows a job until it stops, and returns its row; `None` if a signal ended the watching and the job continues.
+    async fn finish(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobRow>, Failure> {
+        let end = self.attend(job_id, from_seq).await;
         self.place.stop().await;
         self.view.close();
         let Some(end) = end? else {
             self.view.say(&watching::goes_on(job_id, &self.call));
-            return Ok(crate::signals::KILLED_EXIT);
+            return Ok(None);
         };
         if let Some(problem) = end.problem {
-            return self.refuse(problem).await;
+            return self.place.close_after(Err(problem)).await;
         }
-        let row = self.row(job_id).await?;
-        self.conclude(&row, &begun.target).await
+        self.row(job_id).await.map(Some)
+    }
+
+    /// Watches a job. Whenever it pauses for approval, asks the person at the terminal, and watches again after an answer.
+    async fn attend(&mut self, job_id: JobId, mut from_seq: u64) -> Result<Option<JobEnd>, Failure> {
+        loop {
+            let end = self.watch(job_id, from_seq).await?;
+            if self.console.is_json() || !end.as_ref().is_some_and(Approver::is_needed) {
+                return Ok(end);
+            }
+            let row = self.row(job_id).await?;
+            self.view.close();
+            let asked = self.approver.ask(&self.place, &row, &self.call).await?;
+            // On a daemon, another approver may have answered meanwhile.
+            let is_running = self.row(job_id).await?.status == JobStatus::Running;
+            match (asked, is_running) {
+                (Asked::Answered, _) | (Asked::Deferred, true) => {}
+                (Asked::Stopped, true) => return Ok(None),
+                (Asked::Deferred | Asked::Stopped, false) => return Ok(end),
+            }
+            self.view.reopen();
+            from_seq = self.view.progress().last_seq() + 1;
+        }
     }
 
     /// Shows what happens until the run ends; `None` where a signal has ended the watching and the job goes on.
-    async fn watch(&mut self, begun: &Begun) -> Result<Option<JobEnd>, Failure> {
-        let updates = self.place.jobs.watch(begun.job_id, begun.from_seq).await?;
-        let resume = self.call.command(&format!("job resume {}", begun.job_id));
+    async fn watch(&mut self, job_id: JobId, from_seq: u64) -> Result<Option<JobEnd>, Failure> {
+        let updates = self.place.jobs.watch(job_id, from_seq).await?;
+        let resume = self.call.command(&format!("job resume {job_id}"));
         let stop = self.place.node().map(|node| Stop {
             node: node.clone(),
             hint: format!("stopping; resume with: {resume}; interrupt again to kill"),
@@ -282,8 +368,7 @@ impl<'a> Session<'a> {
             Ok(result) => (result, None),
             Err(failure) => (None, Some(failure)),
         };
-        let questions = watching::questions(&*self.place.jobs, (row, &self.call)).await;
-        let mut summary = Summary::new((row, &self.call), result).asking(questions);
+        let mut summary = watching::summary(&*self.place.jobs, (row, &self.call), result).await?;
         summary.curve = watching::curve(&*self.place.jobs, row).await;
         if summary.result.is_none() {
             // What cannot be told of an earlier result takes nothing from this one.

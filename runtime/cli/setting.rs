@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
 use indicatif::MultiProgress;
 
 use crate::Call;
 use crate::config::{Config, Overrides};
+use crate::job_policy;
 use crate::reload::Startup;
 use crate::telemetry::Log;
 
@@ -28,6 +31,19 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
+    /// Returns the configuration for continuing a job in this process. If it names no policy, the job's own applies.
+    pub(crate) fn config_for(&self, job_id: JobId) -> Result<Config, UserError> {
+        let recorded = job_policy::recorded(&self.config.data.dir, job_id)?;
+        if recorded.is_none() || self.config.policy.file.is_some() {
+            return Ok(self.config.clone());
+        }
+        let overrides = Overrides {
+            policy: recorded,
+            ..self.overrides.clone()
+        };
+        Config::load(self.config_file.as_deref(), overrides)
+    }
+
     /// Returns the part that a daemon starts with.
     pub(crate) fn startup(&self) -> Startup {
         Startup {

@@ -5,6 +5,10 @@
 //! where quiet is asked for. The view is fed by the same frames that a resumed process would read, so it can be behind
 //! but never wrong.
 
+pub mod call;
+pub mod effects;
+pub mod exact;
+pub mod fields;
 mod lines;
 mod live;
 pub mod progress;
@@ -56,6 +60,7 @@ impl Audience {
 pub struct View {
     audience: Audience,
     progress: Progress,
+    bars: MultiProgress,
     live: Option<Live>,
     lost: Option<Failure>,
 }
@@ -63,10 +68,11 @@ pub struct View {
 impl View {
     /// Begins to watch; `bars` is where a terminal's bars are drawn.
     pub fn new(audience: Audience, bars: MultiProgress) -> Self {
-        let live = (audience == Audience::Terminal).then(|| Live::new(bars));
+        let live = (audience == Audience::Terminal).then(|| Live::new(bars.clone()));
         Self {
             audience,
             progress: Progress::default(),
+            bars,
             live,
             lost: None,
         }
@@ -143,6 +149,15 @@ impl View {
                 // A closed error stream takes nothing from the job.
                 let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!("{text}\n"));
             }
+        }
+    }
+
+    /// Draws the bars again after [`Self::close`].
+    pub fn reopen(&mut self) {
+        if self.audience == Audience::Terminal {
+            let live = self.live.insert(Live::new(self.bars.clone()));
+            live.plan(&self.progress);
+            live.past(&self.progress, &[]);
         }
     }
 

@@ -1,6 +1,8 @@
 //! `anthill audit`: who has changed what, and the chain of the journal, checked from the first frame to the last. Both are asked of
 //! the daemon that holds the data directory, where there is one.
 
+pub(super) mod calls;
+
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::StoreError;
@@ -9,7 +11,9 @@ use serde_json::json;
 
 use crate::commands::{Common, prefix};
 use crate::console::{Console, Failure};
-use crate::{blocking, connect, tables, words};
+use crate::{blocking, boot, connect, tables, words};
+
+pub use calls::CallsArguments;
 
 /// Lists who has changed what: at most `limit` entries, with numbers below `before` where that is given.
 pub(super) fn list(
@@ -60,7 +64,10 @@ pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) 
             Some(beginning) => Some(prefix::job(&*jobs, beginning).await?),
             None => None,
         };
-        let report = jobs.verify(job_id).await?;
+        let mut report = jobs.verify(job_id).await?;
+        if job_id.is_none() && connect::server(&setting, None).await?.is_none() {
+            report.trail = boot::verify_trail(&setting.config)?;
+        }
         if console.is_json() {
             console.document(&report)?;
         } else {
@@ -71,9 +78,26 @@ pub(super) fn verify(common: &Common, job: Option<&str>, console: &mut Console) 
                 words::counted(report.events, "event"),
                 words::counted(report.blobs, "body").replace("bodys", "bodies"),
             ))?;
+            if let Some(trail) = &report.trail {
+                let entries = words::counted(trail.entries, "entry").replace("entrys", "entries");
+                let head = trail
+                    .head
+                    .map_or_else(String::new, |head| format!(", head {head}"));
+                console.line(format!("{entries} of the audit log checked{head}"))?;
+                trail
+                    .flaws
+                    .iter()
+                    .try_for_each(|flaw| console.line(format!("  {}", words::name(flaw))))?;
+            }
         }
+        let trail_flaws = report.trail.map(|trail| trail.flaws).unwrap_or_default();
         match report.flaws.first() {
-            None => Ok(0),
+            None if trail_flaws.is_empty() => Ok(0),
+            None => {
+                let count = words::counted(trail_flaws.len() as u64, "error");
+                let message = format!("{count} in the audit log, first: {}", trail_flaws[0]);
+                Err(UserError::new(&codes::DATA_CORRUPT, message).into())
+            }
             Some(flaw) => {
                 let message = format!(
                     "{}, first: job {} frame {}: {}",

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use crate::commands::{Common, EvalCommand, prefix};
 use crate::config::Config;
 use crate::console::{Console, Failure};
-use crate::embedded::STOPPED;
+use crate::embedded::{self, DRAFT_NOTICE, STOPPED};
 use crate::evals::{self, Comparison, EvalRun, Figure, Matrix, ReadyEval, TroubleKind};
 use crate::setting::Setting;
 use crate::view::Audience;
@@ -40,6 +40,7 @@ pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Conso
 fn run(common: &Common, (evals, seed): (&[ReadyEval], u64), console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let audience = Audience::of(console, common.quiet);
+    announce_drafts(evals);
     let progress = Progress::new(&setting, audience, runs_of(evals));
     let runs = blocking::block_on_all_cores(async {
         Box::pin(run_all(&setting.config, (evals, seed), &progress, console)).await
@@ -100,8 +101,10 @@ fn compare(
         })?;
         for eval in &mut evals.1 {
             eval.kept = Some(Arc::clone(&kept));
+            eval.job.draft |= embedded::needs_draft(&kept.0);
         }
     }
+    announce_drafts(evals.0.iter().chain(&evals.1));
     // A program that reads JSON gets the comparison alone, and no object for each run.
     let audience = match Audience::of(console, common.quiet) {
         Audience::Program => Audience::None,
@@ -117,6 +120,12 @@ fn compare(
     match pairs? {
         Some(pairs) => tell_comparison((one, other), &Comparison::of(&pairs), console),
         None => Ok(stopped()),
+    }
+}
+
+fn announce_drafts<'a>(evals: impl IntoIterator<Item = &'a ReadyEval>) {
+    if evals.into_iter().any(|eval| eval.job.draft) {
+        notices::notice(DRAFT_NOTICE);
     }
 }
 

@@ -190,6 +190,15 @@ fn meaning(reason: ReasonCode) -> String {
         ReasonCode::Unanswered => {
             "The task is waiting for human input; `anthill job show JOB` shows how to answer."
         }
+        ReasonCode::AwaitingApproval => {
+            "A tool call is waiting for approval; review it with `anthill approval list`."
+        }
+        ReasonCode::EffectInDoubt => {
+            "A write may or may not have taken effect; check the other system, then record the outcome with `anthill effect resolve ID`."
+        }
+        ReasonCode::IrreversibleEffect => {
+            "The task made an irreversible write, so it is not retried automatically; review `anthill effect list --job JOB`, then retry with `anthill job invalidate`."
+        }
         ReasonCode::Diverged => {
             "A restarted program made different requests than before, so its recorded steps cannot be replayed; make the program deterministic and run the job again."
         }

@@ -28,7 +28,7 @@ pub enum HoldCommand {
     /// No new work starts in the scope; calls and programs in flight may finish. Jobs that reach paused work pause too,
     /// and resume automatically after `anthill resume SCOPE`. Without a scope, lists the holds and degradation levels.
     Pause {
-        /// `all`, `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
+        /// `all`, `effects` (all writes), `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
         #[arg(value_parser = named)]
         scope: Option<NamedScope>,
         /// Why, and whose work is meant.
@@ -36,8 +36,10 @@ pub enum HoldCommand {
         about: HoldOptions,
     },
     /// Pause work in a scope and abort its calls and programs in flight
+    ///
+    /// A write that is aborted in flight is in doubt until `anthill effect resolve` records its outcome.
     Kill {
-        /// `all`, `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
+        /// `all`, `effects` (all writes), `tenant:NAME`, `job:JOB`, `bundle:NAME`, `role:NAME`, `tool:NAME` or `provider:NAME`
         #[arg(value_parser = named)]
         scope: NamedScope,
         /// Why, and whose work is meant.
@@ -46,7 +48,7 @@ pub enum HoldCommand {
     },
     /// Lift a hold and resume the jobs that it paused
     Resume {
-        /// Scope as listed by `anthill pause`, or a provider that has failed
+        /// Scope as listed by `anthill pause`, such as `effects`, or a provider that has failed
         #[arg(value_parser = named)]
         scope: NamedScope,
         /// Lift the hold placed by a caller of this tenant

@@ -1,6 +1,9 @@
 //! `anthill job`: what jobs there are, how they stand, what happened to them.
 
-use anthill_contracts::id::JobId;
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
@@ -11,11 +14,12 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::commands::{Common, JobCommand, StateFilter, gc, hold, prefix, run, transcript, why};
 use crate::console::{Console, Failure};
+use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score::{self, Score};
 use crate::view::summary::{resume_command, standing};
 use crate::view::tiers;
-use crate::{blocking, connect, tables, view, words};
+use crate::{blocking, connect, ledger, tables, view, words};
 
 /// Frames that are read at once.
 const PAGE_FRAMES: usize = 500;
@@ -28,6 +32,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
     match command {
         JobCommand::Resume { job, ending } => return run::resume(common, &job, None, (ending, console)),
         JobCommand::Cancel { job } => return run::cancel(common, &job, console),
+        JobCommand::Compensate { job } => return run::compensate(common, &job, console),
         JobCommand::Keep { job, release } => return gc::keep(common, (&job, !release), console),
         JobCommand::Watch { job, from } => return run::watch(common, (&job, from), console),
         JobCommand::Answer { job, task, text } => {
@@ -78,6 +83,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             }
             JobCommand::Resume { .. }
             | JobCommand::Cancel { .. }
+            | JobCommand::Compensate { .. }
             | JobCommand::Keep { .. }
             | JobCommand::Watch { .. }
             | JobCommand::Answer { .. }
@@ -183,8 +189,11 @@ async fn show(
     let tasks = jobs.tasks(job_id).await?;
     let summed = tiers::summed(&tasks);
     let questions = OpenQuestion::of(&tasks, (job_id, call));
+    let effects = Effects::read(jobs, &job.row).await?;
     if console.is_json() {
-        let shown = json!({ "job": value_of(&job), "tasks": tasks, "tiers": summed, "questions": questions });
+        let shown = json!({
+            "job": value_of(&job), "tasks": tasks, "tiers": summed, "questions": questions, "effects": effects,
+        });
         console.document(&shown)?;
         return Ok(0);
     }
@@ -200,14 +209,17 @@ async fn show(
     if let Some(line) = degraded(&tasks) {
         console.line(format!("  degraded   {line}"))?;
     }
+    let mut fields = effects.fields(job_id, call);
     for question in &questions {
-        let heads = ["asks"].into_iter().chain(std::iter::repeat(""));
-        for (head, line) in heads.zip(question.lines()) {
-            console.line(format!("  {head:<9}  {line}"))?;
-        }
+        fields.add(
+            "asks",
+            question.lines().into_iter().chain([question.command.clone()]),
+        );
     }
+    fields.lines(10).try_for_each(|line| console.line(line))?;
     console.line("")?;
-    show_tasks((&job, &tasks), console)?;
+    let parked = ledger::parked(jobs, &job.row, usize::MAX).await?;
+    show_tasks((&job, &tasks), &parked, console)?;
     if !summed.is_empty() {
         console.line("")?;
         console.line(tables::rows(&tiers::table(&summed)))?;
@@ -281,15 +293,20 @@ fn degraded(tasks: &[TaskRow]) -> Option<String> {
     Some(format!("{count}, up to level {}", hold::in_words(*highest)))
 }
 
-fn show_tasks((job, tasks): (&JobView, &[TaskRow]), console: &mut Console) -> Result<(), Failure> {
+fn show_tasks(
+    (job, tasks): (&JobView, &[TaskRow]),
+    parked: &BTreeMap<TaskId, CallState>,
+    console: &mut Console,
+) -> Result<(), Failure> {
     let head = [
         "TASK", "NODE", "ITEM", "STATE", "TRY", "TIME", "SCORE", "COST", "MODEL", "REASON",
     ];
     let mut table = tables::table(head);
     for task in tasks {
-        let state = match &task.reused {
-            Some(reuse) => format!("reused from {}", reuse.job_id),
-            None => word_of_task(job, task),
+        let state = match (&task.reused, parked.get(&task.task_id)) {
+            (Some(reuse), _) => format!("reused from {}", reuse.job_id),
+            (None, Some(state)) if !task.status.is_terminal() => view::call::state(*state).to_owned(),
+            (None, _) => word_of_task(job, task),
         };
         let time = match (task.started_at, task.ended_at) {
             (Some(start), Some(end)) => words::time(end.0.saturating_sub(start.0)),

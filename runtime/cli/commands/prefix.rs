@@ -2,8 +2,9 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::ArtifactVersion;
+use anthill_contracts::ports::calls::{CallFilter, CallView};
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::{ArtifactRow, JobFilter, TaskRow};
 
@@ -121,6 +122,29 @@ pub(super) fn task<'a>(tasks: &'a [TaskRow], text: &str) -> Result<&'a TaskRow, 
                 .collect();
             Err(ambiguous(text, &ids))
         }
+    }
+}
+
+/// Returns the one call whose call ID or approval ID starts with this text; `kind` is the prefix to assume if it has none.
+pub(super) async fn call(jobs: &dyn JobReads, text: &str, kind: &str) -> Result<CallView, Failure> {
+    let named = text.split_once('_').map(|(kind, _)| kind);
+    let named = named.filter(|kind| [ApprovalId::PREFIX, ToolCallId::PREFIX].contains(kind));
+    let kind = named.unwrap_or(kind);
+    let filter = CallFilter {
+        id_prefix: Some(normalized(text, kind)),
+        rows_max: 2,
+        ..CallFilter::default()
+    };
+    let id = |view: &CallView| match &view.row.approval {
+        Some(approval) if kind == ApprovalId::PREFIX => approval.approval_id.to_string(),
+        _ => view.row.call_id.to_string(),
+    };
+    match <[CallView; 1]>::try_from(jobs.calls(filter).await?) {
+        Ok([view]) => Ok(view),
+        Err(found) if found.is_empty() => {
+            Err(UserError::new(&codes::CALL_NOT_FOUND, format!("{kind} `{text}` not found")).into())
+        }
+        Err(found) => Err(ambiguous(text, &found.iter().map(id).collect::<Vec<_>>())),
     }
 }
 

@@ -23,10 +23,12 @@ use anthill_supervisors::watch::JobEnd;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
+use crate::call::Call;
 use crate::commands::{Common, RoleCommand, transcript};
 use crate::config::Config;
 use crate::console::{Console, Failure};
-use crate::embedded::{EmbeddedNode, STOPPED};
+use crate::embedded::{self, DRAFT_NOTICE, EmbeddedNode, STOPPED};
+use crate::view::effects::Effects;
 use crate::{blocking, bundles, notices, words};
 
 /// The node and the role that hand in the file in the place of other roles.
@@ -54,6 +56,9 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
     let input = file.0;
     let spec = spec((&bundle, &role), input.as_deref(), (goal, model))?;
     let config = common.begin(None)?.config;
+    if spec.draft {
+        notices::notice(DRAFT_NOTICE);
+    }
     let opened = (bundle, ProgramFiles::clone(roles.files()));
     blocking::block_on_all_cores(async { Box::pin(carry_out(&config, (spec, &role), opened, console)).await })
 }
@@ -174,6 +179,7 @@ fn spec(
         "plan": { "nodes": nodes },
         "inputs": inputs,
         "knowledge": { "use": false },
+        "draft": embedded::needs_draft(bundle),
         "routing": { "job_model_only": model.is_some() },
     }));
     let spec: JobSpec = spec.map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
@@ -254,6 +260,13 @@ async fn tell(
                 told => drop(told?),
             }
         }
+    }
+    let effects = Effects::read(jobs, &jobs.show(job_id).await?.row).await?;
+    if effects.draft && console.is_json() {
+        console.object(&json!({ "effects": effects }))?;
+    } else if effects.draft {
+        let fields = effects.fields(job_id, &Call::default());
+        fields.lines(8).try_for_each(|line| console.line(line))?;
     }
     match work {
         Some(work) if console.is_json() => console.object(&json!({ "work": work })),

@@ -1,6 +1,7 @@
-//! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel; and watching one.
+//! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel, compensate; and watching one.
 
 use anthill_actors::planner;
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::spec::JobSpec;
@@ -61,6 +62,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
                 goal,
                 model,
             },
+        draft,
         ending,
     } = arguments;
     let has_question_of_file = goal.is_none() && !inputs.is_empty();
@@ -74,9 +76,15 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     };
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
+    spec.draft |= draft;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        let check = || check_models(&setting.config, &spec);
+        if common.typed_policy.is_some() && connect::server(&setting, None).await?.is_some() {
+            let message = "`--policy` cannot apply, because a daemon runs this job under its own policy; \
+                           omit it, or use another `--data-dir`";
+            return Err(UserError::new(&codes::USAGE, message).into());
+        }
+        let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
         let mut session = Session::open(&setting, (audience, console), check).await?;
         if asks_for_metrics {
             session.account_for_metrics();
@@ -122,7 +130,7 @@ pub(super) fn resume(
             None => None,
         };
         drop(jobs);
-        let session = Session::open(&setting, (audience, console), || Ok(())).await?;
+        let session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
         if asks_for_metrics {
             session.account_for_metrics();
         }
@@ -194,13 +202,24 @@ pub(super) fn top_up(
 }
 
 /// Carries a job on in this process: without a daemon, none would go on with what has changed.
-async fn go_on(
+pub(super) async fn go_on(
     setting: &Setting,
     (job_id, how): (JobId, Continuation),
     (audience, console): (Audience, &mut Console),
 ) -> Result<u8, Failure> {
-    let session = Session::open(setting, (audience, console), || Ok(())).await?;
+    let session = Session::open(setting, (audience, console), || setting.config_for(job_id)).await?;
     Box::pin(session.resume(job_id, how, None)).await
+}
+
+/// Undoes the writes of a job that has ended.
+pub(super) fn compensate(common: &Common, job: &str, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let audience = Audience::of(console, common.quiet);
+    blocking::block_on_all_cores(async {
+        let job_id = prefix::job(&*connect::jobs(&setting).await?, job).await?;
+        let session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
+        Box::pin(session.compensate(job_id)).await
+    })
 }
 
 /// Shows what happens to a job until its run ends.

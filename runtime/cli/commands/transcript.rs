@@ -168,6 +168,11 @@ impl Told {
                     value["answer"]["text"].as_str().unwrap_or_default(),
                     console,
                 )?;
+                part(
+                    "note",
+                    value["answer"]["note"].as_str().unwrap_or_default(),
+                    console,
+                )?;
             }
         }
         Ok(())

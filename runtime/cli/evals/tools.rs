@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 
 use super::trouble::{Port, Strikes, TroubleKind, first_half};
 
-/// Tools of which one outcome goes wrong.
+/// Tools of which one outcome goes wrong. Writes are not forwarded, because an eval must never execute one.
 pub(super) struct TroubledToolbox {
     pub(super) toolbox: Arc<dyn Toolbox>,
     pub(super) strikes: Arc<Strikes>,

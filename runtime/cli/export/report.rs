@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ResultFile;
 use crate::results::REPORT;
+use crate::view::effects::Effects;
 use crate::view::score::Score;
 
 /// What stands before the checksum of a report.
@@ -50,6 +51,8 @@ struct Report<'a> {
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: &'a [String],
     score: Option<Score>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    effects: Option<&'a Effects>,
     #[serde(flatten)]
     proof: Proof,
 }
@@ -67,7 +70,7 @@ struct Proof {
 
 /// The report on a job whose result these files hold.
 pub(crate) fn of(
-    row: &JobRow,
+    (row, effects): (&JobRow, &Effects),
     bundle: Option<&BundleRef>,
     (question, files): (Digest, &[ResultFile]),
 ) -> Result<ResultFile, UserError> {
@@ -92,6 +95,7 @@ pub(crate) fn of(
         billing: row.billing,
         warnings: &row.warnings,
         score: row.score.as_ref().map(Score::of),
+        effects: (!effects.is_empty()).then_some(effects),
         proof: Proof {
             question,
             files: files.collect(),

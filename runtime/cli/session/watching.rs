@@ -14,11 +14,13 @@ use tokio::task::JoinSet;
 use super::verdict;
 use crate::call::Call;
 use crate::console::{Console, Failure};
+use crate::ledger;
 use crate::setting::Setting;
 use crate::signals::{KILLED_EXIT, Signals, kill_process};
+use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
 use crate::view::score;
-use crate::view::summary::Summary;
+use crate::view::summary::{ResultSummary, Summary};
 use crate::view::{Audience, View};
 
 /// Frames of the past that are read at once.
@@ -87,9 +89,20 @@ pub(super) async fn show_past(
     Ok(())
 }
 
-/// What a job asks people that waits for nothing else. Where that cannot be read, the job's row tells the rest.
-pub(super) async fn questions(jobs: &dyn JobReads, (row, call): (&JobRow, &Call)) -> Vec<OpenQuestion> {
-    if row.reason != Some(ReasonCode::Unanswered) {
+/// Returns the summary of a job, with its effects and open questions.
+pub(super) async fn summary(
+    jobs: &dyn JobReads,
+    (row, call): (&JobRow, &Call),
+    result: Option<ResultSummary>,
+) -> Result<Summary, UserError> {
+    let mut summary = Summary::new((row, call), result).asking(questions(jobs, (row, call)).await);
+    summary.effects = Effects::read(jobs, row).await?;
+    Ok(summary)
+}
+
+/// What a job asks people that waits only for people. Where that cannot be read, the job's row tells the rest.
+async fn questions(jobs: &dyn JobReads, (row, call): (&JobRow, &Call)) -> Vec<OpenQuestion> {
+    if row.reason != Some(ReasonCode::Unanswered) && !ledger::is_parked(row.reason) {
         return Vec::new();
     }
     let tasks = jobs.tasks(row.job_id).await.unwrap_or_default();
@@ -140,9 +153,7 @@ pub(crate) async fn watch(
         return Err(problem.into());
     }
     let row = jobs.show(job_id).await?.row;
-    let summary = Summary::new((&row, &setting.call), None);
-    let questions = questions(jobs, (&row, &setting.call)).await;
-    let shown = summary.asking(questions).print(console);
+    let shown = summary(jobs, (&row, &setting.call), None).await?.print(console);
     let exit = verdict(&row)?;
     match view.lost().map_or(shown, Err) {
         Ok(()) | Err(Failure::ReaderGone) => Ok(exit),

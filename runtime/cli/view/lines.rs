@@ -7,6 +7,7 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use serde_json::{Value, json};
 
 use crate::console::{Console, Failure};
+use crate::view::exact;
 use crate::view::progress::{Note, TaskEnd, Title};
 use crate::words;
 
@@ -84,8 +85,17 @@ pub(super) fn line(note: &Note) -> String {
             };
             format!("{task}: {what} ({})", words::shortened(detail, DETAIL_CHARS_MAX))
         }
-        Note::Asked { task, question } => {
-            format!("{task}: asks: {}", words::shortened(question, DETAIL_CHARS_MAX))
+        Note::Asked {
+            task,
+            question,
+            about,
+        } => {
+            let short = |text: &str| words::shortened(text, DETAIL_CHARS_MAX);
+            let about = about
+                .iter()
+                .map(|(node, output)| format!("; {node}: {}", short(output)));
+            let about = about.collect::<Vec<_>>().concat();
+            exact::line(&format!("{task}: asks: {}{about}", short(question)))
         }
         Note::Answered { task, answer, by } => {
             let by = by.as_deref().unwrap_or("the plan's default, after the timeout");
@@ -94,6 +104,8 @@ pub(super) fn line(note: &Note) -> String {
                 words::shortened(answer, DETAIL_CHARS_MAX)
             )
         }
+        Note::Call { task, text, .. } => format!("{task}: {text}"),
+        Note::Compensating => "undoing the job's writes, the latest first".to_owned(),
         Note::TaskEnded(end) => task_ended(end),
         Note::Exhausted(dimension) => format!("budget: {dimension} limit reached"),
     }

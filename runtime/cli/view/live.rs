@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anthill_contracts::id::TaskId;
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::model::ModelDelta;
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -77,7 +78,8 @@ impl Live {
         }
     }
 
-    fn plan(&mut self, progress: &Progress) {
+    /// Draws a bar for each node of the plan.
+    pub(super) fn plan(&mut self, progress: &Progress) {
         for bar in self.nodes.drain(..) {
             bar.finish_and_clear();
         }
@@ -102,6 +104,13 @@ impl Live {
             progress.running(),
             words::cost(&progress.spent())
         )];
+        let calls = progress.calls();
+        for (count, state) in [
+            (calls.waiting, "waiting for approval"),
+            (calls.in_doubt, "in doubt"),
+        ] {
+            foot.extend((count > 0).then(|| format!("{} {state}", words::count(count))));
+        }
         let saved = progress.saved();
         if !saved.is_zero() {
             foot.push(format!("reuse saved {}", words::cost(&saved)));
@@ -160,7 +169,9 @@ fn beside(node: &NodeProgress) -> String {
 fn is_news(note: &Note) -> bool {
     match note {
         Note::TaskEnded(end) => end.status != TaskStatus::Succeeded,
-        Note::PlanRefused { .. }
+        Note::Call { state, .. } => !matches!(state, CallState::Done | CallState::Drafted),
+        Note::Compensating
+        | Note::PlanRefused { .. }
         | Note::Replanned { .. }
         | Note::Invalidated { .. }
         | Note::Rejected { .. }

@@ -1,16 +1,23 @@
 //! What people want to know of a job while it runs: how far each node is, what runs, what it cost, and what just happened.
 
+use std::collections::BTreeMap;
+
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::call::{CallCounts, CallState, Verdict};
+use anthill_contracts::job::event::{Frame, JobEvent, Wording};
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, NodeState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
+use crate::view::{self, exact};
 use crate::{bundles, words};
+
+/// Maximum length of the detail of a call within a line, in characters.
+const DETAIL_CHARS: usize = 200;
 
 /// How far a job is.
 #[derive(Debug, Default)]
@@ -153,6 +160,8 @@ pub enum Note {
         task: String,
         /// The question.
         question: String,
+        /// The outputs that it is about, by node.
+        about: BTreeMap<String, String>,
     },
     /// A question has its answer.
     Answered {
@@ -163,6 +172,17 @@ pub enum Note {
         /// Who has given it; nothing where the time was over.
         by: Option<String>,
     },
+    /// A call in the effect ledger was decided, answered or settled.
+    Call {
+        /// The task's name.
+        task: String,
+        /// The call's state afterwards.
+        state: CallState,
+        /// The tool, and what happened.
+        text: String,
+    },
+    /// The job started to undo its writes.
+    Compensating,
     /// A task ended.
     TaskEnded(TaskEnd),
     /// A limit of the budget was reached.
@@ -230,6 +250,14 @@ impl Progress {
     pub fn running(&self) -> usize {
         let nodes = self.state.iter().flat_map(|state| &state.nodes);
         nodes.map(|node| node.running).sum()
+    }
+
+    /// Returns the numbers of calls by state.
+    pub fn calls(&self) -> CallCounts {
+        self.state
+            .as_ref()
+            .map(|state| state.calls.counts())
+            .unwrap_or_default()
     }
 
     /// A task's name for people: its node and what it works on.
@@ -320,21 +348,62 @@ fn note_of(state: &JobState, event: &JobEvent, next: &[JobEvent]) -> Option<Note
             detail: detail.clone(),
             reason: *reason,
         },
-        JobEvent::QuestionAsked { task_id, .. } => {
-            let (_, node) = state.node_of(*task_id)?;
-            Note::Asked {
-                task: name_of(state, *task_id),
-                question: node.instructions.clone().unwrap_or_default(),
-            }
-        }
+        JobEvent::QuestionAsked { task_id, wording, .. } => asked(state, *task_id, wording.as_deref())?,
         JobEvent::QuestionAnswered { task_id, text, by } => Note::Answered {
             task: name_of(state, *task_id),
             answer: text.clone(),
             by: by.clone(),
         },
-        _ => return None,
+        JobEvent::CompensationStarted { .. } => Note::Compensating,
+        _ => return call_note(state, event),
     };
     Some(note)
+}
+
+fn asked(state: &JobState, task_id: TaskId, wording: Option<&Wording>) -> Option<Note> {
+    let (question, about) = match wording {
+        Some(wording) => (wording.text.clone(), wording.about.clone()),
+        None => (
+            state.node_of(task_id)?.1.instructions.clone().unwrap_or_default(),
+            BTreeMap::new(),
+        ),
+    };
+    let task = name_of(state, task_id);
+    Some(Note::Asked {
+        task,
+        question,
+        about,
+    })
+}
+
+/// Returns the note for an event of the effect ledger. An allowed call gets one only when it has an outcome.
+fn call_note(state: &JobState, event: &JobEvent) -> Option<Note> {
+    let (call_id, answer) = match event {
+        JobEvent::CallDecided { call, .. } => (call.call_id, None),
+        JobEvent::CallSettled { call_id, .. } | JobEvent::EffectReplayed { call_id, .. } => (*call_id, None),
+        JobEvent::ApprovalAnswered {
+            call_id, by, verdict, ..
+        } => (*call_id, Some((by, verdict))),
+        _ => return None,
+    };
+    let entry = state.calls.get(call_id)?;
+    let detail = match words::shortened(&entry.detail, DETAIL_CHARS) {
+        detail if detail.is_empty() => detail,
+        detail => format!(" ({detail})"),
+    };
+    let what = match (answer, entry.state) {
+        (Some((by, Verdict::Approve)), _) => format!("approved by {by}"),
+        (Some((by, Verdict::Edit(_))), _) => format!("edited and approved by {by}"),
+        (Some((by, Verdict::Deny(_))), _) => format!("denied by {by}{detail}"),
+        (None, CallState::Allowed | CallState::Prepared) => return None,
+        (None, CallState::Replayed) => "not repeated; the recorded outcome is returned".to_owned(),
+        (None, state) => format!("{}{detail}", view::call::state(state)),
+    };
+    Some(Note::Call {
+        task: name_of(state, entry.task_id),
+        state: entry.state,
+        text: exact::line(&format!("`{}` {what}", entry.tool)),
+    })
 }
 
 /// Whether an agent's work on a task is not mended any more. The lead decides that with the review, so both stand in one
@@ -368,7 +437,12 @@ fn end_of(state: &JobState, task_id: TaskId) -> Option<TaskEnd> {
 
 fn name_of(state: &JobState, task_id: TaskId) -> String {
     let Some((_, node)) = state.node_of(task_id) else {
-        return "plan".to_owned();
+        return if state.compensation.is_some() {
+            "undo"
+        } else {
+            "plan"
+        }
+        .to_owned();
     };
     let item = state.tasks.get(&task_id).and_then(|task| task.item.as_ref());
     match item {

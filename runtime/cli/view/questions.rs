@@ -1,15 +1,15 @@
 //! Questions that wait for a person, each with the command that answers it.
 
+use std::collections::BTreeMap;
+
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::TaskRow;
 use serde::Serialize;
 
 use crate::call::Call;
+use crate::view::exact;
 use crate::words;
-
-/// Most characters of a question that are shown.
-const QUESTION_CHARS: usize = 400;
 
 /// A question that waits for its answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -18,6 +18,8 @@ pub struct OpenQuestion {
     pub node: String,
     /// The question.
     pub text: String,
+    /// The outputs that it is about, by node.
+    pub about: BTreeMap<String, String>,
     /// The answers that are possible; without any, every text is.
     pub choices: Vec<String>,
     /// When the time for an answer is over, where it ever is.
@@ -35,6 +37,7 @@ impl OpenQuestion {
         let told = asked.map(|(node, question)| Self {
             node: node.clone(),
             text: question.text.clone(),
+            about: question.about.clone(),
             choices: question.choices.clone(),
             until: question.until,
             command: call.command(&format!("job answer {job_id} {node} ANSWER")),
@@ -42,16 +45,17 @@ impl OpenQuestion {
         told.collect()
     }
 
-    /// For people: the question, what may be answered until when, and the command.
+    /// For people: the question, what may be answered until when, and what it is about.
     pub fn lines(&self) -> Vec<String> {
         let choices = match self.choices.as_slice() {
             [] => String::new(),
             choices => format!(" ({})", words::either(choices)),
         };
         let until = self.until.map(|until| format!("until {}", words::moment(until)));
-        let text = words::shortened(&self.text, QUESTION_CHARS);
+        let text = exact::line(self.text.trim());
         let question = format!("{}: {text}{choices}", self.node);
-        let lines = [Some(question), until, Some(self.command.clone())];
-        lines.into_iter().flatten().collect()
+        let about = self.about.iter();
+        let about = about.map(|(node, output)| format!("about {node}: {}", exact::line(output.trim())));
+        std::iter::once(question).chain(about).chain(until).collect()
     }
 }

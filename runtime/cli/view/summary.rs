@@ -14,9 +14,11 @@ use serde::Serialize;
 
 use crate::call::Call;
 use crate::console::{Console, Failure};
+use crate::view::effects::Effects;
+use crate::view::fields::Fields;
 use crate::view::questions::OpenQuestion;
 use crate::view::score::Score;
-use crate::words;
+use crate::{ledger, words};
 
 /// Most skipped or unused files that are named to people; the brief names all of them.
 const FILES_SHOWN_MAX: usize = 10;
@@ -64,6 +66,11 @@ pub struct Summary {
     pub resume: Option<String>,
     /// What the job asks people, where it waits for that.
     pub questions: Vec<OpenQuestion>,
+    /// Its writes, and its calls that need a person.
+    pub effects: Effects,
+    /// How printed commands are called.
+    #[serde(skip)]
+    call: Call,
     /// The command to type next, for people.
     #[serde(skip)]
     next: String,
@@ -165,6 +172,8 @@ impl Summary {
             earlier: Vec::new(),
             resume: resume_command(row, call),
             questions: Vec::new(),
+            effects: Effects::default(),
+            call: call.clone(),
             next: resume_command(row, call)
                 .unwrap_or_else(|| call.command(&format!("job {look} {}", row.job_id))),
         }
@@ -233,12 +242,26 @@ impl Summary {
                 console.line(format!("           {}", file.display()))?;
             }
         }
-        if self.questions.is_empty() {
-            return console.line(format!("  next     {}", self.next));
+        self.last_fields()
+            .lines(8)
+            .try_for_each(|line| console.line(line))
+    }
+
+    /// Returns the effects, the open questions and the next commands.
+    fn last_fields(&self) -> Fields {
+        let mut fields = self.effects.fields(self.job_id, &self.call);
+        for question in &self.questions {
+            let detail = words::shortened(self.detail.as_deref().unwrap_or_default(), 400);
+            if !question.about.is_empty() || !detail.contains(&question.text) {
+                fields.add("asks", question.lines());
+            }
+            fields.add("next", [question.command.clone()]);
         }
-        // The detail has told what is asked.
-        let mut commands = self.questions.iter().map(|question| &question.command);
-        commands.try_for_each(|command| console.line(format!("  next     {command}")))
+        // Calls that need a person are listed with their own commands.
+        if self.questions.is_empty() && !ledger::is_parked(self.reason) {
+            fields.add("next", [self.next.clone()]);
+        }
+        fields
     }
 
     fn head(&self) -> String {
@@ -257,7 +280,11 @@ pub fn resume_command(row: &JobRow, call: &Call) -> Option<String> {
         row.obstacle.as_deref(),
         Some(Obstacle::Hold(_) | Obstacle::Budget(_))
     );
-    if row.status.is_terminal() || row.reason == Some(ReasonCode::Unanswered) || is_held {
+    if row.status.is_terminal()
+        || row.reason == Some(ReasonCode::Unanswered)
+        || is_held
+        || ledger::is_parked(row.reason)
+    {
         return None;
     }
     let budget = match row.reason {

@@ -10,15 +10,18 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, ModelName};
+use anthill_contracts::id::{JobId, ModelName, TaskId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::why::Why;
+use anthill_contracts::ports::calls::{CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{Answer, Colony, JobReads, JobView, PAGE_ROWS_MAX};
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, TaskRow};
 use futures::{StreamExt as _, stream};
 
 use crate::commands::doctor::daemon::Report;
+use crate::ledger;
 
 /// Longest wait for all answers of a look.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -35,6 +38,9 @@ const STUCK_ASKED: usize = 32;
 
 /// Jobs that are asked at once why they are still.
 const ASKED_AT_ONCE: usize = 4;
+
+/// Number of calls that are listed one by one, both of those in doubt and of those that wait for approval.
+pub(super) const CALLS_LISTED: usize = 20;
 
 /// The long list that is on the screen, and from where on.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +91,8 @@ pub(super) struct Answers {
     pub(super) report: Report,
     /// Jobs that have paused, the newest first.
     pub(super) paused: Vec<JobView>,
+    /// The first calls that need a person, those in doubt first.
+    pub(super) calls: Vec<CallView>,
     /// Jobs that run and may hang, or have lost their lead, with what is known of that.
     pub(super) still: Vec<(JobView, Why)>,
     /// The list that was asked for.
@@ -126,6 +134,8 @@ pub(super) struct OpenJob {
     pub(super) model: Option<ModelName>,
     /// Some of its tasks.
     pub(super) tasks: Vec<TaskRow>,
+    /// Tasks that wait for a person, each with the state of its call.
+    pub(super) parked: BTreeMap<TaskId, CallState>,
 }
 
 /// Asks a daemon. One that takes too long counts as away.
@@ -151,10 +161,25 @@ async fn answers(colony: &Colony, wanted: Wanted, now: Timestamp) -> Result<Answ
         at: now,
         report,
         paused,
+        calls: open_calls(jobs).await,
         still,
         part: wanted.part,
         rows,
     })
+}
+
+/// Returns the first calls that need a person. An older daemon has no ledger, and the rest of its page is still useful.
+async fn open_calls(jobs: &dyn JobReads) -> Vec<CallView> {
+    let mut calls = Vec::new();
+    for state in [CallState::InDoubt, CallState::Waiting] {
+        let filter = CallFilter {
+            state: Some(state),
+            rows_max: CALLS_LISTED,
+            ..CallFilter::default()
+        };
+        calls.extend(jobs.calls(filter).await.unwrap_or_default());
+    }
+    calls
 }
 
 /// Jobs in a state. Those that need a person may stand behind hundreds that do not.
@@ -281,6 +306,7 @@ async fn open(jobs: &dyn JobReads, (job_id, from): (JobId, u64), wanted: &Wanted
         None => model_of(jobs, job_id).await?,
     };
     Ok(Rows::Tasks(Some(Box::new(OpenJob {
+        parked: ledger::parked(jobs, &view.row, PAGE_ROWS_MAX).await?,
         view,
         why: jobs.why(job_id).await?,
         model,

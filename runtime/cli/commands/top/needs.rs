@@ -1,19 +1,25 @@
-//! What needs a person: jobs that ask, hang or have stopped for good, and what the doctor has to say of the daemon.
+//! What needs a person: calls to approve or resolve, jobs that ask, hang or have stopped for good, and what the doctor has to say of the daemon.
 
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::why::{Kind, Reason, Why};
+use anthill_contracts::ports::calls::CallView;
 use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::store::JobRow;
 use serde::Serialize;
 
-use super::asking::Answers;
+use super::asking::{Answers, CALLS_LISTED};
 use crate::call::Call;
 use crate::commands::doctor::{Check, Verdict};
 use crate::view::summary::resume_command;
-use crate::words;
+use crate::view::{self, exact};
+use crate::{ledger, words};
+
+/// Length of the arguments of a call, in characters.
+const ARGUMENTS_CHARS: usize = 60;
 
 /// Something that a person has to see to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -33,6 +39,36 @@ impl Need {
             text: check.detail.clone(),
             job_id: None,
         }
+    }
+
+    /// Returns the calls in one state, and the command that lists them if there may be more.
+    fn of_calls(calls: &[CallView], (state, list): (CallState, &str), call: &Call) -> Vec<Self> {
+        let words = view::call::state(state);
+        let need = |view: &CallView| {
+            let arguments = exact::preview(&view.arguments, ARGUMENTS_CHARS);
+            let show = view::call::show_command(&view.row, call);
+            Self {
+                about: view.row.tool.clone(),
+                text: format!("{words}: {arguments}; next: `{show}`"),
+                job_id: Some(view.row.job_id),
+            }
+        };
+        let mut needs: Vec<Self> = calls
+            .iter()
+            .filter(|view| view.row.state == state)
+            .map(need)
+            .collect();
+        if needs.len() >= CALLS_LISTED {
+            needs.push(Self {
+                about: format!("calls {words}"),
+                text: format!(
+                    "only the first {CALLS_LISTED} are shown; next: `{}`",
+                    call.command(list)
+                ),
+                job_id: None,
+            });
+        }
+        needs
     }
 
     /// A job that has paused, and how many more have over the same.
@@ -84,12 +120,23 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
         checks.map(Need::of_check)
     };
     let asks = |job: &&JobView| job.row.reason == Some(ReasonCode::Unanswered);
-    let waiting = answers.paused.iter().filter(|job| waits_for_person(job));
+    let lists = [
+        (CallState::InDoubt, "effect list --state in_doubt"),
+        (CallState::Waiting, "approval list"),
+    ];
+    let calls = lists.map(|list| Need::of_calls(&answers.calls, list, call));
+    // A job that waits only for its calls is represented by them.
+    let is_listed = |job: &JobView| ledger::is_parked(job.row.reason) && !answers.calls.is_empty();
+    let waiting = answers
+        .paused
+        .iter()
+        .filter(|job| waits_for_person(job) && !is_listed(job));
     let (asking, stopped): (Vec<&JobView>, Vec<&JobView>) = waiting.partition(asks);
     let paused = joined(asking.into_iter().chain(stopped));
     let paused = paused.into_iter().map(|jobs| Need::of_jobs(jobs, call));
     let still = answers.still.iter().filter_map(|job| Need::of_still(job, call));
     found(Verdict::Failure)
+        .chain(calls.into_iter().flatten())
         .chain(paused)
         .chain(still)
         .chain(found(Verdict::Warning))
@@ -101,7 +148,7 @@ pub(super) fn needs(answers: &Answers, call: &Call) -> Vec<Need> {
 fn waits_for_person(job: &JobView) -> bool {
     match job.row.reason {
         // When the time for an answer is over, the job goes on without it.
-        Some(ReasonCode::Unanswered) => true,
+        Some(ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt) => true,
         Some(ReasonCode::Held) => job.row.obstacle.as_ref().is_some_and(|met| met.needs_person()),
         _ => !job.is_led && job.row.until.is_none(),
     }

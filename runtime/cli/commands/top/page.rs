@@ -20,7 +20,7 @@ use super::state::{Mode, State, Told, View};
 use super::table::{self, Cells, Column, Room, cut};
 use crate::call::Call;
 use crate::commands::{job, node, tenant};
-use crate::words;
+use crate::{view, words};
 
 /// Lines of the short list of what needs a person, above the other lists.
 const NEEDS_SHOWN: usize = 4;
@@ -363,16 +363,24 @@ fn tasks(job: &OpenJob) -> Vec<Cells> {
         let usual = job.model.as_ref().filter(|_| task.spent.tokens_in > 0);
         let model = task.model.as_ref().or(usual);
         let reason = task.reason.map(|reason| reason.to_string());
+        let parked = job
+            .parked
+            .get(&task.task_id)
+            .filter(|_| !task.status.is_terminal());
+        let (state, detail) = match parked {
+            Some(call) => ("waiting".to_owned(), Some(view::call::state(*call).to_owned())),
+            None => (job::word_of_task(&job.view, task), task.detail.clone()),
+        };
         let texts = vec![
             name,
-            job::word_of_task(&job.view, task),
+            state,
             task.attempt.to_string(),
             time.map(|(start, end)| short_time(end.0.saturating_sub(start.0)))
                 .unwrap_or_default(),
             words::count(task.spent.tokens_in + task.spent.tokens_out),
             cost(task.spent.usd_micro),
             model.map(ToString::to_string).unwrap_or_default(),
-            task.detail.clone().or(reason).unwrap_or_default(),
+            detail.or(reason).unwrap_or_default(),
         ];
         let colour = match task.status {
             TaskStatus::Failed => Color::Red,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::Answer;
@@ -16,12 +17,13 @@ use ratatui::backend::TestBackend;
 use ratatui::buffer::Cell;
 use serde::de::DeserializeOwned;
 
-use super::asking::{Answers, OpenJob, Part, Rows, STILL_MS, STUCK_MS, Whys};
+use super::asking::{Answers, CALLS_LISTED, OpenJob, Part, Rows, STILL_MS, STUCK_MS, Whys};
 use super::keys::{Key, pressed};
 use super::needs::needs;
 use super::state::ROWS_MAX;
 use super::*;
 use crate::commands::doctor::daemon::Report;
+use crate::view::call::tests::refund;
 
 /// 2027-01-15 08:00:00.
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -120,6 +122,7 @@ fn answers(state: &State, rows: Rows) -> Answers {
             ),
             paused(5, "later", ("held", "tool:fetch is held back")),
         ],
+        calls: Vec::new(),
         still: Vec::new(),
         part: state.part(),
         rows,
@@ -153,6 +156,7 @@ fn some_tasks() -> Rows {
     Rows::Tasks(Some(Box::new(OpenJob {
         view: job(4, "sea", (JobStatus::Running, 60)),
         why: of(why()),
+        parked: [].into(),
         model: Some("builtin/extract".parse().expect("a model")),
         tasks: vec![
             task("plan", None, ("succeeded", "")),
@@ -230,6 +234,24 @@ fn screens_are_as_agreed() {
         let file = format!("tests/golden/top/{width}x{height}.txt");
         golden(&Path::new(env!("CARGO_MANIFEST_DIR")).join(file), &shown);
     }
+}
+
+#[test]
+fn calls_that_need_a_person_are_listed_in_place_of_their_jobs() {
+    let state = known(24);
+    let mut answers = answers(&state, Rows::Nothing);
+    answers.paused = vec![paused(2, "refunds", ("awaiting_approval", "1 call waits"))];
+    answers.calls = vec![refund(CallState::Waiting); CALLS_LISTED];
+    answers.calls.push(refund(CallState::InDoubt));
+    let needs = needs(&answers, &state.call);
+    let count = |part: &str| needs.iter().filter(|need| need.text.contains(part)).count();
+    let parts = [
+        "effect show call_",
+        "approval show approval_",
+        "approval list",
+        "1 call waits",
+    ];
+    assert_eq!(parts.map(count), [1, CALLS_LISTED, 1, 0]);
 }
 
 #[test]

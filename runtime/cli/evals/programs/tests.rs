@@ -50,7 +50,7 @@ async fn heard(
         ..Program::new(vec!["work".to_owned()])
     };
     let files = ProgramFiles::default();
-    let variables = vec![(variable, "1".to_owned())];
+    let variables = vec![(variable.into(), "1".to_owned())];
     let mut process = programs.start(&program, &files, &variables).expect("it starts");
     let mut heard = Vec::new();
     loop {

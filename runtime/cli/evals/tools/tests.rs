@@ -24,6 +24,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         passages: vec![passage(), passage()],
         is_unknown: false,
         hindrance: None,
+        note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {
         let strikes = striking(trouble, Port::Tools);
@@ -59,6 +60,9 @@ fn a_result_with_a_contract_never_breaks_off() {
             arguments: Arc::new(json!({})),
             result: result.map(Arc::new),
             run: ToolRun::Program(Program::new(vec!["rates".to_owned()])),
+            key: None,
+            probe: None,
+            undo: None,
         };
         let found = ToolOutput {
             ok: true,

@@ -247,7 +247,7 @@ fn work_is_sent_back_as_long_as_it_can_be_mended() {
     ] {
         let events = [refused(first)].into_iter().chain(behind).collect();
         let notes = planned().apply(&frame(3, events));
-        assert_eq!(crate::view::lines::line(&notes[0]), told);
+        assert_eq!(view::lines::line(&notes[0]), told);
     }
 }
 

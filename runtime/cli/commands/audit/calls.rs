@@ -1,0 +1,206 @@
+//! `anthill audit calls`: every tool call with its decision, approvers, key and outcome.
+
+use std::time::UNIX_EPOCH;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::calls::{AuditedCall, CallAuditQuery};
+use anthill_contracts::ports::clock::Timestamp;
+use clap::Args;
+use serde_json::json;
+
+use crate::commands::Common;
+use crate::console::{Console, Failure};
+use crate::setting::Setting;
+use crate::view::exact;
+use crate::{blocking, boot, connect, tables, words};
+
+/// The header of the CSV form; the names are those of the JSON form.
+const COLUMNS: [&str; 13] = [
+    "at",
+    "tenant",
+    "job_id",
+    "task_id",
+    "tool",
+    "writes",
+    "key",
+    "decision",
+    "rule",
+    "approved_by",
+    "settled_by",
+    "outcome",
+    "detail",
+];
+
+/// `anthill audit calls`.
+#[derive(Debug, Args)]
+pub struct CallsArguments {
+    /// List only calls at or after this time: RFC 3339, a date (midnight UTC), or a duration ago such as `2h`
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_time(text, boot::clock().now()))]
+    since: Option<Timestamp>,
+    /// List only calls before this time
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_time(text, boot::clock().now()))]
+    until: Option<Timestamp>,
+    /// List only this tenant's calls
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<TenantId>,
+    /// List only calls of this tool
+    #[arg(long, value_name = "NAME")]
+    tool: Option<String>,
+    /// Print CSV; a cell that a spreadsheet would evaluate is prefixed with `'`
+    #[arg(long)]
+    csv: bool,
+}
+
+/// Lists the calls, oldest first.
+pub(in crate::commands) fn list(
+    common: &Common,
+    arguments: &CallsArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    if arguments.csv && console.is_json() {
+        return Err(UserError::new(&codes::USAGE, "`--csv` cannot be used with `--json`").into());
+    }
+    if let Some((since, until)) = arguments.since.zip(arguments.until)
+        && since >= until
+    {
+        let message = format!("the period is empty: `--since` is {since}, and `--until` is {until}");
+        return Err(UserError::new(&codes::USAGE, message).into());
+    }
+    let setting = common.begin(None)?;
+    let calls = blocking::block_on(read(&setting, arguments))?;
+    if console.is_json() {
+        console.document(&json!({ "calls": calls }))?;
+    } else if arguments.csv {
+        console.bytes(&to_csv(&calls).map_err(|error| UserError::new(&codes::DEFECT, error))?)?;
+    } else {
+        console.line(to_table(&calls))?;
+    }
+    Ok(0)
+}
+
+async fn read(setting: &Setting, arguments: &CallsArguments) -> Result<Vec<AuditedCall>, Failure> {
+    let tenant = arguments.tenant.as_ref();
+    let jobs = match connect::server(setting, tenant.cloned()).await? {
+        Some(colony) => colony.jobs,
+        None => connect::jobs(setting).await?,
+    };
+    let mut query = CallAuditQuery {
+        since: arguments.since,
+        until: arguments.until,
+        tool: arguments.tool.clone(),
+        after: None,
+    };
+    let mut calls = Vec::new();
+    loop {
+        let page = jobs.audit_calls(query.clone()).await?;
+        let rows = page.rows.into_iter();
+        calls.extend(rows.filter(|call| tenant.is_none_or(|tenant| call.tenant == *tenant)));
+        query.after = page.next;
+        if query.after.is_none() {
+            calls.sort_by_key(|call| call.at);
+            return Ok(calls);
+        }
+    }
+}
+
+fn to_table(calls: &[AuditedCall]) -> String {
+    let mut table = tables::table([
+        "TIME",
+        "TENANT",
+        "JOB",
+        "TOOL",
+        "KEY",
+        "DECISION",
+        "RULE",
+        "APPROVED BY",
+        "SETTLED BY",
+        "OUTCOME",
+    ]);
+    for call in calls {
+        table.add_row([
+            words::moment(call.at),
+            call.tenant.to_string(),
+            call.job_id.to_string(),
+            exact::line(&call.tool),
+            call.key.to_string(),
+            call.decision.as_str().to_owned(),
+            exact::line(call.rule.as_deref().unwrap_or_default()),
+            exact::line(&call.approved_by.join(", ")),
+            exact::line(call.settled_by.as_deref().unwrap_or_default()),
+            call.outcome.to_string(),
+        ]);
+    }
+    tables::rows(&table)
+}
+
+fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
+    let mut bytes = Vec::new();
+    // A spreadsheet that splits at semicolons would otherwise start a new cell within a text.
+    let mut builder = csv::WriterBuilder::new();
+    let mut writer = builder
+        .quote_style(csv::QuoteStyle::Always)
+        .from_writer(&mut bytes);
+    writer.write_record(COLUMNS)?;
+    for call in calls {
+        let record: [&str; COLUMNS.len()] = [
+            &call.at.to_string(),
+            call.tenant.as_str(),
+            &call.job_id.to_string(),
+            &call.task_id.to_string(),
+            &call.tool,
+            &call.writes.to_string(),
+            &call.key.to_string(),
+            call.decision.as_str(),
+            call.rule.as_deref().unwrap_or_default(),
+            &call.approved_by.join(", "),
+            call.settled_by.as_deref().unwrap_or_default(),
+            call.outcome.as_str(),
+            &call.detail,
+        ];
+        writer.write_record(record.map(text_cell))?;
+    }
+    writer.flush()?;
+    drop(writer);
+    Ok(bytes)
+}
+
+/// Returns a cell that a spreadsheet reads as text, and that cannot control a terminal.
+fn text_cell(text: &str) -> String {
+    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    format!("{}{}", if is_formula { "'" } else { "" }, exact::line(text))
+}
+
+/// Parses an RFC 3339 time, a date, or a duration before `now`.
+fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let ago = || {
+        let span = humantime::parse_duration(text).ok()?.as_millis();
+        Some(now.0.saturating_sub(u64::try_from(span).ok()?))
+    };
+    let at = rfc3339(text).or_else(|| rfc3339(&format!("{text}T00:00:00Z")));
+    let expected = "expected a time such as `2026-03-01T09:00:00Z`, a date such as `2026-03-01`, or a duration such as `2h`";
+    at.or_else(ago).map(Timestamp).ok_or_else(|| expected.to_owned())
+}
+
+/// Returns the milliseconds since the Unix epoch. A time without an offset is in UTC.
+fn rfc3339(text: &str) -> Option<u64> {
+    let text = text.to_ascii_uppercase();
+    // `humantime` parses only UTC. A sign after the date starts an offset.
+    let (local, east_ms) = match text.rfind(['+', '-']).filter(|at| *at > "YYYY-MM-DD".len()) {
+        None => (text.as_str(), 0),
+        Some(at) => {
+            let (hours, minutes) = text[at + 1..].split_once(':')?;
+            let hours = hours.parse::<i64>().ok().filter(|hours| *hours < 24)?;
+            let minutes = minutes.parse::<i64>().ok().filter(|minutes| *minutes < 60)?;
+            let sign = if text[at..].starts_with('-') { -1 } else { 1 };
+            (&text[..at], sign * (hours * 60 + minutes) * 60_000)
+        }
+    };
+    let local = humantime::parse_rfc3339_weak(local).ok()?;
+    let local_ms = u64::try_from(local.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
+    Some(local_ms.saturating_add_signed(-east_ms))
+}
+
+#[cfg(test)]
+mod tests;

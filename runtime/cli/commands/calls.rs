@@ -1,0 +1,99 @@
+//! The steps that `anthill approval` and `anthill effect` share: listing, showing and answering calls.
+
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
+
+use crate::commands::{Common, prefix, run};
+use crate::connect::{self, Workplace};
+use crate::console::{Console, Failure};
+use crate::ledger::{self, CallAnswer};
+use crate::session::Continuation;
+use crate::view::fields::Fields;
+use crate::view::{self, Audience};
+use crate::{blocking, boot};
+
+/// Maximum length of the arguments in a table, in characters.
+pub(super) const ARGUMENTS_CHARS_MAX: usize = 100;
+
+/// Returns the calls of one job or of all, in one state or in any, that pass the predicate.
+pub(super) fn list(
+    common: &Common,
+    job: Option<&str>,
+    state: Option<CallState>,
+    keep: impl Fn(&CallRow) -> bool,
+) -> Result<Vec<CallView>, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on(async {
+        let jobs = connect::jobs(&setting).await?;
+        let job_id = match job {
+            Some(job) => Some(prefix::job(&*jobs, job).await?),
+            None => None,
+        };
+        let filter = CallFilter {
+            state,
+            ..ledger::all_of(job_id)
+        };
+        Ok(ledger::read(&*jobs, filter, keep).await?)
+    })
+}
+
+/// Prints the call whose ID starts with `id`; `kind` is the prefix to assume if it has none.
+pub(super) fn show(common: &Common, id: &str, kind: &str, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on(async {
+        let jobs = connect::jobs(&setting).await?;
+        let view = prefix::call(&*jobs, id, kind).await?;
+        if console.is_json() {
+            return console.document(&view).map(|()| 0);
+        }
+        let row = &view.row;
+        let call = common.call_for(row.job_id, &connect::record_dir(&setting));
+        let job = jobs.show(row.job_id).await?.row;
+        let expires_at = row.approval.as_ref().map(|approval| approval.terms.expires_at);
+        let mut next = Fields::default();
+        if row.state == CallState::Waiting && expires_at.is_some_and(|at| at <= boot::clock().now()) {
+            let resume = call.command(&format!("job resume {}", row.job_id));
+            next.add("next", [format!("the request has expired: {resume}")]);
+        } else {
+            next.add("next", view::call::answers(row, &call));
+        }
+        let sheet = view::call::sheet(&view, &job).into_iter();
+        for line in sheet.chain(next.lines(view::call::LABEL_WIDTH)) {
+            console.line(line)?;
+        }
+        Ok(0)
+    })
+}
+
+/// Answers the call whose ID starts with `id`. Without a daemon, it then continues the job in this process.
+pub(super) fn answer(
+    common: &Common,
+    (id, kind): (&str, &str),
+    answer_to: impl FnOnce(&CallView) -> Result<CallAnswer, Failure>,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let audience = Audience::of(console, common.quiet);
+    blocking::block_on_all_cores(async {
+        let jobs = connect::jobs(&setting).await?;
+        let view = prefix::call(&*jobs, id, kind).await?;
+        let (answer, job_id) = (answer_to(&view)?, view.row.job_id);
+        let has_ended = jobs.show(job_id).await?.row.status.is_terminal();
+        drop(jobs);
+        let place = match Workplace::with_daemon(&setting).await? {
+            Some(place) => place,
+            None if has_ended => Workplace::own(&setting.config).await?,
+            None => {
+                let how = Continuation::Call(answer);
+                return run::go_on(&setting, (job_id, how), (audience, console)).await;
+            }
+        };
+        let answered = place.close_after(answer.submit(&*place.control).await).await?;
+        if console.is_json() {
+            console.document(&answered)?;
+        } else {
+            console.line(answer.outcome(&answered.row, &setting.call))?;
+        }
+        Ok(0)
+    })
+}

@@ -1,0 +1,87 @@
+//! An approver's changes to the arguments of a call.
+
+use std::str::FromStr;
+use std::sync::Arc;
+
+use anthill_bundle::written::hint;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::call::Verdict;
+use anthill_contracts::text_file::without_mark;
+use serde_json::Value;
+
+use crate::view::exact;
+
+/// A new value for one argument, written `NAME=VALUE`.
+#[derive(Debug, Clone)]
+pub struct Assignment {
+    name: String,
+    value: String,
+}
+
+impl FromStr for Assignment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (name, value) = text
+            .split_once('=')
+            .ok_or("expected NAME=VALUE, such as `amount=50`")?;
+        Ok(Self {
+            name: name.trim().to_owned(),
+            value: value.to_owned(),
+        })
+    }
+}
+
+impl Assignment {
+    /// Changes an argument. It must exist, or a mistyped name would approve the original value.
+    pub(crate) fn apply(&self, arguments: &mut Value) -> Result<(), UserError> {
+        let Self { name, value } = self;
+        let new = match (arguments.get(name), serde_json::from_str(value)) {
+            (None, _) => {
+                let names = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
+                let names: Vec<&str> = names.map(String::as_str).collect();
+                let hint = exact::line(&hint(name, &names));
+                return Err(invalid(format!("the call has no argument `{name}`{hint}")));
+            }
+            (Some(Value::String(_)), _) | (Some(Value::Null), Err(_)) => Value::from(value.as_str()),
+            (Some(_), Ok(parsed)) => parsed,
+            (Some(_), Err(error)) => {
+                return Err(invalid(format!(
+                    "invalid JSON for the argument `{name}`: {error}"
+                )));
+            }
+        };
+        arguments[name] = new;
+        Ok(())
+    }
+}
+
+/// Parses whole arguments from JSON, or from the file named after `@`.
+pub(crate) fn parse_arguments(text: &str) -> Result<Value, UserError> {
+    let json = match text.strip_prefix('@') {
+        Some(path) => std::fs::read_to_string(path)
+            .map_err(|error| invalid(format!("cannot read the arguments from `{path}`: {error}")))?,
+        None => text.to_owned(),
+    };
+    let fields = serde_json::from_str(without_mark(&json));
+    let fields =
+        fields.map_err(|error| invalid(format!("invalid `--args`: expected a JSON object: {error}")))?;
+    Ok(Value::Object(fields))
+}
+
+/// Returns the verdict that approves these arguments. It is an edit only if they differ, because an edit voids other approvals.
+pub(crate) fn approval_of(arguments: &Value, original: &Value) -> Verdict {
+    if arguments == original {
+        Verdict::Approve
+    } else {
+        Verdict::Edit(Arc::new(arguments.clone()))
+    }
+}
+
+fn invalid(message: String) -> UserError {
+    UserError::new(&codes::USAGE, message)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,45 @@
+//! The policy file under which a job started without a daemon.
+//!
+//! Each command that continues such a job starts a new node. If it is given no policy, it uses the job's: otherwise, omitting
+//! `--policy` from `anthill approval approve` would run the rest of the job without rules.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+
+use crate::console::Failure;
+use crate::write_file::whole;
+
+/// The directory within the data directory. It has one file per job, which contains the path of the policy.
+const DIRECTORY: &str = "job-policies";
+
+/// Records the policy file of a job.
+pub(crate) async fn record(data_dir: &Path, job_id: JobId, policy: &Path) -> Result<(), Failure> {
+    let directory = data_dir.join(DIRECTORY);
+    let policy = fs::create_dir_all(&directory).and_then(|()| std::path::absolute(policy));
+    let policy = policy.map_err(|error| unusable(&directory, &error))?;
+    let file = directory.join(job_id.to_string());
+    whole(&file, policy.as_os_str().as_encoded_bytes())
+        .await
+        .map(drop)
+}
+
+/// Returns the recorded policy file of a job, if any.
+pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>, UserError> {
+    let file = data_dir.join(DIRECTORY).join(job_id.to_string());
+    match fs::read(&file) {
+        Ok(bytes) => Ok(Some(OsString::from_vec(bytes).into())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(unusable(&file, &error)),
+    }
+}
+
+fn unusable(path: &Path, error: &io::Error) -> UserError {
+    let message = format!("cannot access `{}`: {error}", path.display());
+    UserError::new(&codes::DATA_NOT_WRITABLE, message)
+}

@@ -1,0 +1,174 @@
+//! Asks the person at the terminal about the calls that a paused job waits for.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::ApprovalId;
+use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::run::JobEnd;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use serde_json::Value;
+
+use super::prompt::{Prompt, say};
+use crate::call::Call;
+use crate::connect::Workplace;
+use crate::edit::{self, Assignment};
+use crate::ledger::{self, CallAnswer};
+use crate::view::fields::Fields;
+use crate::view::{self, exact};
+
+/// The choices for a call.
+const CHOICES: &str = "Approve? [y]es, [n]o, [e]dit, [l]ater, [q]uit asking:";
+
+/// The requests that this process does not ask about again.
+#[derive(Default)]
+pub(super) struct Approver {
+    seen: BTreeSet<ApprovalId>,
+}
+
+/// The result of asking about calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Asked {
+    /// A call was answered, so the job may be running again.
+    Answered,
+    /// The call still waits.
+    Deferred,
+    /// No more questions are wanted, or none can be answered.
+    Stopped,
+}
+
+impl Approver {
+    /// Whether a run ended because only calls that need a person remain.
+    pub(super) fn is_needed(end: &JobEnd) -> bool {
+        end.status == JobStatus::Paused && ledger::is_parked(end.reason)
+    }
+
+    /// Skips a call from now on, unless approval is requested again.
+    pub(super) fn skip(&mut self, row: &CallRow) {
+        let approval = row
+            .approval
+            .as_ref()
+            .filter(|approval| !approval.approved_by.is_empty());
+        self.seen.extend(approval.map(|approval| approval.approval_id));
+    }
+
+    /// Asks about the waiting calls until one is answered.
+    pub(super) async fn ask(
+        &mut self,
+        place: &Workplace,
+        job: &JobRow,
+        call: &Call,
+    ) -> Result<Asked, UserError> {
+        let Some(mut prompt) = Prompt::open()? else {
+            return Ok(Asked::Stopped);
+        };
+        let filter = CallFilter {
+            state: Some(CallState::Waiting),
+            ..ledger::all_of(Some(job.job_id))
+        };
+        for view in ledger::read(&*place.jobs, filter, |_| true).await? {
+            let approval_id = view.row.approval.as_ref().map(|approval| approval.approval_id);
+            let Some(approval_id) = approval_id.filter(|id| self.seen.insert(*id)) else {
+                continue;
+            };
+            say("");
+            say(&view::call::sheet(&view, job).join("\n"));
+            match self
+                .settle((&mut prompt, place), (approval_id, &view), call)
+                .await
+            {
+                Asked::Deferred => {}
+                asked => return Ok(asked),
+            }
+        }
+        Ok(Asked::Deferred)
+    }
+
+    /// Asks about one call until an answer is accepted, or the person gives up.
+    async fn settle(
+        &mut self,
+        (prompt, place): (&mut Prompt, &Workplace),
+        (approval_id, view): (ApprovalId, &CallView),
+        call: &Call,
+    ) -> Asked {
+        let mut arguments = view.arguments.clone();
+        loop {
+            let answer = match choose(prompt, &view.arguments, &mut arguments).await {
+                Ok(verdict) => CallAnswer::Approval(approval_id, verdict),
+                Err(asked) => return asked,
+            };
+            let problem = match answer.submit(&*place.control).await {
+                Ok(answered) => {
+                    say(&answer.outcome(&answered.row, call));
+                    self.skip(&answered.row);
+                    return Asked::Answered;
+                }
+                Err(problem) => problem,
+            };
+            say(&exact::line(&call.text(&problem.message)));
+            if problem.code == &codes::CALLER_REFUSED {
+                say(&who_may_approve(&view.row));
+                return Asked::Stopped;
+            }
+            if [&codes::CALL_CLOSED, &codes::CALL_NOT_FOUND].contains(&problem.code) {
+                // Another approver was faster, or the request has expired.
+                return Asked::Answered;
+            }
+        }
+    }
+}
+
+/// Reads a verdict, or returns why there is none. Edits accumulate in `arguments`, and are shown before they can be approved.
+async fn choose(prompt: &mut Prompt, original: &Value, arguments: &mut Value) -> Result<Verdict, Asked> {
+    loop {
+        let choice = prompt.ask(CHOICES).await.ok_or(Asked::Stopped)?;
+        match choice.to_ascii_lowercase().as_str() {
+            "y" | "yes" => return Ok(edit::approval_of(arguments, original)),
+            "n" | "no" => {
+                let because = prompt.ask("Reason, for the agent (empty to go back):").await;
+                let because = because.ok_or(Asked::Stopped)?;
+                if !because.is_empty() {
+                    return Ok(Verdict::Deny(because));
+                }
+            }
+            "e" | "edit" => {
+                let line = prompt.ask("NAME=VALUE (empty to go back):").await;
+                let line = line.ok_or(Asked::Stopped)?;
+                if !line.is_empty() {
+                    change(&line, arguments);
+                }
+            }
+            "l" | "later" => return Err(Asked::Deferred),
+            "q" | "quit" => return Err(Asked::Stopped),
+            _ => {}
+        }
+    }
+}
+
+/// Applies an assignment, and shows the arguments that would be approved.
+fn change(line: &str, arguments: &mut Value) {
+    let assignment = line.parse::<Assignment>();
+    let changed = assignment.and_then(|set| set.apply(arguments).map_err(|problem| problem.message));
+    if let Err(message) = changed {
+        say(&format!("not changed: {message}"));
+    }
+    let mut fields = Fields::default();
+    fields.add("arguments", exact::indented(arguments));
+    fields.lines(view::call::LABEL_WIDTH).for_each(|line| say(&line));
+}
+
+fn who_may_approve(row: &CallRow) -> String {
+    let named = row.approval.as_ref().map(|approval| &approval.terms.approvers);
+    match named.filter(|names| !names.is_empty()) {
+        Some(callers) => format!(
+            "the rule names these approvers: {}",
+            exact::line(&callers.join(", "))
+        ),
+        None => format!(
+            "an admin or an approver of the tenant `{}`, other than the submitter, can answer it",
+            row.tenant
+        ),
+    }
+}

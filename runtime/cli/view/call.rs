@@ -1,0 +1,124 @@
+//! One call of the effect ledger in full, for a person who approves or resolves it.
+
+use anthill_contracts::job::call::{Approval, CallState};
+use anthill_contracts::ports::calls::{CallRow, CallView};
+use anthill_contracts::ports::store::JobRow;
+
+use crate::call::Call;
+use crate::view::exact;
+use crate::view::fields::Fields;
+use crate::words;
+
+/// Width of the labels.
+pub const LABEL_WIDTH: usize = 10;
+
+/// Returns a state in words.
+pub const fn state(state: CallState) -> &'static str {
+    match state {
+        CallState::Waiting => "waiting for approval",
+        CallState::InDoubt => "in doubt",
+        CallState::Drafted => "drafted, not executed",
+        other => other.as_str(),
+    }
+}
+
+/// Returns the number of approvals given and required, such as `1 of 2`.
+pub fn tally(approval: &Approval) -> String {
+    format!("{} of {}", approval.approved_by.len(), approval.terms.quorum)
+}
+
+/// Returns the policy decision with its rule.
+pub fn decision(row: &CallRow) -> String {
+    let decision = row.decision.as_str();
+    match &row.rule {
+        Some(rule) => format!("{decision}, by rule {}", exact::line(rule)),
+        None => format!("{decision}, by default"),
+    }
+}
+
+/// Returns the heading and every field of a call. The arguments come last, so that nothing scrolls them off the screen.
+pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
+    let row = &view.row;
+    let mut fields = Fields::default();
+    fields.add("job", [format!("{} `{}`", job.job_id, job.name)]);
+    fields.add("tenant", [row.tenant.to_string()]);
+    fields.add("submitter", row.submitter.as_deref().map(exact::line));
+    let item = row.label.as_deref().map(exact::quoted);
+    let item = item.map_or_else(String::new, |item| format!(" on {item}"));
+    fields.add("task", [format!("{}{item}", row.task_id)]);
+    fields.add("role", row.role.as_deref().map(exact::line));
+    fields.add("effect", [row.effect.as_str().to_owned()]);
+    fields.add("key", [row.call_id.to_string()]);
+    fields.add("undoes", row.undoes.map(|call_id| call_id.to_string()));
+    fields.add("replays", row.replays.map(|call_id| call_id.to_string()));
+    fields.add("policy", [decision(row)]);
+    fields.add(
+        "message",
+        (!row.detail.is_empty()).then(|| exact::line(&row.detail)),
+    );
+    if let Some(approval) = &row.approval {
+        add_approval(&mut fields, approval);
+    }
+    fields.add("settled by", row.settled_by.as_deref().map(exact::line));
+    let sends = words::counted(u64::from(row.sends), "time");
+    fields.add("sent", (row.sends > 0).then(|| format!("at most {sends}")));
+    fields.add("updated", [words::moment(row.updated_at)]);
+    fields.add("result", view.result.as_deref().map(exact::line));
+    if let Some(reason) = view.reason.as_deref().filter(|reason| !reason.trim().is_empty()) {
+        let warning = "the agent's own words, not verified:".to_owned();
+        fields.add("reason", [warning, exact::quoted(reason)]);
+    } else {
+        fields.add("reason", ["the agent gave none".to_owned()]);
+        fields.add("goal", [exact::quoted(&job.goal)]);
+    }
+    fields.add("unedited", view.requested.iter().flat_map(exact::indented));
+    fields.add("arguments", exact::indented(&view.arguments));
+    let heading = format!("`{}`: {}", exact::line(&row.tool), state(row.state));
+    std::iter::once(heading)
+        .chain(fields.lines(LABEL_WIDTH))
+        .collect()
+}
+
+fn add_approval(fields: &mut Fields, approval: &Approval) {
+    let names = |names: &[String]| (!names.is_empty()).then(|| exact::line(&names.join(", ")));
+    let by = names(&approval.approved_by).map_or_else(String::new, |names| format!(", by {names}"));
+    fields.add("approval", [approval.approval_id.to_string()]);
+    fields.add("approved", [format!("{}{by}", tally(approval))]);
+    fields.add("approvers", names(&approval.terms.approvers));
+    fields.add(
+        "expires",
+        [format!("{} UTC", words::moment(approval.terms.expires_at))],
+    );
+}
+
+/// Returns the commands that answer a call, if it waits for a person.
+pub fn answers(row: &CallRow, call: &Call) -> Vec<String> {
+    let (id, forms) = match (row.state, &row.approval) {
+        (CallState::Waiting, Some(approval)) => (
+            approval.approval_id.to_string(),
+            [
+                ("approval approve", ""),
+                ("approval approve", " --set NAME=VALUE"),
+                ("approval deny", " --because TEXT"),
+            ],
+        ),
+        (CallState::InDoubt, _) => (
+            row.call_id.to_string(),
+            [" --done", " --failed", " --retry"].map(|flag| ("effect resolve", flag)),
+        ),
+        _ => return Vec::new(),
+    };
+    let commands = forms.map(|(verb, flags)| call.command(&format!("{verb} {id}{flags}")));
+    commands.into()
+}
+
+/// Returns the command that shows a call.
+pub fn show_command(row: &CallRow, call: &Call) -> String {
+    match row.approval.as_ref().filter(|_| row.state == CallState::Waiting) {
+        Some(approval) => call.command(&format!("approval show {}", approval.approval_id)),
+        None => call.command(&format!("effect show {}", row.call_id)),
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

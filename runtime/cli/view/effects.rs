@@ -1,0 +1,119 @@
+//! The effects of a job as part of its result: counts, the calls that need a person, and every call of a draft.
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::call::{CallCounts, CallState};
+use anthill_contracts::ports::calls::{CallFilter, CallView};
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::store::JobRow;
+use serde::Serialize;
+
+use crate::call::Call;
+use crate::view::fields::Fields;
+use crate::view::{self, exact};
+use crate::{ledger, words};
+
+/// Maximum number of waiting calls in a result; `approval list` has the rest.
+const WAITING_MAX: usize = 10;
+
+/// Maximum length of the arguments of a call that needs a person, in characters.
+const ARGUMENTS_CHARS_MAX: usize = 400;
+
+/// The effects of a job.
+#[derive(Debug, Default, Serialize)]
+pub struct Effects {
+    /// Whether the job is a draft, which executes no write.
+    pub draft: bool,
+    /// Numbers of calls by state.
+    #[serde(flatten)]
+    pub counts: CallCounts,
+    /// Every write of a draft; otherwise every effect in doubt, and the first calls that wait for approval.
+    pub calls: Vec<CallView>,
+}
+
+impl Effects {
+    /// Reads the effects of a job.
+    pub async fn read(jobs: &dyn JobReads, row: &JobRow) -> Result<Self, UserError> {
+        let filter = |state, rows_max| CallFilter {
+            state,
+            rows_max,
+            ..ledger::all_of(Some(row.job_id))
+        };
+        let mut calls = Vec::new();
+        if row.draft {
+            calls = ledger::read(jobs, filter(None, usize::MAX), |call| call.effect.writes()).await?;
+        }
+        if row.effects.in_doubt > 0 {
+            calls.extend(ledger::read(jobs, filter(Some(CallState::InDoubt), usize::MAX), |_| true).await?);
+        }
+        if row.effects.waiting > 0 {
+            calls.extend(jobs.calls(filter(Some(CallState::Waiting), WAITING_MAX)).await?);
+        }
+        Ok(Self {
+            draft: row.draft,
+            counts: row.effects,
+            calls,
+        })
+    }
+
+    /// Whether there is nothing to report.
+    pub fn is_empty(&self) -> bool {
+        !self.draft && self.counts == CallCounts::default()
+    }
+
+    /// Returns the lines for people.
+    pub fn fields(&self, job_id: JobId, call: &Call) -> Fields {
+        let mut fields = Fields::default();
+        if self.draft {
+            let writes = words::counted(self.counts.drafted, "write");
+            fields.add("draft", [format!("nothing was executed: {writes} only recorded")]);
+            fields.add("", self.calls.iter().flat_map(drafted));
+            return fields;
+        }
+        fields.add("effects", (!self.is_empty()).then(|| counted(self.counts)));
+        for view in &self.calls {
+            let is_waiting = view.row.state == CallState::Waiting;
+            let arguments = exact::preview(&view.arguments, ARGUMENTS_CHARS_MAX);
+            let label = if is_waiting { "waiting" } else { "in doubt" };
+            let commands = view::call::answers(&view.row, call).into_iter();
+            fields.add(label, [format!("{} {arguments}", view.row.tool)]);
+            fields.add("", [view::call::show_command(&view.row, call)]);
+            fields.add("", commands.filter(|command| !command.contains(" --set ")));
+        }
+        let more = self.counts.waiting.saturating_sub(WAITING_MAX as u64);
+        if more > 0 {
+            let list = call.command(&format!("approval list --job {job_id}"));
+            fields.add("waiting", [format!("{} more: {list}", words::count(more))]);
+        }
+        fields
+    }
+}
+
+/// Returns a call of a draft with its whole arguments, and what policy decided.
+fn drafted(view: &CallView) -> [String; 2] {
+    let row = &view.row;
+    let note = match row.state {
+        CallState::Drafted => String::new(),
+        CallState::Denied if !row.detail.is_empty() => format!(": {}", exact::line(&row.detail)),
+        state => format!(" ({state})"),
+    };
+    [
+        format!("{} {}", row.tool, exact::compact(&view.arguments)),
+        format!("  {}{note}", view::call::decision(row)),
+    ]
+}
+
+fn counted(counts: CallCounts) -> String {
+    let parts = [
+        (counts.done, "done"),
+        (counts.compensated, "undone"),
+        (counts.waiting, "waiting for approval"),
+        (counts.in_doubt, "in doubt"),
+    ];
+    let parts = parts.into_iter().filter(|(count, _)| *count > 0);
+    let parts = parts.map(|(count, state)| format!("{} {state}", words::count(count)));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,74 @@
+//! Text that an agent wrote, shown so that a person sees every character and none can control the terminal.
+//!
+//! Characters are escaped as in JSON instead of replaced, so two different arguments never print the same.
+
+use std::fmt::Write as _;
+
+use serde_json::Value;
+
+/// Returns a text on one line, with control characters and invisible characters escaped.
+pub fn line(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\n' => shown.push_str("\\n"),
+            _ if is_hidden(character) => {
+                for unit in character.encode_utf16(&mut [0; 2]) {
+                    // Writing to a string cannot fail.
+                    let _ = write!(shown, "\\u{unit:04x}");
+                }
+            }
+            _ => shown.push(character),
+        }
+    }
+    shown
+}
+
+/// Returns a text as a JSON string on one line.
+pub fn quoted(text: &str) -> String {
+    compact(&Value::from(text))
+}
+
+/// Returns a whole value as JSON on one line.
+pub fn compact(value: &Value) -> String {
+    line(&value.to_string())
+}
+
+/// Returns a whole value as indented JSON.
+pub fn indented(value: &Value) -> Vec<String> {
+    format!("{value:#}").lines().map(line).collect()
+}
+
+/// Returns the start of a value as JSON on one line, and states how much is left out.
+pub fn preview(value: &Value, chars_max: usize) -> String {
+    let whole = compact(value);
+    match whole.char_indices().nth(chars_max) {
+        None => whole,
+        Some((end, _)) => {
+            let (start, rest) = whole.split_at(end);
+            format!("{start}… ({} more not shown)", rest.chars().count())
+        }
+    }
+}
+
+/// Whether a character controls the terminal, reorders text, or is blank without being a plain space.
+fn is_hidden(character: char) -> bool {
+    match character {
+        ' '..='~' => false,
+        // Fillers, variation selectors and the empty Braille cell count as printable, but show nothing.
+        '\u{34f}'
+        | '\u{115f}'..='\u{1160}'
+        | '\u{17b4}'..='\u{17b5}'
+        | '\u{180b}'..='\u{180f}'
+        | '\u{2800}'
+        | '\u{3164}'
+        | '\u{fe00}'..='\u{fe0f}'
+        | '\u{ffa0}'
+        | '\u{e0100}'..='\u{e01ef}' => true,
+        // After a letter, the standard library escapes what is not printable and keeps combining marks.
+        _ => format!("a{character}").escape_debug().count() > 2,
+    }
+}
+
+#[cfg(test)]
+mod tests;
