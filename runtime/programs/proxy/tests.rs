@@ -179,3 +179,48 @@ async fn idle_connections_are_limited_and_time_out() {
             .starts_with("HTTP/1.1 400")
     );
 }
+
+/// Python's standard library opens its tunnels with HTTP/1.0.
+#[tokio::test]
+async fn a_tunnel_carries_large_transfers_past_a_half_close() {
+    let (_proxy, address, server) = proxied().await;
+    let listed = server.local_addr().expect("an address");
+    let mut client = sending(address, &format!("CONNECT {listed} HTTP/1.0\r\n\r\n")).await;
+    assert!(read_through(&mut client, "\r\n\r\n").await.contains(" 200 "));
+    let sent = vec![7; 8 << 20];
+    let echoing = async {
+        let (mut upstream, _) = server.accept().await?;
+        let mut received = Vec::new();
+        upstream.read_to_end(&mut received).await?;
+        upstream.write_all(&received).await
+    };
+    let mut echo = Vec::new();
+    let asking = async {
+        client.write_all(&sent).await?;
+        client.shutdown().await?;
+        client.read_to_end(&mut echo).await
+    };
+    future::try_join(echoing, asking).await.expect("no error");
+    assert!(echo == sent, "{} bytes", echo.len());
+}
+
+#[tokio::test]
+async fn chunked_bodies_are_forwarded() {
+    let (_proxy, address, server) = proxied().await;
+    let listed = server.local_addr().expect("an address");
+    let chunked = "Transfer-Encoding: chunked\r\n\r\n4\r\nbody\r\n0\r\n\r\n";
+    let mut client = sending(address, &format!("PUT http://{listed}/ HTTP/1.1\r\n{chunked}")).await;
+    let (mut upstream, _) = server.accept().await.expect("a connection");
+    assert!(
+        read_through(&mut upstream, "\r\n0\r\n\r\n")
+            .await
+            .contains("4\r\nbody")
+    );
+    let response = format!("HTTP/1.1 200 OK\r\n{chunked}");
+    upstream.write_all(response.as_bytes()).await.expect("it is sent");
+    assert!(
+        read_through(&mut client, "\r\n0\r\n\r\n")
+            .await
+            .contains("4\r\nbody")
+    );
+}
