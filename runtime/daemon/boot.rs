@@ -12,17 +12,19 @@ use anthill_contracts::id::NodeId;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
+use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
-use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_knowledge::node_number;
 use anthill_models::{Embeddings, KeyResolver, Registry};
+use anthill_rules::LivePolicy;
 use anthill_store::{KnowledgeDb, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments};
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
 
 use crate::config::{self, Config};
-use crate::{learning, notices, own_output, prices};
+use crate::{learning, notices, own_output, policy, prices};
 
 /// The clocks of this machine.
 pub fn clock() -> Arc<dyn Clock> {
@@ -41,6 +43,11 @@ pub fn open_store(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<SqliteSt
 /// Fails if a newer version wrote any database of the data directory.
 pub fn check_formats(config: &Config) -> Result<(), UserError> {
     Ok(anthill_store::check_formats(&config.data.dir)?)
+}
+
+/// Verifies the hash chains of the operators' audit log; `None` if the data directory has no such log.
+pub fn verify_trail(config: &Config) -> Result<Option<TrailReport>, UserError> {
+    Ok(anthill_store::verify_trail(&config.data.dir)?)
 }
 
 /// What this machine has learned, for this process alone.
@@ -111,6 +118,11 @@ pub fn embeddings(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<Arc<E
     Ok(Some(Arc::new(client.reporting_to(notices::notice))))
 }
 
+/// Loads the operator's policy. A rules file that is missing or invalid is an error.
+pub fn policy(config: &Config) -> Result<Arc<LivePolicy>, UserError> {
+    Ok(Arc::new(LivePolicy::new(policy::load(&config.policy)?)))
+}
+
 /// What the node of a process stands on.
 pub struct NodeDependencies {
     /// Where jobs are kept.
@@ -129,10 +141,14 @@ pub struct NodeDependencies {
     pub gate: Gate,
 }
 
-/// The node over this ground.
-pub async fn node(config: &Config, ground: NodeDependencies) -> Result<Node, UserError> {
+/// Starts a node under a policy.
+pub async fn node(
+    config: &Config,
+    ground: NodeDependencies,
+    policy: Arc<dyn Policy>,
+) -> Result<Node, UserError> {
     let knowledge = Arc::clone(&ground.knowledge);
-    let started = Node::start(node_arguments(config, ground)?).await;
+    let started = Node::start(arguments(config, ground, policy)).await;
     if started.is_err() {
         check_knowledge(&*knowledge).await?;
     }
@@ -145,8 +161,12 @@ pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError
     Ok(())
 }
 
-/// What the node over this ground is started with.
+/// Returns the arguments of a node under the configured policy.
 pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeArguments, UserError> {
+    Ok(arguments(config, ground, policy(config)?))
+}
+
+fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>) -> NodeArguments {
     let NodeDependencies {
         store,
         knowledge,
@@ -161,7 +181,7 @@ pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeA
         // It gives values here, and starts nothing.
         vault: Arc::new(crate::bundles::host(&config.data.dir)),
     };
-    Ok(NodeArguments {
+    NodeArguments {
         node_id: NodeId::new(clock.now().0, random()),
         clock,
         random: Arc::new(random),
@@ -181,7 +201,8 @@ pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeA
         },
         bundles,
         gate,
-    })
+        policy,
+    }
 }
 
 /// The documents of a job, without what jobs of this data directory have written. A job without any is refused before

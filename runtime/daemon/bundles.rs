@@ -10,7 +10,9 @@ use std::{fs, io};
 
 use anthill_actors::{claims, planner};
 use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
-use anthill_bundle::folder::{self, Files, Flaw, KNOWLEDGE, Known, MANIFEST, PROGRAMS, Reading, TOOLS};
+use anthill_bundle::folder::{
+    self, Files, Flaw, KNOWLEDGE, Known, MANIFEST, POLICY, PROGRAMS, Reading, TOOLS,
+};
 use anthill_bundle::join::{JOIN, Join};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
@@ -288,18 +290,24 @@ fn files_of(path: &Path) -> Result<Files, UserError> {
         UserError::new(&codes::BUNDLE_INVALID, message)
     };
     let mut files = BTreeMap::new();
-    let manifest = path.join(MANIFEST);
     if !path.is_dir() {
         return Err(refused(path, &"no such directory"));
     }
-    if manifest.exists() {
-        let bytes = read_file(&manifest).map_err(|error| refused(&manifest, &error))?;
-        files.insert(MANIFEST.to_owned(), bytes);
+    let is_link = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink());
+    // A dangling link must not pass for a bundle without rules.
+    if is_link(&path.join(POLICY)) {
+        return Err(refused(&path.join(POLICY), &LINK));
+    }
+    for name in [MANIFEST, POLICY] {
+        let file = path.join(name);
+        if file.exists() {
+            let bytes = read_file(&file).map_err(|error| refused(&file, &error))?;
+            files.insert(name.to_owned(), bytes);
+        }
     }
     let mut folders: Vec<String> = FOLDERS.map(str::to_owned).into();
     while let Some(folder) = folders.pop() {
         let inside = path.join(&folder);
-        let is_link = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink());
         if is_link(&inside) {
             return Err(refused(&inside, &LINK));
         }

@@ -24,6 +24,7 @@ mod fleet;
 mod knowledge;
 mod live;
 mod oidc;
+mod policy;
 mod serve;
 mod tenants;
 mod traces;
@@ -33,6 +34,7 @@ pub use fleet::{FleetConfig, reachable};
 pub use knowledge::KnowledgeConfig;
 pub use live::LiveConfig;
 pub use oidc::OidcConfig;
+pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};
 pub use tenants::{KeepConfig, TenantConfig};
 pub use traces::{HEADERS, TracesConfig, service_name, traceparent};
@@ -52,6 +54,8 @@ pub struct Config {
     pub models: ModelsConfig,
     /// Settings for learning and using knowledge.
     pub knowledge: KnowledgeConfig,
+    /// Rules for tool calls, approvals and draft mode.
+    pub policy: PolicyConfig,
     /// Listen address and limits of the daemon, and the resources that remote callers may use.
     pub serve: ServeConfig,
     /// Addresses for connections between the nodes of a fleet.
@@ -114,6 +118,8 @@ pub struct Overrides {
     pub log_format: Option<LogFormat>,
     /// Where to serve metrics.
     pub metrics_addr: Option<String>,
+    /// The policy's rules file.
+    pub policy: Option<PathBuf>,
 }
 
 impl Config {
@@ -144,6 +150,9 @@ impl Config {
                 *file = folder.join(&file);
             }
         }
+        if let Some(file) = &mut config.policy.file {
+            *file = folder.join(&file);
+        }
         config.serve.place(folder);
         Ok(config)
     }
@@ -161,6 +170,9 @@ impl Config {
         if overrides.metrics_addr.is_some() {
             self.telemetry.metrics_addr = overrides.metrics_addr;
         }
+        if overrides.policy.is_some() {
+            self.policy.file = overrides.policy;
+        }
         self.telemetry.traces.apply_environment();
     }
 
@@ -175,6 +187,7 @@ impl Config {
         self.telemetry.metrics_socket()?;
         self.telemetry.traces.url()?;
         self.knowledge.check()?;
+        self.policy.check()?;
         self.fleet.check()?;
         self.serve.check()
     }

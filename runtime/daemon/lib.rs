@@ -14,6 +14,7 @@ pub mod notices;
 pub mod open_files;
 pub mod own_node;
 pub mod own_output;
+pub mod policy;
 pub mod prices;
 pub mod read_file;
 pub mod reload;

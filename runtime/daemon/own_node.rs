@@ -9,6 +9,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
+use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::store::Close as _;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
@@ -48,6 +49,16 @@ impl OwnNode {
         clock: Arc<dyn Clock>,
         gate: impl FnOnce(&Arc<SqliteStore>) -> Gate + Send,
     ) -> Result<Self, UserError> {
+        Self::start_under(boot::policy(config)?, config, clock, gate).await
+    }
+
+    /// Starts the node like [`Self::start`], under a policy that is already loaded.
+    pub(crate) async fn start_under(
+        policy: Arc<dyn Policy>,
+        config: &Config,
+        clock: Arc<dyn Clock>,
+        gate: impl FnOnce(&Arc<SqliteStore>) -> Gate + Send,
+    ) -> Result<Self, UserError> {
         // Before any database is migrated.
         boot::check_formats(config)?;
         let models = boot::models(config, Arc::clone(&clock))?;
@@ -77,7 +88,7 @@ impl OwnNode {
             },
             gate: gate(&store),
         };
-        let node = boot::node(config, ground).await?;
+        let node = boot::node(config, ground, policy).await?;
         Ok(Self {
             node,
             store,

@@ -24,6 +24,7 @@ use crate::certificate::{DaemonCertificate, Renewal};
 use crate::config::{Config, LiveConfig, Overrides, ServeConfig, TelemetryConfig};
 use crate::manager::Manager;
 use crate::own_node::OwnNode;
+use crate::policy::{self, LivePolicy, Settings};
 use crate::services::keys::KeysAndTokens;
 use crate::shares::Shares;
 use crate::telemetry::{self, Log};
@@ -42,6 +43,17 @@ pub struct Startup {
 
 /// The key that names the files of the certificate.
 const TLS: &str = "serve.tls";
+
+/// The key that names the policy's rules file.
+const POLICY_FILE: &str = "policy.file";
+
+/// The contents of all files that a reload reads.
+struct Loaded {
+    config: Config,
+    renewal: Option<Renewal>,
+    prices: Option<PriceTable>,
+    policy: Settings,
+}
 
 /// Reads the configuration anew.
 pub(crate) struct Reloader {
@@ -79,6 +91,8 @@ pub(crate) struct RuledParts {
     pub(crate) jobs: JobService,
     /// By which callers are known.
     pub(crate) identities: KeysAndTokens,
+    /// The rules for tool calls.
+    pub(crate) policy: Arc<LivePolicy>,
 }
 
 impl Reloader {
@@ -127,15 +141,19 @@ impl Reloader {
             let config = Config::load(file.as_deref(), overrides)?;
             let pair = certificate.as_ref().zip(config.serve.tls.as_ref());
             let renewal = pair.map(|(certificate, files)| certificate.read(files));
-            Ok::<_, UserError>((renewal.transpose()?.flatten(), config, prices::load(&data_dir)?))
+            Ok(Loaded {
+                renewal: renewal.transpose()?.flatten(),
+                prices: prices::load(&data_dir)?,
+                policy: policy::load(&config.policy)?,
+                config,
+            })
         });
         let read = reading
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)));
         // Nothing waits from here on, so a caller that goes away leaves nothing half done.
         self.manager.reloading();
-        let reloaded =
-            read.and_then(|(renewal, read, prices)| self.take_over(&mut ruled, &read, renewal, prices));
+        let reloaded = read.and_then(|loaded| self.take_over(&mut ruled, loaded));
         self.manager.ready();
         match &reloaded {
             Ok(told) => info!(?told, "reloaded the configuration"),
@@ -162,13 +180,8 @@ impl Reloader {
     }
 
     /// Lets a configuration count as far as it can, or refuses it whole.
-    fn take_over(
-        &self,
-        ruled: &mut Ruled,
-        read: &Config,
-        renewal: Option<Renewal>,
-        prices: Option<PriceTable>,
-    ) -> Result<Reloaded, UserError> {
+    fn take_over(&self, ruled: &mut Ruled, loaded: Loaded) -> Result<Reloaded, UserError> {
+        let read = &loaded.config;
         let Some(parts) = &ruled.parts else {
             return Err(UserError::new(&codes::SERVER_BUSY, "the daemon is starting"));
         };
@@ -187,7 +200,7 @@ impl Reloader {
         });
         let renewed = embeddings.zip(renewed?);
         parts.own.models.change(next.models.clone())?;
-        parts.own.models.import(prices);
+        parts.own.models.import(loaded.prices);
         if let Some((embeddings, server)) = renewed {
             embeddings.take(server);
         }
@@ -195,17 +208,21 @@ impl Reloader {
         self.live.set(next.serve.clone());
         parts.identities.change();
         parts.shares.change(&next);
+        let has_new_rules = parts.policy.settings().file.digest() != loaded.policy.file.digest();
+        parts.policy.replace(loaded.policy);
         parts.jobs.set_jobs_max(next.serve.jobs_max);
         parts.jobs.go_on_with_held();
         let mut reloaded = Reloaded {
             changed: differing(&ruled.config, &next),
             needs_restart: differing(&next, read),
         };
-        let renewed = self.certificate.as_ref().zip(renewal);
+        let renewed = self.certificate.as_ref().zip(loaded.renewal);
         let is_renewed = renewed.is_some_and(|(certificate, renewal)| certificate.take(renewal));
-        if is_renewed && !reloaded.changed.iter().any(|key| key == TLS) {
-            // The files have the same names, and another certificate in them.
-            reloaded.changed.push(TLS.to_owned());
+        // A file may keep its name and change its content.
+        for (key, has_changed) in [(POLICY_FILE, has_new_rules), (TLS, is_renewed)] {
+            if has_changed && !reloaded.changed.iter().any(|known| known == key) {
+                reloaded.changed.push(key.to_owned());
+            }
         }
         ruled.journal_bytes_max = read.data.journal_bytes_max;
         ruled.config = next;
@@ -226,6 +243,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
             ..read.models.clone()
         },
         knowledge: running.knowledge.clone(),
+        policy: read.policy.clone(),
         serve: ServeConfig {
             listen: running.serve.listen.clone(),
             connections_max: running.serve.connections_max,

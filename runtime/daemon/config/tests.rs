@@ -113,6 +113,30 @@ fn a_flag_goes_above_the_file() {
 }
 
 #[test]
+fn the_policy_file_is_relative_to_the_configuration_unless_a_flag_names_it() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let file = folder.path().join("anthill.toml");
+    let load = |keys: &str, flag: Option<&str>| {
+        std::fs::write(&file, format!("[policy]\n{keys}")).expect("the file is written");
+        let overrides = Overrides {
+            policy: flag.map(PathBuf::from),
+            ..Overrides::default()
+        };
+        let config = Config::load(Some(&file), overrides);
+        config
+            .map(|config| config.policy.file)
+            .map_err(|problem| problem.code.id)
+    };
+    assert_eq!(
+        load("file = 'a.toml'", None),
+        Ok(Some(folder.path().join("a.toml")))
+    );
+    assert_eq!(load("file = 'a.toml'", Some("b.toml")), Ok(Some("b.toml".into())));
+    assert_eq!(load("", Some("-")), Err("AH0104"));
+    assert_eq!(load("draft_safe = ['lookup']", None), Err("AH0104"));
+}
+
+#[test]
 fn wrong_values_are_refused() {
     let check = |config: Config, expected: &str| {
         let problem = config.check().expect_err("the value is wrong");

@@ -42,6 +42,7 @@ fn a_running_daemon_takes_over_what_it_can_change() {
     let encrypt = |read: &mut Config| read.serve.tls = Some(files("b.pem"));
     check(encrypt, [&[], &["serve.tls"]]);
     check(|read| read.serve.agents_max = 7, [&["serve.agents_max"], &[]]);
+    check(|read| read.policy.draft = true, [&["policy.draft"], &[]]);
     check(|read| read.serve.keep.jobs = Millis(7), [&["serve.keep"], &[]]);
     check(
         |read| read.telemetry.log = Some("info".to_owned()),

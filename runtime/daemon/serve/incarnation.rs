@@ -38,6 +38,7 @@ use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
 use crate::manager::Manager;
 use crate::own_node::OwnNode;
+use crate::policy::LivePolicy;
 use crate::reload::Startup;
 use crate::reload::{Reloader, RuledParts};
 use crate::services::bundles::PushedBundles;
@@ -63,6 +64,8 @@ pub(super) struct Ground {
     pub(super) data_dir: PathBuf,
     /// What `[serve]` says now.
     pub(super) live: LiveConfig,
+    /// The policy. It outlives the node, so that an edited file takes effect only through a reload.
+    policy: Arc<LivePolicy>,
     /// Reads the configuration anew.
     pub(super) reloader: Arc<Reloader>,
     /// Leads callers to the services of the present incarnation.
@@ -87,6 +90,7 @@ impl Ground {
         clock: Arc<dyn Clock>,
         vitals: Vitals,
     ) -> Result<Self, UserError> {
+        let policy = crate::boot::policy(&startup.config)?;
         // Before any database is migrated.
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
@@ -118,6 +122,7 @@ impl Ground {
             manager,
             data_dir: data_dir.clone(),
             live,
+            policy,
             reloader,
             gate: LiveGate::default(),
             certificate,
@@ -147,7 +152,8 @@ impl Incarnation {
         let mut ruled = ground.reloader.hold().await;
         let config = &ruled.config;
         let mut shares = None;
-        let starting = OwnNode::start(config, Arc::clone(&ground.clock), |store| {
+        let policy = Arc::clone(&ground.policy);
+        let starting = OwnNode::start_under(policy, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
             shares.insert(Arc::new(made)).gate()
         });
@@ -156,6 +162,7 @@ impl Incarnation {
             jobs: jobs(ground, (config, &own)),
             shares: shares.expect("a node starts behind its gate"),
             identities: ground.identities.clone(),
+            policy: Arc::clone(&ground.policy),
             own,
         };
         let opened = Self::open(ground, config, &parts).await;

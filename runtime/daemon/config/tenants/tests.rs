@@ -36,6 +36,7 @@ fn what_cannot_work_is_named() {
     check("agents_max = 0", Err("serve.agents_max"));
     check(&format!("agents_max = {}", AGENTS_MAX + 1), Err("100000"));
     check("at_once = { \"tenant:acme\" = 2 }", Err("at_once"));
+    check("at_once = { effects = 2 }", Err("at_once"));
     check("at_once = { \"tool:fetch\" = 0 }", Err("above 0"));
     check(
         "budget.day = { steps = 7 }",

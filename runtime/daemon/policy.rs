@@ -1,0 +1,51 @@
+//! Loads the operator's policy, and checks the rules of bundles. Other crates reach the rule engine through this module.
+
+use std::path::Path;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::Bundle;
+pub use anthill_rules::{
+    Author, Case, Explanation, Flaw, LivePolicy, PolicyFile, RuleResult, Settings, Spent, explain,
+};
+
+use crate::config::PolicyConfig;
+use crate::read_file;
+
+/// Reads the settings of a configuration, with its rules file.
+pub fn load(config: &PolicyConfig) -> Result<Settings, UserError> {
+    let file = config.file.as_deref().map(|path| {
+        let parsed = PolicyFile::parse(&read(path)?, Author::Operator);
+        parsed.map_err(|flaws| invalid(Flaw::summary(path.display(), &flaws)))
+    });
+    Ok(Settings {
+        file: file.transpose()?.unwrap_or_default(),
+        self_approval: config.self_approval,
+        draft: config.draft,
+        draft_tenants: config.draft_tenants.clone(),
+        draft_safe: config.draft_safe.clone(),
+    })
+}
+
+/// Reads the text of the operator's rules file.
+pub fn read(path: &Path) -> Result<String, UserError> {
+    let text = read_file::text(path, Author::Operator.bytes_max() as u64);
+    text.map_err(|error| invalid(format!("{}: {error}", path.display())))
+}
+
+/// Fails if a bundle brings invalid rules.
+pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
+    let Some(text) = &bundle.policy else {
+        return Ok(());
+    };
+    PolicyFile::parse(text, Author::Bundle)
+        .map(drop)
+        .map_err(|flaws| {
+            let summary = Flaw::summary(PolicyFile::IN_BUNDLE, &flaws);
+            invalid(format!("the bundle `{}`: {summary}", bundle.name))
+        })
+}
+
+fn invalid(message: String) -> UserError {
+    UserError::new(&codes::POLICY_INVALID, message)
+}
