@@ -1,0 +1,398 @@
+//! `anthill policy`: checks policy files, runs their tests, and explains the decision on a call.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::call::Decision;
+use anthill_contracts::ports::policy::PolicyRuling;
+use anthill_contracts::ports::tool::EffectClass;
+use anthill_daemon::policy::{self, Author, Case, Explanation, PolicyFile, RuleResult, Spent};
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+
+use crate::commands::Common;
+use crate::console::{Console, Failure};
+use crate::{bundles, tables, words};
+
+/// `anthill policy`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum PolicyCommand {
+    /// Check policy files, and list every error with its line
+    Check(PolicyFiles),
+    /// Run the tests in policy files
+    ///
+    /// The operator's tests run against the operator's rules. A bundle's tests run against both files.
+    Test(PolicyFiles),
+    /// Show how each rule treats a call, and the decision
+    Explain(Box<ExplainArguments>),
+}
+
+/// The files that a command reads.
+#[derive(Debug, Clone, Args)]
+pub struct PolicyFiles {
+    /// The operator's rules [default: --policy, or `policy.file` of the configuration]
+    file: Option<PathBuf>,
+    /// Add this bundle's policy.toml, and use its name and the effect classes of its tools
+    #[arg(long, value_name = "DIR")]
+    bundle: Option<PathBuf>,
+}
+
+/// `anthill policy explain`.
+#[derive(Debug, Clone, Args)]
+#[expect(clippy::doc_markdown, reason = "these comments are help text")]
+pub struct ExplainArguments {
+    #[command(flatten)]
+    files: PolicyFiles,
+    /// The tool's name
+    #[arg(long)]
+    tool: String,
+    /// The call's arguments, as a JSON object
+    #[arg(long, value_name = "JSON", default_value = "{}", value_parser = object)]
+    args: Map<String, Value>,
+    /// pure, read, idempotent_write, probeable_write or irreversible [default: from --bundle, else idempotent_write]
+    #[arg(long, value_name = "CLASS", value_parser = effect_class)]
+    effect: Option<EffectClass>,
+    /// The job's tenant
+    #[arg(long, default_value = TenantId::DEFAULT)]
+    tenant: TenantId,
+    /// The calling role
+    #[arg(long)]
+    role: Option<String>,
+    /// The job's usage so far, such as `usd=1.5,writes=3`
+    #[arg(long, value_name = "NAME=NUMBER,...", value_parser = spent)]
+    spent: Option<Spent>,
+    /// The task has read untrusted text
+    #[arg(long)]
+    untrusted: bool,
+    /// The job is a draft
+    #[arg(long)]
+    draft: bool,
+    /// The call compensates another one
+    #[arg(long)]
+    undo: bool,
+}
+
+/// A policy file with its path. Without a path, it has no rules.
+#[derive(Default)]
+struct Source {
+    path: Option<String>,
+    file: PolicyFile,
+}
+
+/// The operator's file and the bundle's.
+#[derive(Default)]
+struct Sources {
+    operator: Source,
+    bundle: Source,
+    roles: Option<Arc<Roles>>,
+    errors: Vec<Remark>,
+}
+
+/// An error or a warning about a file.
+#[derive(serde::Serialize)]
+struct Remark {
+    file: String,
+    line: Option<usize>,
+    message: String,
+}
+
+/// Runs one of the commands.
+pub(crate) fn run(common: &Common, command: &PolicyCommand, console: &mut Console) -> Result<u8, Failure> {
+    if common.asks_server {
+        return Err(usage("`policy` reads local files; run it without `--server`").into());
+    }
+    let configured = common.begin(None)?.config.policy.file;
+    let load = |files: &PolicyFiles| {
+        let file = files.file.as_deref().or(configured.as_deref());
+        Sources::load(file, files.bundle.as_deref())
+    };
+    match command {
+        PolicyCommand::Check(files) => check(&load(files)?, console)?,
+        PolicyCommand::Test(files) => test(&load(files)?, console)?,
+        PolicyCommand::Explain(arguments) => explain(&load(&arguments.files)?, arguments, console)?,
+    }
+    Ok(0)
+}
+
+impl Sources {
+    fn load(file: Option<&Path>, bundle: Option<&Path>) -> Result<Self, UserError> {
+        let mut sources = Self::default();
+        if let Some(path) = file {
+            sources.operator = sources.parse(path, &policy::read(path)?, Author::Operator);
+        }
+        if let Some(dir) = bundle {
+            let roles = bundles::open(dir)?;
+            if let Some(text) = &roles.bundle().policy {
+                sources.bundle = sources.parse(&dir.join(PolicyFile::IN_BUNDLE), text, Author::Bundle);
+            }
+            sources.roles = Some(roles);
+        }
+        Ok(sources)
+    }
+
+    fn parse(&mut self, path: &Path, text: &str, author: Author) -> Source {
+        let path = path.display().to_string();
+        let file = PolicyFile::parse(text, author).unwrap_or_else(|flaws| {
+            self.errors.extend(flaws.into_iter().map(|flaw| Remark {
+                file: path.clone(),
+                line: Some(flaw.line),
+                message: flaw.message,
+            }));
+            PolicyFile::default()
+        });
+        Source {
+            path: Some(path),
+            file,
+        }
+    }
+
+    fn require_file(&self) -> Result<(), UserError> {
+        if self.operator.path.is_none() && self.bundle.path.is_none() {
+            return Err(usage(
+                "no policy file; name one, or pass `--bundle DIR` for a bundle with a policy.toml",
+            ));
+        }
+        Ok(())
+    }
+
+    fn require_valid(&self) -> Result<(), UserError> {
+        match self.errors.first() {
+            Some(first) => Err(UserError::new(&codes::POLICY_INVALID, first)),
+            None => Ok(()),
+        }
+    }
+
+    /// Fills in the facts that the bundle knows and the case leaves open.
+    fn complete(&self, mut case: Case) -> Case {
+        if let Some(roles) = &self.roles {
+            case.bundle.get_or_insert_with(|| roles.bundle().name.clone());
+            case.effect = case.effect.or(roles.tool(&case.tool).map(|tool| tool.effect));
+        }
+        case
+    }
+
+    /// Lists the tools that the bundle's rules name and the bundle lacks. Such a rule never applies.
+    fn warnings(&self) -> Vec<Remark> {
+        let Some((roles, path)) = self.roles.as_ref().zip(self.bundle.path.as_ref()) else {
+            return Vec::new();
+        };
+        let tools = self.bundle.file.tools().into_iter();
+        let warnings = tools
+            .filter(|tool| roles.tool(tool).is_none())
+            .map(|tool| Remark {
+                file: path.clone(),
+                line: None,
+                message: format!("the bundle has no tool `{tool}`; fix the name in `tools`"),
+            });
+        warnings.collect()
+    }
+}
+
+impl std::fmt::Display for Remark {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.line {
+            Some(line) => write!(f, "{}:{line}: {}", self.file, self.message),
+            None => write!(f, "{}: {}", self.file, self.message),
+        }
+    }
+}
+
+fn check(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
+    sources.require_file()?;
+    let warnings = sources.warnings();
+    let is_valid = |path: &&String| sources.errors.iter().all(|error| error.file != **path);
+    let valid = [&sources.operator, &sources.bundle].into_iter();
+    let valid = valid.filter_map(|source| Some((source.path.as_ref().filter(is_valid)?, &source.file)));
+    if console.is_json() {
+        let files = valid.map(
+            |(path, file)| json!({ "file": path, "rules": file.rule_count(), "tests": file.tests().len() }),
+        );
+        let files: Vec<Value> = files.collect();
+        console.document(&json!({ "valid": files, "errors": sources.errors, "warnings": warnings }))?;
+    } else {
+        for (path, file) in valid {
+            let rules = words::counted(file.rule_count() as u64, "rule");
+            let tests = words::counted(file.tests().len() as u64, "test");
+            console.line(format!("{path}: {rules}, {tests}"))?;
+        }
+        for warning in &warnings {
+            console.line(format!("warning: {warning}"))?;
+        }
+        for error in &sources.errors {
+            console.line(error)?;
+        }
+    }
+    if sources.errors.is_empty() {
+        return Ok(());
+    }
+    let errors = words::counted(sources.errors.len() as u64, "error");
+    Err(UserError::new(&codes::POLICY_INVALID, format!("the policy has {errors}")).into())
+}
+
+fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
+    sources.require_file()?;
+    sources.require_valid()?;
+    let no_rules = PolicyFile::default();
+    let (mut results, mut failed) = (Vec::new(), 0);
+    for (source, of_bundle) in [
+        (&sources.operator, &no_rules),
+        (&sources.bundle, &sources.bundle.file),
+    ] {
+        let path = source.path.as_deref().unwrap_or_default();
+        for case in source.file.tests() {
+            let case = sources.complete(case.clone());
+            let ruling = policy::explain(&sources.operator.file, of_bundle, &case.facts()).ruling;
+            let has_passed = case.is_met_by(&ruling);
+            failed += usize::from(!has_passed);
+            results.push(json!({
+                "file": path, "line": case.line, "name": case.name, "tool": case.tool, "passed": has_passed,
+                "expected": { "decision": case.expect, "rule": case.rule }, "actual": document(&ruling),
+            }));
+            if !console.is_json() {
+                console.line(test_line(path, &case, &ruling))?;
+            }
+        }
+    }
+    let (total, passed) = (
+        words::counted(results.len() as u64, "test"),
+        results.len() - failed,
+    );
+    if console.is_json() {
+        console.document(&json!({ "passed": passed, "failed": failed, "tests": results }))?;
+    } else {
+        console.line(format!("{passed} of {total} passed"))?;
+    }
+    if failed > 0 {
+        return Err(UserError::new(&codes::POLICY_TEST_FAILED, format!("{failed} of {total} failed")).into());
+    }
+    Ok(())
+}
+
+fn test_line(path: &str, case: &Case, ruling: &PolicyRuling) -> String {
+    let label = format!(
+        "{path}:{} {}",
+        case.line,
+        case.name.as_ref().unwrap_or(&case.tool)
+    );
+    if case.is_met_by(ruling) {
+        return format!("ok      {label}");
+    }
+    let expected = case.expect.map_or("", Decision::as_str);
+    let rule = case
+        .rule
+        .as_ref()
+        .map(|rule| format!(" by {rule}"))
+        .unwrap_or_default();
+    format!(
+        "FAILED  {label}: expected {expected}{rule}, got {}",
+        summary(ruling)
+    )
+}
+
+fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Console) -> Result<(), Failure> {
+    sources.require_valid()?;
+    let case = sources.complete(Case {
+        tenant: arguments.tenant.clone(),
+        role: arguments.role.clone().unwrap_or_default(),
+        tool: arguments.tool.clone(),
+        effect: arguments.effect,
+        args: Value::Object(arguments.args.clone()),
+        spent: arguments.spent.unwrap_or_default(),
+        untrusted: arguments.untrusted,
+        draft: arguments.draft,
+        undo: arguments.undo,
+        ..Case::default()
+    });
+    if sources.roles.is_some() && case.effect.is_none() {
+        let tool = &case.tool;
+        return Err(usage(&format!(
+            "the bundle has no tool `{tool}`; fix the name, or pass `--effect`"
+        ))
+        .into());
+    }
+    let facts = case.facts();
+    let Explanation { rules, ruling } = policy::explain(&sources.operator.file, &sources.bundle.file, &facts);
+    if console.is_json() {
+        let mut document = document(&ruling);
+        document["effect"] = json!(facts.effect);
+        document["rules"] = json!(rules);
+        return console.document(&document);
+    }
+    if !rules.is_empty() {
+        let mut table = tables::table(["RULE", "DECISION", "RESULT"]);
+        for outcome in &rules {
+            let result = match &outcome.result {
+                RuleResult::OtherTool => "other tool".to_owned(),
+                RuleResult::NoMatch => "no match".to_owned(),
+                RuleResult::Match => "match".to_owned(),
+                RuleResult::Failed(error) => format!("error: {}", words::name(error)),
+            };
+            table.add_row([outcome.rule, outcome.decision.as_str(), &result]);
+        }
+        console.line(format!("{}\n", tables::rows(&table)))?;
+    }
+    console.line(format!(
+        "{} ({}): {}",
+        facts.tool,
+        facts.effect.as_str(),
+        summary(&ruling)
+    ))?;
+    if ruling.decision == Decision::Ask {
+        let approvals = words::counted(ruling.quorum.into(), "approval");
+        let approvers = match ruling.approvers.as_slice() {
+            [] => "any approver".to_owned(),
+            named => named.join(", "),
+        };
+        console.line(format!(
+            "needs {approvals} within {}, from {approvers}",
+            ruling.expires
+        ))?;
+    }
+    Ok(())
+}
+
+/// Describes a ruling in one line.
+fn summary(ruling: &PolicyRuling) -> String {
+    let decision = ruling.decision.as_str();
+    let rule = ruling.rule.as_deref().unwrap_or("default");
+    match ruling.message.as_str() {
+        "" => format!("{decision} by {rule}"),
+        message => format!("{decision} by {rule}: {message}"),
+    }
+}
+
+fn document(ruling: &PolicyRuling) -> Value {
+    let mut document = json!({ "decision": ruling.decision, "rule": ruling.rule, "message": ruling.message });
+    if ruling.decision == Decision::Ask {
+        document["quorum"] = json!(ruling.quorum);
+        document["approvers"] = json!(ruling.approvers);
+        document["expires"] = json!(ruling.expires);
+    }
+    document
+}
+
+fn usage(message: &str) -> UserError {
+    UserError::new(&codes::USAGE, message)
+}
+
+fn object(text: &str) -> Result<Map<String, Value>, String> {
+    serde_json::from_str(text).map_err(|error| format!("expected a JSON object: {error}"))
+}
+
+fn effect_class(text: &str) -> Result<EffectClass, serde_json::Error> {
+    serde_json::from_value(json!(text))
+}
+
+fn spent(text: &str) -> Result<Spent, String> {
+    let fields = text.split(',').map(|pair| {
+        let (name, number) = pair.split_once('=')?;
+        Some((name.trim().to_owned(), Value::Number(number.trim().parse().ok()?)))
+    });
+    let fields: Option<Map<String, Value>> = fields.collect();
+    let fields = fields.ok_or("expected pairs such as `usd=1.5,writes=3`")?;
+    serde_json::from_value(Value::Object(fields)).map_err(|error| error.to_string())
+}
