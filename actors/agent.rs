@@ -13,6 +13,9 @@ use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::knowledge::signal::{Proposal, WORKER};
+use anthill_contracts::ports::tool::WriteOutcome;
+
+use crate::dispatch::{CallIntent, CallOrder};
 
 pub use anthill_contracts::fault::AgentFailure;
 
@@ -81,6 +84,12 @@ pub enum AgentEvent {
     Asks(StepId),
     /// In this step it claims the work of this name, and waits for the answer.
     Claims(StepId, String),
+    /// It is ready to make this call, and waits for an order.
+    Calls(Arc<CallIntent>),
+    /// It has sent or probed its write as ordered, and waits for the next order.
+    Called(WriteOutcome),
+    /// It has stopped as ordered by [`CallOrder::Stop`].
+    Stopped,
     /// It has taken a step.
     StepTaken {
         /// The step with what it cost.
@@ -155,12 +164,15 @@ impl AgentEvent {
             | Self::ReserveRead(_)
             | Self::Asks(_)
             | Self::Claims(..)
+            | Self::Calls(_)
+            | Self::Called(_)
             | Self::StepTaken { .. } => false,
             Self::Posted { .. }
             | Self::Reviewed { .. }
             | Self::Merged(_)
             | Self::Planned { .. }
             | Self::Finished
+            | Self::Stopped
             | Self::InputsChanged { .. }
             | Self::FallsBack { .. }
             | Self::Failed { .. }
@@ -170,7 +182,7 @@ impl AgentEvent {
 }
 
 /// What an agent hears.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum AgentCommand {
     /// The reservation of the step is durable.
     Granted(StepId),
@@ -182,6 +194,8 @@ pub enum AgentCommand {
     MayAsk(StepId),
     /// Whether what it has claimed in the step is its own; who holds that is durable.
     Claimed(StepId, bool),
+    /// An order on its current call.
+    Call(CallOrder),
     /// The step is durable.
     Durable(StepId),
 }

@@ -5,14 +5,15 @@
 //! tenants take turns; every accepted call is answered; a tool that panics or hangs fails its own call and no other; a call
 //! that a guard blocks never reaches the toolbox, and one whose result is [kept] does not either.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::guards::{CallObserver, Guards, Ruling};
-use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, Toolbox};
+use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, Toolbox, WriteOutcome, WriteStep};
 use anthill_otp::mailbox::{Mail, MailError, MailPermit, Mailbox, MailboxBounds, RestartableMailbox};
 use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -20,7 +21,7 @@ use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 
 use self::kept::KeptResults;
-use crate::gate::turns::{Places, Turns};
+use crate::gate::turns::{Places, Turn, Turns};
 use crate::metrics;
 
 mod kept;
@@ -61,6 +62,8 @@ impl ExecutorArguments {
 #[derive(Clone)]
 pub struct ExecutorHandle {
     current: RestartableMailbox<ExecutorMessage>,
+    /// For writes, which run in their agents' own tasks.
+    arguments: Arc<OnceLock<ExecutorArguments>>,
 }
 
 impl ExecutorHandle {
@@ -72,6 +75,7 @@ impl ExecutorHandle {
     pub fn unbound() -> Self {
         Self {
             current: RestartableMailbox::default(),
+            arguments: Arc::default(),
         }
     }
 
@@ -81,6 +85,7 @@ impl ExecutorHandle {
         arguments: ExecutorArguments,
         supervisor: ractor::ActorCell,
     ) -> Result<(ractor::ActorCell, JoinHandle<()>), ractor::SpawnErr> {
+        self.arguments.get_or_init(|| arguments.clone());
         let (actor, joined) = Actor::spawn_linked(None, Executor, arguments, supervisor).await?;
         let cell = actor.get_cell();
         let bounds = MailboxBounds {
@@ -108,6 +113,36 @@ impl ExecutorHandle {
         let tool = call.tool.clone();
         let asked = self.ask(context, call).await;
         asked.unwrap_or_else(|_| ToolOutput::unknown(format!("the tool `{tool}` crashed")))
+    }
+
+    /// Waits for a place among the running tools of bundles.
+    pub async fn write_turn(&self, context: &ToolContext) -> Option<Turn> {
+        let places = &self.arguments.get()?.turns.own_tools;
+        Some(
+            places
+                .turn_of((context.setting.tenant.clone(), context.job_id))
+                .await,
+        )
+    }
+
+    /// Sends or probes a write in the caller's task, so that it stops when the future is dropped. Guards and the cache do not apply.
+    pub async fn write(&self, context: ToolContext, call: ToolCall, step: WriteStep) -> WriteOutcome {
+        let Some(arguments) = self.arguments.get() else {
+            return WriteOutcome::Blocked(AgentFailure::defect("the executor has not started"));
+        };
+        let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
+        let clock = arguments.turns.clock();
+        let began = clock.mono();
+        let outcome = arguments.toolbox.write(context, call, step).await;
+        let word = match &outcome {
+            WriteOutcome::Done(_) => "ok",
+            WriteOutcome::Unknown(_) => "unknown",
+            _ => "failed",
+        };
+        if step == WriteStep::Send {
+            metrics::tool_call(label, word, clock.mono().saturating_sub(began));
+        }
+        outcome
     }
 }
 

@@ -67,6 +67,8 @@ pub enum Callee<'a> {
     Provider(&'a str),
     /// A tool.
     Tool(&'a str),
+    /// A tool that writes.
+    Write(&'a str),
 }
 
 /// The turn of an agent. It is over when this value is dropped.
@@ -236,6 +238,29 @@ impl Gate {
             Ok(output)
         };
         parts.holds.unless_cut_off(origin, Some(callee), in_turn).await?
+    }
+
+    /// Runs one attempt at a write, once the tool has room for the tenant and `place` has one among all tools.
+    pub async fn write<P: Send, T>(
+        &self,
+        origin: &Origin,
+        tool: &str,
+        place: impl Future<Output = P> + Send,
+        attempt: impl Future<Output = T> + Send,
+    ) -> Result<T, Box<Obstacle>> {
+        let Some(parts) = &self.0 else {
+            let _place = place.await;
+            return Ok(attempt.await);
+        };
+        let callee = Some(Callee::Write(tool));
+        let in_turn = async {
+            let waits = parts.under_way.begin(origin.job_id, Activity::Wait);
+            let waiting = async { (parts.turns.call(origin, Callee::Tool(tool)).await, place.await) };
+            let _turns = parts.holds.unless_held(origin, callee, waiting).await?;
+            drop(waits);
+            Ok(attempt.await)
+        };
+        parts.holds.unless_cut_off(origin, callee, in_turn).await?
     }
 
     /// Has something done that an agent began before, such as to listen to its program, unless an operator cuts it off.

@@ -4,6 +4,7 @@ pub mod agent;
 pub mod answer;
 pub mod blackboard;
 pub mod claims;
+pub mod dispatch;
 pub mod executor;
 pub mod gate;
 pub mod memo;

@@ -129,6 +129,7 @@ fn without_questions(plan: &Plan) -> Plan {
     let is_asked = |name: &String| plan.node(name).is_some_and(|node| node.kind == NodeKind::Ask);
     let others = plan.iter().filter(|node| node.kind != NodeKind::Ask);
     let others = others.cloned().map(|mut node| {
+        node.deps.append(&mut node.after);
         node.deps.retain(|dep| !is_asked(dep));
         node.when = node.when.filter(|when| !is_asked(&when.of));
         node

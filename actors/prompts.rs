@@ -15,12 +15,14 @@ use anthill_contracts::id::{ModelName, SignalId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
+use anthill_contracts::job::protocol::EarlierEffect;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, SelectionReason};
 use anthill_contracts::ports::model::{ModelRequest, ModelSettings};
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
+use anthill_text::line::shortened;
 use serde_json::{Map, Value};
 
 use crate::step_loop::{Asks, Turn};
@@ -136,8 +138,44 @@ impl WorkOrder {
         Self {
             instructions: node.instructions.clone(),
             is_of_map: node.kind == NodeKind::Map,
-            tools: self.role.tools(tools).cloned().collect(),
+            tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
             takes_lessons: spec.knowledge.used && writes_words && self.role.takes_lessons(),
+            ..self
+        }
+    }
+
+    /// Returns a tool as the model sees it. Models often call tools without a word, and approvers need one.
+    fn offered(&self, tool: &ToolSpec) -> ToolSpec {
+        let mut offered = tool.clone();
+        if !tool.only_reads() && self.roles.own_tools().tools.contains_key(&tool.name) {
+            offered.description +=
+                " This tool changes things: in the message that calls it, say in one sentence why.";
+        }
+        offered
+    }
+
+    /// The same for a task whose earlier attempts have made these writes.
+    #[must_use]
+    pub fn having_done(self, effects: &[EarlierEffect]) -> Self {
+        const EFFECTS_MAX: usize = 50;
+        const CHARS_MAX: usize = 500;
+        if effects.is_empty() {
+            return self;
+        }
+        let omitted = effects.len().saturating_sub(EFFECTS_MAX);
+        let lines = effects[omitted..].iter().map(|effect| {
+            let [args, result] =
+                [&effect.args.to_string(), &effect.result].map(|text| shortened(text, CHARS_MAX));
+            format!("{} {args} returned: {result}", effect.name)
+        });
+        let more = (omitted > 0).then(|| format!("({omitted} earlier calls are not listed)"));
+        let list = fence::wrap(&more.into_iter().chain(lines).collect::<Vec<_>>().join("\n"));
+        let done = format!(
+            "Earlier attempts have already made these calls, which took effect. Do not make them again:\n{list}"
+        );
+        let lines: Vec<String> = self.instructions.into_iter().chain([done]).collect();
+        Self {
+            instructions: Some(lines.join("\n")),
             ..self
         }
     }

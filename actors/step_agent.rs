@@ -18,6 +18,7 @@ use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{ModelDelta, Models};
 use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::policy::Rules;
 use anthill_contracts::ports::program::{Process, Programs};
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::store::Store;
@@ -38,6 +39,7 @@ use crate::prompts::Prompts;
 use crate::step_loop::Replay;
 
 mod asking;
+mod calling;
 mod program;
 mod shell;
 mod state;
@@ -57,6 +59,8 @@ pub struct AgentPorts {
     pub executor: ExecutorHandle,
     /// What agents pass before they begin and before each call.
     pub gate: Gate,
+    /// The job's policy, to know which reads need a decision.
+    pub rules: Arc<dyn Rules>,
     /// Takes and shows what the job's tasks make.
     pub blackboard: BlackboardHandle,
     /// What tools there are.

@@ -301,6 +301,15 @@ impl<P: Asks> StepLoop<P> {
         !self.talk.turns.is_empty()
     }
 
+    /// Returns the latest text that the model wrote; empty if it wrote none.
+    pub fn last_words(&self) -> &str {
+        let mut texts = self.talk.turns.iter().rev().map(|turn| match turn {
+            Turn::Reply(reply) => reply.text.trim(),
+            _ => "",
+        });
+        texts.find(|text| !text.is_empty()).unwrap_or_default()
+    }
+
     /// What words its questions.
     pub const fn prompts(&self) -> &P {
         &self.talk.prompts

@@ -17,6 +17,7 @@ use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::protocol::EarlierEffect;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{Proposal, Receipt};
@@ -76,6 +77,8 @@ pub struct WorkerTask {
     pub past: Past,
     /// What people have called wrong with earlier work on it, and how earlier attempts got nowhere.
     pub objections: Vec<Violation>,
+    /// Writes that earlier attempts have made, oldest first.
+    pub effects: Vec<DoneWrite>,
     /// The refused work of the model before, where the job shows it to the one that has taken the task over.
     pub refused: Option<RefusedWork>,
     /// What it is shown of what others have learned.
@@ -84,6 +87,17 @@ pub struct WorkerTask {
     pub change: Option<Change>,
     /// Its span, which its program is told.
     pub span: TraceParent,
+}
+
+/// A write that has taken effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DoneWrite {
+    /// The tool's name.
+    pub tool: String,
+    /// The blob of its arguments.
+    pub arguments: Digest,
+    /// The blob of its result.
+    pub result: Option<Digest>,
 }
 
 /// What a node has made.
@@ -211,6 +225,7 @@ impl Behavior for WorkerBehavior {
                 .for_worker(spec, &self.task.node, &ports.tools)
                 .called_wrong(&self.task.objections)
                 .called_wrong(self.task.past.untold())
+                .having_done(&earlier_effects(ports, &self.task.effects).await?)
                 .changing(target.as_ref())
                 .after(earlier)
                 .shown(self.task.receipt.as_ref())
@@ -394,7 +409,12 @@ impl WorkerBehavior {
             }
             _ => value,
         };
+        let is_drafted = |tool: &str| {
+            self.task.spec.draft && ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads())
+        };
         let violations = match gathered.role.contract(false) {
+            // A write that was not executed has no result to check.
+            _ if matches!(&gathered.role.spec.run, Run::Tool(tool) if is_drafted(tool)) => Vec::new(),
             Some(contract) => contract.violations(&value),
             None if value.is_string() => Vec::new(),
             None => vec![Violation {
@@ -561,6 +581,22 @@ async fn read_back(
         outputs.push(body);
     }
     Ok(outputs)
+}
+
+/// Reads back the arguments and results of writes.
+async fn earlier_effects(ports: &AgentPorts, done: &[DoneWrite]) -> Result<Vec<EarlierEffect>, AgentFailure> {
+    let mut effects = Vec::new();
+    for write in done {
+        let result = read_back(ports, write.result.into_iter()).await?.pop();
+        effects.push(EarlierEffect {
+            name: write.tool.clone(),
+            args: load(ports, write.arguments).await?,
+            result: result.map_or_else(String::new, |blob| {
+                String::from_utf8_lossy(blob.bytes()).into_owned()
+            }),
+        });
+    }
+    Ok(effects)
 }
 
 /// Runs something that may wait for the disk on the blocking pool.

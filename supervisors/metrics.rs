@@ -7,8 +7,10 @@ use std::time::Duration;
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::call::{CallState, Decision};
 use anthill_contracts::labels;
 use anthill_contracts::ports::store::{JobStatus, TierOutcome};
+use anthill_contracts::ports::tool::EffectClass;
 use anthill_policy::periods::Period;
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
 
@@ -44,6 +46,28 @@ pub const FRAMES: &str = "anthill_supervisors_frames_total";
 /// took it over) and by `outcome`: `accepted`, `refused` or `open`.
 pub const TIER_RUNS: &str = "anthill_supervisors_tier_runs_total";
 
+/// Journaled policy decisions, by `decision`.
+pub const POLICY_DECISIONS: &str = "anthill_supervisors_policy_decisions_total";
+/// Outcomes of writes, by `class` and `outcome`.
+pub const EFFECTS: &str = "anthill_supervisors_effects_total";
+/// Answers to requests for approval, by `answer`.
+pub const APPROVALS: &str = "anthill_supervisors_approvals_total";
+/// Writes in doubt, by `tenant`.
+pub const EFFECTS_IN_DOUBT: &str = "anthill_supervisors_in_doubt_effects";
+/// Calls waiting for approval, by `tenant`.
+pub const WAITING_APPROVALS: &str = "anthill_supervisors_waiting_approvals";
+/// Time for which the oldest of them has waited, by `tenant`.
+pub const APPROVAL_AGE_SECONDS: &str = "anthill_supervisors_approval_age_seconds";
+
+/// The states that count as the outcome of a write.
+const EFFECT_OUTCOMES: [CallState; 5] = [
+    CallState::Done,
+    CallState::Failed,
+    CallState::InDoubt,
+    CallState::Drafted,
+    CallState::Replayed,
+];
+
 /// What an open job does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doing {
@@ -55,7 +79,7 @@ pub enum Doing {
     Paused,
     /// Work that it needs is held back, or its tenant has spent what it may.
     Held,
-    /// It waits for the answer of a person.
+    /// It waits for a person to answer, approve or resolve something.
     Asking,
 }
 
@@ -84,6 +108,7 @@ impl Doing {
 pub fn describe() {
     describe_jobs();
     describe_tenants();
+    describe_calls();
     describe_counter!(
         CONCLUSIONS_GIVEN_UP,
         "Run outcomes that the knowledge service did not record, by `occasion` (run or opening). Moves when \
@@ -161,6 +186,39 @@ fn describe_tenants() {
     );
 }
 
+fn describe_calls() {
+    describe_counter!(
+        POLICY_DECISIONS,
+        "Journaled policy decisions, by `decision` (allow, ask or deny). Moves when a write, or another call \
+         that a rule applies to, is about to be sent."
+    );
+    describe_counter!(
+        EFFECTS,
+        "Outcomes of writes, by `class` and `outcome` (done, failed, in_doubt, drafted or replayed). Moves when \
+         a running job settles a write."
+    );
+    describe_counter!(
+        APPROVALS,
+        "Answers to requests for approval, by `answer` (approved, edited, denied or expired). Moves when an \
+         approver answers or a request expires."
+    );
+    describe_gauge!(
+        EFFECTS_IN_DOUBT,
+        "Writes whose outcome is unknown, by `tenant`. Moves when a response is lost, a job is stopped during a \
+         write, or a person resolves one."
+    );
+    describe_gauge!(
+        WAITING_APPROVALS,
+        "Calls waiting for approval, by `tenant`. Moves when policy asks for approval, and when the request is \
+         answered or expires."
+    );
+    describe_gauge!(
+        APPROVAL_AGE_SECONDS,
+        Unit::Seconds,
+        "Time for which the oldest call has waited for approval, by `tenant`. Moves when a call is waiting."
+    );
+}
+
 /// A counter that appears with its first event shows no increase, and its alert stays silent.
 fn begin_at_zero() {
     for name in [JOBS_LEFT, COLLECTIONS_FAILED, CONCLUSIONS_CAUGHT_UP, FRAMES] {
@@ -171,6 +229,21 @@ fn begin_at_zero() {
     }
     for kind in [AgentKind::Planner, AgentKind::Worker, AgentKind::Critic] {
         counter!(RECALL_TIMEOUTS, "agent" => kind.as_str()).increment(0);
+    }
+    for decision in [Decision::Allow, Decision::Ask, Decision::Deny] {
+        counter!(POLICY_DECISIONS, "decision" => decision.as_str()).increment(0);
+    }
+    for class in [
+        EffectClass::IdempotentWrite,
+        EffectClass::ProbeableWrite,
+        EffectClass::Irreversible,
+    ] {
+        for outcome in EFFECT_OUTCOMES {
+            counter!(EFFECTS, "class" => class.as_str(), "outcome" => outcome.as_str()).increment(0);
+        }
+    }
+    for answer in ["approved", "edited", "denied", "expired"] {
+        counter!(APPROVALS, "answer" => answer).increment(0);
     }
 }
 
@@ -235,6 +308,32 @@ pub(crate) fn spent(tenant: &TenantId, cost: &Amount) {
 pub(crate) fn superseded(tenant: &TenantId, results: u64) {
     let tenant = labels::TENANTS.of(tenant.as_str());
     counter!(SUPERSEDED_RESULTS, "tenant" => tenant).increment(results);
+}
+
+pub(crate) fn call_decided(decision: Decision) {
+    counter!(POLICY_DECISIONS, "decision" => decision.as_str()).increment(1);
+}
+
+/// Counts a call's new state, if it is the outcome of a write.
+pub(crate) fn call_settled(class: EffectClass, state: CallState) {
+    if class.writes() && EFFECT_OUTCOMES.contains(&state) {
+        counter!(EFFECTS, "class" => class.as_str(), "outcome" => state.as_str()).increment(1);
+    }
+}
+
+pub(crate) fn approval_answered(answer: &'static str) {
+    counter!(APPROVALS, "answer" => answer).increment(1);
+}
+
+/// Sets the number of a tenant's writes in doubt.
+pub fn effects_in_doubt(tenant: &Arc<str>, effects: u64) {
+    gauge!(EFFECTS_IN_DOUBT, "tenant" => Arc::clone(tenant)).set(effects as f64);
+}
+
+/// Sets the number of a tenant's calls that wait for approval, and the age of the oldest.
+pub fn waiting_approvals(tenant: &Arc<str>, calls: u64, oldest: Duration) {
+    gauge!(WAITING_APPROVALS, "tenant" => Arc::clone(tenant)).set(calls as f64);
+    gauge!(APPROVAL_AGE_SECONDS, "tenant" => Arc::clone(tenant)).set(oldest);
 }
 
 /// Sets the number of a tenant's open jobs in one state.

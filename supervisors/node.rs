@@ -31,6 +31,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeStore};
 use anthill_contracts::ports::model::{ModelDelay, Models};
 use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{SourceError, Sources, SourcesRef};
 use anthill_contracts::ports::store::{JobRow, Store};
@@ -53,6 +54,7 @@ use crate::{forecast, tenant};
 pub use bundles::OpenBundle;
 
 pub(crate) mod bundles;
+mod draft;
 mod outcome_replay;
 mod parked;
 mod resuming;
@@ -106,6 +108,8 @@ pub struct NodeArguments {
     pub bundles: BundlePorts,
     /// What agents pass before they begin and before each call.
     pub gate: Gate,
+    /// The operator's rules for tool calls.
+    pub policy: Arc<dyn Policy>,
 }
 
 /// What a node knows of bundles.
@@ -210,6 +214,7 @@ impl Node {
                 models: Arc::clone(&arguments.models),
                 executor,
                 gate: arguments.gate.clone(),
+                policy: Arc::clone(&arguments.policy),
                 knowledge: Arc::new(knowledge.clone()) as Arc<dyn Knowledge>,
                 natives: Arc::new(arguments.bundles.natives.clone()),
                 programs: Arc::clone(&arguments.bundles.programs),
@@ -253,6 +258,7 @@ impl Node {
     /// The same under an id that the caller has written down before, and under which no job is in the store.
     pub async fn submit_as(&self, job_id: JobId, spec: impl Into<Arc<JobSpec>>) -> Result<JobRun, UserError> {
         let (spec, bundle) = self.services.ports.bundles.of_new(spec.into()).await?;
+        let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy)?;
         planner::validate_spec(&spec, &bundle.roles)?;
         self.check_models(&spec, &bundle.roles)?;
         let sources = self.open(&spec, Listing::Demanded).await?;
@@ -432,7 +438,7 @@ impl Node {
             bundle: Vec::new(),
             topup: None,
             invalid: None,
-            answer: None,
+            request: None,
             sources: Arc::new(NoSources),
             services: self.services.clone(),
             job_progress: job_progress.clone(),

@@ -46,6 +46,7 @@ impl Toolbox for Tools {
                 passages: Vec::new(),
                 is_unknown: false,
                 hindrance: None,
+                note: None,
             }
         })
     }
@@ -102,6 +103,9 @@ fn context_with(seq: u32, (name, effect): (&str, EffectClass)) -> ToolContext {
         effect,
         arguments: Arc::new(serde_json::json!({ "type": "object" })),
         result: None,
+        key: None,
+        probe: None,
+        undo: None,
         run: ToolRun::Program(Program {
             seconds_max: 60,
             ..Program::new(vec!["true".to_owned()])

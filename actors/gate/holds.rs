@@ -202,7 +202,10 @@ fn covers(hold: &Hold, origin: &Origin, callee: Option<Callee<'_>>) -> bool {
             Scope::Job(job_id) => *job_id == origin.job_id,
             Scope::Bundle(name) => origin.bundle.as_ref() == Some(name),
             Scope::Role(name) => origin.role.as_ref() == Some(name),
-            Scope::Tool(name) => callee == Some(Callee::Tool(name)),
+            Scope::Tool(name) => {
+                matches!(callee, Some(Callee::Tool(tool) | Callee::Write(tool)) if tool == name)
+            }
+            Scope::Effects => matches!(callee, Some(Callee::Write(_))),
             Scope::Provider(name) => callee == Some(Callee::Provider(name)),
         }
 }

@@ -315,7 +315,7 @@ impl Turns {
     fn places_of(&self, callee: Callee<'_>) -> Option<Arc<Places>> {
         let callee = match callee {
             Callee::Provider(name) => Scope::Provider(name.to_owned()),
-            Callee::Tool(name) => Scope::Tool(name.to_owned()),
+            Callee::Tool(name) | Callee::Write(name) => Scope::Tool(name.to_owned()),
         };
         let calls = self.calls.read().unwrap_or_else(PoisonError::into_inner);
         calls.get(&callee).cloned()

@@ -146,6 +146,9 @@ fn work_with_tools_of_the_bundle_is_remembered_where_they_are_pure_and_the_same(
             effect,
             arguments: Arc::new(json!({ "type": "object" })),
             result: None,
+            key: None,
+            probe: None,
+            undo: None,
             run: ToolRun::Program(Program::new(vec![program.to_owned()])),
         };
         bundle.tools.insert("sum".to_owned(), Arc::new(tool));

@@ -4,6 +4,7 @@
 //! was a job of its own for each: then budget, cancellation, resumption and partial results would all exist twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anthill_bundle::written::hint;
 use anthill_contracts::id::NAME_CHARS_MAX;
@@ -19,6 +20,7 @@ const DEPTH_MAX: usize = 8;
 /// The plan with the nodes of each subplan before its own node, and the role of each `tool`; and what is wrong with
 /// nodes that could not be put there.
 pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanFlaw>) {
+    let plan = &ordered(plan);
     let taken = plan.iter().map(|node| node.id.clone()).collect();
     let mut growing = Growing {
         bundle,
@@ -45,7 +47,22 @@ pub fn expand(plan: &Plan, bundle: &Bundle) -> (Plan, Vec<PlanFlaw>) {
         }
         growing.add(node.clone(), &[]);
     }
-    (growing.nodes.into_iter().collect(), growing.flaws)
+    let expanded = Plan {
+        on_failure: plan.on_failure,
+        ..growing.nodes.into_iter().collect()
+    };
+    (expanded, growing.flaws)
+}
+
+/// Returns the plan with each node's `after` among its `deps`, where scheduling looks. A node in both is a plain dependency.
+fn ordered(plan: &Plan) -> Plan {
+    let mut plan = plan.clone();
+    for node in plan.nodes.iter_mut().filter(|node| !node.after.is_empty()) {
+        let PlanNode { after, deps, .. } = Arc::make_mut(node);
+        after.retain(|name| !deps.contains(name));
+        deps.splice(..0, after.iter().cloned());
+    }
+    plan
 }
 
 /// The role of a node that calls a tool.
@@ -57,6 +74,7 @@ fn role_of(node: &PlanNode) -> Option<String> {
 pub fn collapse(plan: &Plan) -> Plan {
     let own = plan.iter().filter(|node| node.within.is_none()).cloned();
     own.map(|mut node| {
+        node.deps.retain(|dep| !node.after.contains(dep));
         match node.kind {
             NodeKind::Subplan => drop(node.deps.pop()),
             NodeKind::Tool => node.role = None,
@@ -127,6 +145,7 @@ impl<'a> Growing<'a> {
     /// Adds the nodes of a subplan. Answers with the name of the one that gives its result.
     fn inner(&mut self, outer: &PlanNode, path: &[&'a str]) -> Option<String> {
         let (name, plan) = self.plan_of(outer, path)?;
+        let plan = &ordered(plan);
         let Some(result) = result_node(plan) else {
             let id = &outer.id;
             let message = format!("`{id}` uses the plan `{name}`, which must end in exactly one node");
@@ -152,6 +171,7 @@ impl<'a> Growing<'a> {
             if begins && !is_list(inner) {
                 // What the subplan is given is given to those who begin it.
                 node.deps.extend(outer.deps.iter().cloned());
+                node.after.extend(outer.after.iter().cloned());
                 node.when = node.when.or_else(|| outer.when.clone());
                 if node.reads_instructions() {
                     let asked = [&outer.instructions, &inner.instructions].into_iter().flatten();

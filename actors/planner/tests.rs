@@ -345,6 +345,7 @@ fn reasons_come_all_at_once_and_bounded() {
     let reasons = validated(
         &Plan {
             nodes: (0..99).map(bad).map(Arc::new).collect(),
+            on_failure: None,
         },
         &spec(),
         3,

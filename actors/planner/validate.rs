@@ -370,7 +370,7 @@ impl<'a> Check<'a> {
     fn flow(&mut self) {
         let plan = self.plan;
         for node in &plan.nodes {
-            self.about = (Some(node), "list only the nodes whose output it uses in `deps`");
+            self.about = (Some(node), "list it in `after` if it only has to finish first");
             let id = quoted(&node.id);
             let given = self.given(node);
             for (dep, gives) in &given {
@@ -378,7 +378,9 @@ impl<'a> Check<'a> {
                 // What a subplan is given stands before all that begin it, whether they use it or not.
                 let is_of_subplan = self.nodes.get(dep).is_some_and(|dep| dep.within != node.within);
                 let is_taken = self.takes(node, *gives) || self.changes(node, dep);
-                let is_of_use = is_taken || self.looks_into(node, dep) || is_of_subplan;
+                // The arguments of a call are explicit, so its other deps can only be meant as an order.
+                let is_of_use =
+                    is_taken || self.looks_into(node, dep) || is_of_subplan || node.kind == NodeKind::Tool;
                 let is_checked = is_map
                     || self
                         .nodes
@@ -397,7 +399,7 @@ impl<'a> Check<'a> {
                 .filter(|(_, gives)| matches!(gives, Gives::Output(_)));
             let outputs = outputs.count();
             let is_known = |(_, gives): &(&str, Gives<'_>)| *gives != Gives::Unknown;
-            let known = given.len() == node.deps.len() && given.iter().all(is_known);
+            let known = given.len() + node.after.len() == node.deps.len() && given.iter().all(is_known);
             let builds = self
                 .role_of(node)
                 .is_some_and(|role| role.input == RoleInput::Outputs);
@@ -430,6 +432,7 @@ impl<'a> Check<'a> {
         let known = node
             .deps
             .iter()
+            .filter(|dep| !node.after.contains(dep))
             .filter_map(|dep| self.nodes.get_key_value(dep.as_str()));
         known.map(|(name, dep)| (*name, self.gives(dep))).collect()
     }
@@ -493,7 +496,12 @@ impl<'a> Check<'a> {
             .collect();
         // The work of a subplan is checked where it is made.
         let is_made = node.kind != NodeKind::Subplan;
-        if role.verified && is_made && !users.iter().any(|user| user.kind == NodeKind::Check) {
+        if role.verified
+            && is_made
+            && !users
+                .iter()
+                .any(|user| user.kind == NodeKind::Check && !user.after.contains(&node.id))
+        {
             self.refuse(format!(
                 "no node of kind `check` depends on {id}, so its output is never checked"
             ));
@@ -506,7 +514,7 @@ impl<'a> Check<'a> {
                 user.kind,
                 NodeKind::Check | NodeKind::Join | NodeKind::Subplan | NodeKind::Ask
             );
-            builds_on || is_joined || self.changes(user, &node.id)
+            builds_on || is_joined || user.after.contains(&node.id) || self.changes(user, &node.id)
         };
         if node.kind == NodeKind::Map && !users.iter().any(is_used) {
             self.refuse(format!("no node uses the per-item output of {id}"));

@@ -24,6 +24,7 @@ fn said(text: &str) -> Answer {
         ok: true,
         text: text.to_owned(),
         unknown: false,
+        note: None,
     }
 }
 

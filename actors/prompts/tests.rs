@@ -14,7 +14,9 @@ use anthill_contracts::job::plan::Item;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
 use anthill_contracts::ports::native::TaskView;
-use anthill_contracts::ports::tool::{EffectClass, HttpCall, OwnTool, ToolCall, ToolOutput, ToolRun};
+use anthill_contracts::ports::tool::{
+    EffectClass, HttpCall, HttpMethod, OwnTool, ToolCall, ToolOutput, ToolRun,
+};
 use serde_json::{Value, json};
 
 use super::*;
@@ -198,6 +200,7 @@ fn result(id: &str, text: &str) -> Turn {
             passages: vec![passage(text.len() as u64, text, None)],
             is_unknown: false,
             hindrance: None,
+            note: None,
         }),
     }
 }
@@ -644,7 +647,11 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
         effect: EffectClass::Read,
         arguments: json!({ "type": "object" }).into(),
         result: None,
+        key: None,
+        probe: None,
+        undo: None,
         run: ToolRun::Http(HttpCall {
+            method: HttpMethod::Get,
             url: "https://weather.example/now".to_owned(),
             hosts: vec!["weather.example".to_owned()],
             headers: BTreeMap::new(),

@@ -38,6 +38,8 @@ pub(super) struct Drafted {
     pub(super) is_result: bool,
     /// Whether it was left out.
     pub(super) left_out: bool,
+    /// The advice that replaces it if it is left out.
+    if_left_out: &'static str,
 }
 
 impl Drafted {
@@ -48,14 +50,16 @@ impl Drafted {
             passages: Vec::new(),
             is_result: false,
             left_out: false,
+            if_left_out: "call the tool again if it is needed",
         }
     }
 
     /// Puts a marker in the place of a tool's result.
     pub(super) fn leave_out(&mut self) {
         if let Message::Tool { text, .. } = &mut self.message {
+            let advice = self.if_left_out;
             *text = format!(
-                "[a result of {} bytes was left out to keep the prompt short; call the tool again if it is needed]",
+                "[a result of {} bytes was left out to keep the prompt short; {advice}]",
                 text.len()
             );
         }
@@ -116,7 +120,12 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
                 if let Some(position) = open.iter().position(|waiting| waiting.call == call.call) {
                     open.remove(position);
                 }
-                drafted.push(result(call, output, &names.of(output)));
+                let mut result = result(call, output, &names.of(output));
+                let own = roles.own_tools().tools.get(&call.tool);
+                if output.ok && own.is_some_and(|tool| tool.effect.writes()) {
+                    result.if_left_out = "the call succeeded, so do not make it again";
+                }
+                drafted.push(result);
             }
             Turn::Reply(reply) => {
                 close(&mut open, &mut drafted);
@@ -184,6 +193,9 @@ fn result(call: &ToolCall, output: &ToolOutput, fence_name: &str) -> Drafted {
     let mut text = fence::wrap_in(fence_name, &output.text);
     if !output.ok {
         text = format!("The call failed.\n{text}");
+    }
+    if let Some(note) = &output.note {
+        text = format!("{note}\n{text}");
     }
     if output.truncated {
         text.push_str("\nThe result was cut at its cap.");

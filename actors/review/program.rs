@@ -73,7 +73,10 @@ async fn run(
         (_, Speech::Json) => serde_json::to_vec(input).map_err(|error| failed(error.to_string()))?,
     };
     let (programs, files) = (Arc::clone(&ports.programs), Arc::clone(ports.roles.files()));
-    let (starting, variables) = (program.clone(), vec![(GOAL_VARIABLE, input.task.goal.clone())]);
+    let (starting, variables) = (
+        program.clone(),
+        vec![(GOAL_VARIABLE.into(), input.task.goal.clone())],
+    );
     let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
     let mut process = process.await.map_err(|error| failed(error.to_string()))??;
     let limit = Duration::from_secs(u64::from(program.seconds_max));

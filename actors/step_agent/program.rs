@@ -67,6 +67,7 @@ impl AgentState {
             machine: ProgramLoop::new(self.arguments.key.task_id, self.arguments.next_seq, past),
             process: Some(process),
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
+            reason: String::new(),
             answer: None,
             time_left: Duration::from_secs(u64::from(seconds_max)),
             seconds_max,
@@ -256,7 +257,10 @@ impl AgentState {
                 "it requests a model call, but the job has no language model: set `model` or `--model`",
             ),
             Word::Ask(question) => self.want(Wanted::Model(Arc::new(self.request(question)))),
-            Word::Tool(Call { name, args }) => {
+            Word::Tool(Call { name, args, reason }) => {
+                if let Stage::Running(running) = &mut self.stage {
+                    running.reason = reason;
+                }
                 if let Some(refusal) = self.refusal(&name) {
                     return self.tell(Some(&result(&refusal)));
                 }

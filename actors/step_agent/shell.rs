@@ -6,26 +6,25 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::id::{StepId, ToolCallId};
+use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::request::KeptRequest;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::ModelReply;
-use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolContext, ToolOutput};
+use anthill_contracts::ports::tool::{EffectClass, ToolOutput};
 use anthill_contracts::trace::JobTrace;
 use anthill_otp::mailbox::Mail;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tracing::{Instrument as _, Span, debug_span};
+use tracing::{Instrument as _, Span};
 
 use super::asking::details_of;
 use super::state::ModelCall;
 use super::state::{AgentMessage, AgentState, Stage, json_blob};
-use super::{AgentArguments, Answer, Composed, POST_ARTIFACT, Prepared, transcript};
+use super::{AgentArguments, Answer, Composed, Prepared};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
 use crate::{claims, metrics, stall};
@@ -58,6 +57,7 @@ impl Actor for StepAgent {
             call: ModelCall::default(),
             tasks: JoinSet::new(),
             turn: None,
+            call_orders: None,
             stop_waiting: Some(stop_waiting),
         };
         let (craft, ports) = (Arc::clone(&state.arguments.craft), state.arguments.ports.clone());
@@ -110,6 +110,7 @@ impl Actor for StepAgent {
                     let failure = not_begun();
                     state.say_last(AgentEvent::Failed { failure }).map(|()| None)?
                 }
+                AgentMessage::Stop => state.say_last(AgentEvent::Stopped).map(|()| None)?,
                 AgentMessage::Asks { step_id } => state.say(AgentEvent::Asks(step_id)).map(|()| None)?,
                 AgentMessage::Replied { step_id, reply } => state.on_replied(step_id, *reply)?,
                 AgentMessage::ToolEnded { step_id, output } => {
@@ -152,6 +153,11 @@ impl AgentState {
         let input = match order {
             AgentCommand::MayAsk(step_id) => {
                 self.call.may_ask(step_id);
+                return Ok(None);
+            }
+            AgentCommand::Call(order) => {
+                // A call that was cut off no longer listens.
+                let _ = self.call_orders.as_ref().map(|orders| orders.try_send(order));
                 return Ok(None);
             }
             AgentCommand::GrantedLess(step_id, amount) => {
@@ -331,83 +337,6 @@ impl AgentState {
             search_steps: u64::from(only_reads),
             ..TOOL_COST
         }
-    }
-
-    pub(super) fn take_tool(
-        &mut self,
-        step_id: StepId,
-        (call, call_id): (Arc<ToolCall>, ToolCallId),
-    ) -> Result<(), ActorProcessingErr> {
-        let mut refusal = self.refusal(&call.tool);
-        // A job that began with a tool of its own by this name goes on with it.
-        let own = self.arguments.ports.roles.own_tools();
-        if refusal.is_none() && call.tool == CLAIM_TOOL && !own.tools.contains_key(CLAIM_TOOL) {
-            match claims::name_of(&call) {
-                Ok(name) => return self.say(AgentEvent::Claims(step_id, name)),
-                Err(invalid) => refusal = Some(invalid),
-            }
-        }
-        let task_id = self.arguments.key.task_id;
-        let ports = self.arguments.ports.clone();
-        let context = ToolContext {
-            job_id: self.arguments.job_id,
-            task_id,
-            call_id,
-            sources: Arc::clone(&ports.sources),
-            setting: Arc::clone(&self.arguments.setting),
-            own: Arc::clone(ports.roles.own_tools()),
-            needs_whole: matches!(self.stage, Stage::Running(_)),
-            span: Some(self.trace().step(step_id)),
-        };
-        let craft = Arc::clone(&self.arguments.craft);
-        let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
-        let origin = Arc::clone(&self.arguments.origin);
-        let running = async move {
-            let output = if let Some(refusal) = refusal {
-                Ok(refusal)
-            } else if call.tool == POST_ARTIFACT {
-                let answer = Answer::posted(step_id, &call);
-                Ok(transcript::try_answer(&*craft, &ports, &answer).await)
-            } else {
-                let calling = ports.executor.run(context, ToolCall::clone(&call));
-                ports.gate.call(&origin, &call.tool, calling).await
-            };
-            match output {
-                Ok(output) => AgentMessage::ToolEnded {
-                    step_id,
-                    output: Box::new(output),
-                },
-                Err(obstacle) => AgentMessage::held(obstacle),
-            }
-        };
-        self.spawn(span, running);
-        Ok(())
-    }
-
-    /// Refuses a call of a tool that this agent was not offered: its role does not list it, or it is held back while work is
-    /// degraded.
-    pub(super) fn refusal(&self, tool: &str) -> Option<ToolOutput> {
-        let offered: Vec<&str> = match &self.stage {
-            Stage::Preparing => Vec::new(),
-            Stage::Working(machine) => {
-                let tools = machine.prompts().tools().iter();
-                tools.map(|tool| tool.name.as_str()).collect()
-            }
-            Stage::Running(running) => running.tools.iter().map(String::as_str).collect(),
-        };
-        if offered.contains(&tool) {
-            return None;
-        }
-        metrics::refused_action(&self.arguments.origin.tenant, "allow_list");
-        let name: String = tool.chars().take(64).collect();
-        let text = match offered.as_slice() {
-            [] => format!("the role may not call a tool `{name}`, nor any other"),
-            offered => format!(
-                "the role may not call a tool `{name}`; it may call: {}",
-                offered.join(", ")
-            ),
-        };
-        Some(ToolOutput::failure(text))
     }
 
     /// The trace of the job.

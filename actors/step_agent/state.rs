@@ -16,10 +16,11 @@ use anthill_contracts::ports::program::{Heard, Process};
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_otp::mailbox::Mail;
 use ractor::{ActorProcessingErr, ActorRef};
-use tokio::sync::{SetOnce, oneshot};
+use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::agent::AgentFailure;
+use crate::dispatch::CallOrder;
 use crate::gate::AgentTurn;
 use crate::program_loop::ProgramLoop;
 use crate::step_agent::{AgentArguments, AgentCommand, Arc, Composed, Prepared, Prompts};
@@ -43,6 +44,8 @@ pub(super) enum AgentMessage {
     },
     /// Own mail: its job has paused before its turn came.
     NotBegun,
+    /// Own mail: its lead has ordered it to stop.
+    Stop,
     /// Own mail: its request for this step is about to go out.
     Asks { step_id: StepId },
     /// Own mail: the model has answered.
@@ -106,6 +109,8 @@ pub(super) struct AgentState {
     pub(super) recorded: Option<(Digest, Arc<ModelRequest>)>,
     /// Its next or current model call.
     pub(super) call: ModelCall,
+    /// Passes the lead's orders to its current tool call.
+    pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
     pub(super) tasks: JoinSet<()>,
     /// Its turn among the agents of the node; others get it when this one ends.
     pub(super) turn: Option<AgentTurn>,
@@ -130,6 +135,8 @@ pub(super) struct Running {
     pub(super) process: Option<Box<dyn Process>>,
     /// The tools that it may call.
     pub(super) tools: BTreeSet<String>,
+    /// Its reason for its latest tool call.
+    pub(super) reason: String,
     /// An answer that it is told when its step is durable.
     pub(super) answer: Option<(StepId, Answer)>,
     /// How long it may still be listened to. What it waits for itself costs it no time.

@@ -111,17 +111,7 @@ async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest) -> Result
 /// Tries whether the answer that a call posts fits its contract, and tells the model.
 pub(super) async fn try_answer(craft: &dyn Behavior, ports: &AgentPorts, answer: &Answer) -> ToolOutput {
     match craft.compose(ports, answer).await {
-        Ok(_) => {
-            let text = "accepted: it goes to the critic now".to_owned();
-            ToolOutput {
-                ok: true,
-                text,
-                truncated: false,
-                passages: Vec::new(),
-                is_unknown: false,
-                hindrance: None,
-            }
-        }
+        Ok(_) => ToolOutput::success("accepted: it goes to the critic now"),
         Err(violations) => {
             let lines: Vec<String> = violations
                 .iter()

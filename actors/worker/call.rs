@@ -21,6 +21,7 @@ use serde_json::{Map, Value};
 
 use super::program::{begin, past};
 use super::{Made, WorkerBehavior, missing, read_back};
+use crate::dispatch::DRAFT_RESULT;
 use crate::step_agent::{AgentPorts, Prepared, StartedProgram};
 
 /// How long a node waits before it makes a call again whose outcome is unknown, such as that of a page that is busy.
@@ -42,7 +43,10 @@ pub(super) async fn start(
     let task = &craft.task;
     let tool = ports.tools.iter().find(|tool| tool.name == name);
     let tool = tool.ok_or_else(|| missing(role, Some(name)))?;
-    let made = values(ports, &task.made).await?;
+    let mut made = values(ports, &task.made).await?;
+    if task.spec.draft {
+        fill_in_drafts(&task.node, &mut made);
+    }
     let args = arguments((&task.node, tool), &made, &task.spec.all_params().into());
     let args = args.map_err(|detail| AgentFailure {
         reason: ReasonCode::ContractViolation,
@@ -50,11 +54,12 @@ pub(super) async fn start(
         concerns_job: false,
     })?;
     let mut past = past(ports, (task, craft)).await?;
-    // A call whose outcome is unknown is made again. That is safe, because a plan calls no tool that writes.
+    // A call whose outcome is unknown is made again. That is safe: only a read can end like that.
     past.retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
     let call = Call {
         name: name.to_owned(),
         args,
+        reason: format!("the plan calls it in node `{}`", task.node.id),
     };
     Ok(Prepared::Run(Box::new(StartedProgram {
         process: Box::new(OneCall::new(call, role.makes_data())),
@@ -80,6 +85,26 @@ async fn values(
         (node.clone(), read.unwrap_or_else(text))
     });
     Ok(values.collect())
+}
+
+/// Puts a placeholder wherever a node takes an argument from a write that was only drafted.
+fn fill_in_drafts(node: &PlanNode, made: &mut BTreeMap<String, Value>) {
+    let drafted: Value = serde_json::from_str(DRAFT_RESULT).unwrap_or_default();
+    for (name, value) in made.iter_mut().filter(|(_, value)| **value == drafted) {
+        for written in node.take.values() {
+            let source = ArgumentSource::read(written);
+            let keys = source.at.split('/').skip(1).filter(|_| source.of == Some(name));
+            let place = keys.fold(&mut *value, |place, key| {
+                if !place.is_object() {
+                    *place = Map::new().into();
+                }
+                &mut place[key.replace("~1", "/").replace("~0", "~")]
+            });
+            if place.is_null() {
+                *place = format!("<{written}>").into();
+            }
+        }
+    }
 }
 
 /// The arguments of a call: those that the plan holds, and those that it takes from elsewhere. One that is not there is

@@ -19,7 +19,7 @@ use anthill_contracts::ports::tool::ToolOutput;
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::{Map, Value};
 
-use super::{WorkerBehavior, WorkerTask, load};
+use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
 use crate::plain::TARGET;
 use crate::program_loop::Answered;
 use crate::prompts::{lines_of, ways_of};
@@ -33,7 +33,10 @@ pub(super) async fn start(
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
     let past = past(ports, (task, craft)).await?;
-    let begin = begin(ports, (task, role), (program.seconds_max, material));
+    let begin = Begin {
+        effects: earlier_effects(ports, &task.effects).await?,
+        ..begin(ports, (task, role), (program.seconds_max, material))
+    };
     let (programs, files) = (Arc::clone(&ports.programs), Arc::clone(ports.roles.files()));
     let (starting, variables) = (program.clone(), variables(task));
     let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
@@ -58,7 +61,8 @@ fn variables(task: &WorkerTask) -> Variables {
         (GOAL_VARIABLE, task.spec.goal.clone()),
         (TRACEPARENT_VARIABLE, task.span.to_string()),
     ];
-    known.into_iter().chain(item).collect()
+    let variables = known.into_iter().chain(item);
+    variables.map(|(name, value)| (name.into(), value)).collect()
 }
 
 /// What there is to work on, for a program that reads text: what it changes comes first.
@@ -114,6 +118,7 @@ pub(super) fn begin(
             seconds_max,
         },
         traceparent: task.span.to_string(),
+        effects: Vec::new(),
     }
 }
 
@@ -172,8 +177,8 @@ pub(super) async fn past(
             answer,
         });
     }
-    // The program that was told so has ended over it: the next one has it called again, which harms nothing, because no
-    // tool that it may call writes.
+    // The program that was told so has ended over it: the next one has it called again, which harms nothing, because only
+    // a read can end as unknown.
     while matches!(
         past.back(),
         Some(Answered {
@@ -200,5 +205,6 @@ pub(crate) fn result(output: &ToolOutput) -> Answer {
         ok: output.ok,
         text: output.text.clone(),
         unknown: output.is_unknown,
+        note: output.note.clone(),
     }
 }

@@ -10,11 +10,12 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::bundle::{
     Bundle, CLAIM_TOOL, EVERY_TOOL, JSON, PARAMS, RoleInput, RoleSpec, Run, TEXT, role_of_tool,
 };
+use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, Speech};
-use anthill_contracts::ports::tool::{OwnTools, ToolSpec};
+use anthill_contracts::ports::tool::{OwnTool, OwnTools, ToolSpec, json_bytes};
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 use serde_json::json;
@@ -24,6 +25,9 @@ use crate::templates::{self, PARTS, Slot};
 
 /// The role of a model that writes plans, which no bundle brings.
 const PLANNER: &str = "#planner";
+
+/// Maximum number of violations reported for one call's arguments.
+const MISFITS_MAX: usize = 4;
 
 /// The contract of a critic's opinion, which every bundle has.
 pub const OPINION: &str = "opinion";
@@ -53,6 +57,8 @@ pub struct Roles {
     /// Built on first use: few jobs have a model write their plan.
     planner: OnceLock<Arc<ReadyRole>>,
     params: Option<Contract>,
+    /// Contracts of the arguments of the bundle's tools.
+    arguments: BTreeMap<String, Contract>,
 }
 
 /// One role, ready to work.
@@ -69,6 +75,8 @@ pub struct ReadyRole {
     /// The same for an answer that may hold lessons.
     teaching: Option<Contract>,
     is_told: bool,
+    /// The bundle's tools that write, which the wildcard does not grant.
+    writes: Vec<String>,
 }
 
 /// Whether a role makes something that a plan can use by naming it: a critic gives an opinion, and a tool is named by
@@ -98,7 +106,8 @@ impl ReadyRole {
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
-            let means = |name: &String| *name == tool.name || (name == EVERY_TOOL && tool.name != CLAIM_TOOL);
+            let is_named_only = tool.name == CLAIM_TOOL || self.writes.contains(&tool.name);
+            let means = |name: &String| *name == tool.name || (name == EVERY_TOOL && !is_named_only);
             names.iter().any(means)
         })
     }
@@ -174,6 +183,9 @@ impl Roles {
                 .map(|(name, tool)| (name.clone(), tool.spec(name)))
                 .collect(),
             planner: OnceLock::new(),
+            arguments: (bundle.tools.iter())
+                .map(|(name, tool)| (name.clone(), Contract::lazy(name, Arc::clone(&tool.arguments))))
+                .collect(),
             params: params.map(|schema| Contract::lazy(PARAMS, Arc::clone(schema))),
             bundle,
             environment,
@@ -244,7 +256,21 @@ impl Roles {
 
     /// The tools that nodes of a plan may call.
     pub fn callable(&self) -> impl Iterator<Item = &ToolSpec> {
-        self.tools.values().filter(|tool| tool.only_reads())
+        let tools = self.tools.values();
+        tools.filter(|tool| tool.only_reads() || self.bundle.tools.contains_key(&tool.name))
+    }
+
+    /// Returns what is wrong with arguments for a tool of the bundle, if anything.
+    pub fn misfit(&self, tool: &str, args: &serde_json::Value) -> Option<String> {
+        if json_bytes(args) > ARGUMENTS_BYTES_MAX {
+            return Some(format!("the arguments exceed {ARGUMENTS_BYTES_MAX} bytes"));
+        }
+        let violations = self.arguments.get(tool)?.violations(args);
+        let details = violations.iter().take(MISFITS_MAX);
+        let details: Vec<&str> = details
+            .map(|flaw| flaw.detail.trim_start_matches("the answer: "))
+            .collect();
+        (!details.is_empty()).then(|| format!("the arguments do not fit: {}", details.join("; ")))
     }
 
     /// All tools that agents of the job may be offered: those that the node has, and the bundle's own.
@@ -373,6 +399,7 @@ impl ReadyRole {
             spec: Arc::clone(role),
             teaching: contract.as_ref().and_then(Contract::with_lessons),
             is_told: is_told(role),
+            writes: writes(bundle).map(|(name, _)| name.clone()).collect(),
             contract,
         }
     }
@@ -389,6 +416,18 @@ fn calling(tool: &ToolSpec) -> RoleSpec {
         output: TEXT.to_owned(),
         ..RoleSpec::default()
     }
+}
+
+fn writes(bundle: &Bundle) -> impl Iterator<Item = (&String, &Arc<OwnTool>)> {
+    bundle.tools.iter().filter(|(_, tool)| tool.effect.writes())
+}
+
+/// Renders the question of an `ask` node, which is a template over these values.
+pub fn render_question(template: &str, values: &serde_json::Value) -> Result<String, String> {
+    let environment = templates::environment();
+    let template = environment.template_from_str(template);
+    let rendered = template.and_then(|template| templates::fill(&template, Value::from(Serde(values))));
+    rendered.map_err(|error| error.to_string())
 }
 
 fn add(environment: &mut Environment<'static>, name: &str, role: &RoleSpec) -> Result<(), NotReady> {

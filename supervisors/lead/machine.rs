@@ -14,13 +14,19 @@ use std::sync::Arc;
 use agentless::AgentlessNodes;
 use anthill_actors::agent::{AgentFailure, AgentKey, Reservation};
 use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::{ModelName, NodeId, TaskId};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{ModelName, NodeId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::policy::{NoRules, Rules};
 use anthill_contracts::ports::tool::ToolSpec;
 use changes::Owners;
+use dispatch::AfterStop;
 use ending::{Closing, LeadState};
 use ladder::Ladder;
 use learning::Holding;
@@ -31,6 +37,7 @@ use reading::ReadingPhase;
 use record::Record;
 use reopening::Reopening;
 use rounds::Rounds;
+use sending::Sending;
 use shares::Shares;
 use standing::{NodePhase, Standing};
 
@@ -38,15 +45,19 @@ use super::budgeted_job::BudgetedJob;
 
 mod agentless;
 mod agents;
+mod approvals;
 mod asking;
 mod assignment;
 mod budgeting;
 mod bugs;
 mod changes;
 mod closing;
+mod compensation;
 mod crashes;
+mod dispatch;
 mod ending;
 mod frames;
+mod history;
 mod ladder;
 mod learning;
 mod listing;
@@ -65,11 +76,13 @@ mod reopening;
 mod reports;
 mod rework;
 mod rounds;
+mod sending;
 mod shares;
 mod stalls;
 mod standing;
 mod tasks;
 
+pub use approvals::{CallAnswer, CallAnswerKind};
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
 pub use ladder::tier_end;
@@ -80,7 +93,7 @@ pub use material::Prices;
 pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
-pub use reading::{Found, Reading};
+pub use reading::{Found, QuestionDraft, Reading, Subject};
 
 /// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
 pub const FRAMES_AHEAD_MAX: usize = 2;
@@ -98,6 +111,16 @@ pub struct Lead<B = NoBugs> {
     /// What tools there are.
     tools: Arc<[ToolSpec]>,
     prices: Prices,
+    /// The job's policy.
+    rules: Arc<dyn Rules>,
+    /// The current write of each task that has one.
+    sends: BTreeMap<TaskId, Sending>,
+    /// What follows for agents that were ordered to stop, unless their task is parked.
+    after_stops: BTreeMap<AgentKey, AfterStop>,
+    /// The time for which the timer of approvals is set.
+    expiry_timer: Option<Timestamp>,
+    /// The current task of a compensation, and the write that it undoes.
+    undoing: Option<(TaskId, ToolCallId)>,
     /// The job as workers of other models than its own see it.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
     /// What is under way.
@@ -152,6 +175,11 @@ impl<B: Bugs> Lead<B> {
             roles,
             tools: Arc::default(),
             prices: Prices::default(),
+            rules: Arc::new(NoRules),
+            sends: BTreeMap::new(),
+            after_stops: BTreeMap::new(),
+            expiry_timer: None,
+            undoing: None,
             routed: BTreeMap::new(),
             phases: Phases::default(),
             deferred: VecDeque::new(),
@@ -180,6 +208,13 @@ impl<B: Bugs> Lead<B> {
     #[must_use]
     pub fn with_tools(mut self, tools: Arc<[ToolSpec]>, prices: Prices) -> Self {
         (self.tools, self.prices) = (tools, prices);
+        self
+    }
+
+    /// The same lead under this policy.
+    #[must_use]
+    pub fn with_rules(mut self, rules: Arc<dyn Rules>) -> Self {
+        self.rules = rules;
         self
     }
 
@@ -300,10 +335,10 @@ impl<B: Bugs> Lead<B> {
                 bundle,
                 topup,
                 invalid,
-                answer,
+                request,
             } => {
                 let new = spec.map(|spec| (spec, bundle));
-                self.on_begin((node_id, epoch), new, (topup, invalid, answer));
+                self.on_begin((node_id, epoch), new, (topup, invalid, request));
             }
             LeadInput::Appended { seq } => self.on_appended(seq, out),
             _ if matches!(self.state, LeadState::New | LeadState::Ended) => {}
@@ -315,7 +350,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::CutTaken { cut } => self.on_cut_taken(cut),
             LeadInput::CutLost { key } => self.on_cut_lost(key),
             LeadInput::Concluded { receipt_id, kept } => self.record.on_concluded(receipt_id, kept),
-            LeadInput::Report(report) => self.on_report(report),
+            LeadInput::Report(report) => self.on_report(cx, report),
             LeadInput::Validated {
                 plan,
                 author,
@@ -323,15 +358,12 @@ impl<B: Bugs> Lead<B> {
             } => self.on_validated(plan, author, reasons),
             LeadInput::Crashed { agent, detail } => self.on_crashed(cx, agent, &detail),
             LeadInput::BackoffOver { task_id } => self.crashes().end_wait(task_id),
+            LeadInput::ExpiryDue => self.expiry_timer = None,
             LeadInput::WallOver => self.on_wall_over(),
             LeadInput::Flush => self.record.outbox.buffered = 0,
             // A lead that is about to end takes nothing in: the job would not go on with it.
             LeadInput::Request(_) if self.state != LeadState::Working => {}
-            LeadInput::Request(request) => {
-                if questions::on_request(&mut self.record, cx, request, self.bugs.planted()) {
-                    self.advance_nodes();
-                }
-            }
+            LeadInput::Request(request) => self.on_request(cx, request),
             LeadInput::Cancel => self.close(Closing::Cancel),
             LeadInput::Drain => self.close(Closing::Drain),
             LeadInput::Interrupt => self.close(Closing::interrupted()),
@@ -354,7 +386,7 @@ impl<B: Bugs> Lead<B> {
         &mut self,
         (node_id, epoch): (NodeId, u64),
         new: Option<(Arc<JobSpec>, Vec<Blob>)>,
-        (topup, invalid, answer): (Option<Limits>, Option<Invalidation>, Option<PersonAnswer>),
+        (topup, invalid, request): (Option<Limits>, Option<Invalidation>, Option<JobRequest>),
     ) {
         assert!(self.state == LeadState::New, "a lead begins once");
         self.state = LeadState::Working;
@@ -362,6 +394,13 @@ impl<B: Bugs> Lead<B> {
             self.record.outbox.blobs.extend(bundle);
             self.record.emit(JobEvent::JobSubmitted { spec });
         }
+        let job = &self.record.job;
+        let ended = job.status.is_terminal().then(|| DeferredEnd {
+            status: job.status,
+            reason: job.reason,
+            detail: job.detail.clone(),
+            output: job.output,
+        });
         self.record.emit(JobEvent::LeadChanged { node_id, epoch });
         self.record.book_lost(None);
         if let Some(limits) = topup {
@@ -370,9 +409,14 @@ impl<B: Bugs> Lead<B> {
         if let Some(invalid) = invalid {
             self.reopening().invalidate(&invalid);
         }
-        if let Some(answer) = answer {
+        match (request, ended) {
             // Before work is begun anew that the question is about. One that an earlier lead has taken in changes nothing.
-            let _ = questions::on_answer(&mut self.record, answer);
+            (Some(JobRequest::Answer(answer)), _) => drop(questions::on_answer(&mut self.record, answer)),
+            (Some(JobRequest::Compensate { by }), Some(then)) => {
+                let (by, then) = (Some(by), Box::new(then));
+                self.record.emit(JobEvent::CompensationStarted { by, then });
+            }
+            _ => {}
         }
         // The journal is all that this one knows, so it need not wait for a frame; agents that start soon ask it.
         let blackboard = self.blackboard();
@@ -382,6 +426,32 @@ impl<B: Bugs> Lead<B> {
         }
         self.record.conclude_ended();
         self.take_up();
+    }
+
+    /// Does what a person asks, and replies once that is durable.
+    fn on_request(&mut self, cx: Cx, request: JobRequest) {
+        let outcome = match request {
+            JobRequest::Answer(answer) => questions::on_answer(&mut self.record, answer),
+            JobRequest::Call(answer) => self.on_call_answer(&answer).map(|()| false),
+            JobRequest::TopUp(limits) => {
+                self.record.raise_limits(cx, limits);
+                Ok(false)
+            }
+            JobRequest::Compensate { .. } => Err(UserError::new(
+                &codes::REQUEST_INVALID,
+                "the job is still running",
+            )),
+        };
+        let has_ended_task = outcome == Ok(true);
+        let reply = LeadStep::Reply(outcome.map(drop));
+        if self.bugs.planted().replies_at_once {
+            self.record.at_once(reply);
+        } else {
+            self.record.hold(reply);
+        }
+        if has_ended_task {
+            self.advance_nodes();
+        }
     }
 
     /// The start of a blackboard with all that is recorded by now.
@@ -418,6 +488,7 @@ impl<B: Bugs> Lead<B> {
         self.go_on_after_outage();
         if self.state == LeadState::Working {
             self.retry_deferred();
+            self.expire_approvals();
             if questions::close_overdue(&mut self.record) {
                 self.advance_nodes();
             }
@@ -426,6 +497,10 @@ impl<B: Bugs> Lead<B> {
             LeadState::Working => {
                 self.start_ready();
                 self.finish_if_complete(cx);
+                if self.state == LeadState::Working && self.record.job.compensation.is_some() {
+                    self.compensate(cx);
+                    self.start_ready();
+                }
                 self.pause_for_answers(cx);
             }
             LeadState::Closing(_) => self.finish_closing(cx),

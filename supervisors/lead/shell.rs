@@ -14,6 +14,7 @@ use anthill_actors::gate::{Gate, Origin};
 use anthill_actors::review::CriticBehavior;
 use anthill_actors::step_agent::{AgentArguments, AgentHandle, AgentPorts, Behavior};
 use anthill_actors::worker::{TaskInputs, WorkerBehavior, view};
+use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::{AgentFailure, UserError};
@@ -30,6 +31,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
 use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::native::Natives;
+use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources, SourcesRef};
 use anthill_contracts::ports::store::{Append, Snapshot, Store, StoreError};
 use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
@@ -43,9 +45,7 @@ use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
 use super::budgeted_job::BudgetedJob;
 use super::journal::fold;
-use super::machine::{
-    AgentPlan, AgentTask, Cx, Invalidation, Lead, LeadInput, LeadStep, PersonAnswer, Prices,
-};
+use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
 use crate::lead::machine::{Listed, Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
 use crate::node::bundles::Bundles;
@@ -82,6 +82,7 @@ pub(crate) struct NodePorts {
     pub(crate) models: Arc<dyn Models>,
     pub(crate) executor: anthill_actors::executor::ExecutorHandle,
     pub(crate) gate: Gate,
+    pub(crate) policy: Arc<dyn Policy>,
     pub(crate) knowledge: Arc<dyn Knowledge>,
     pub(crate) tools: Arc<[anthill_contracts::ports::tool::ToolSpec]>,
 }
@@ -124,8 +125,8 @@ pub(crate) struct LeadArguments {
     pub(crate) topup: Option<Limits>,
     /// Work that a person calls wrong.
     pub(crate) invalid: Option<Invalidation>,
-    /// An answer to the question of a task.
-    pub(crate) answer: Option<PersonAnswer>,
+    /// The answer to a question, or the request for compensation, that this run starts with.
+    pub(crate) request: Option<JobRequest>,
     pub(crate) sources: SourcesRef,
     pub(crate) services: LeadServices,
     pub(crate) job_progress: JobProgress,
@@ -271,30 +272,17 @@ impl LeadShell {
         let roles = bundles
             .of_known(spec.map(|spec| &**spec), &*services.store)
             .await?;
-        let job_progress = arguments.job_progress.clone();
-        let tools = roles.tools_beside(&services.ports.tools);
-        let ports = AgentPorts {
-            roles: Arc::clone(&roles),
-            natives: Arc::clone(&services.ports.natives),
-            programs: Arc::clone(&services.ports.programs),
-            clock: Arc::clone(&services.clock),
-            store: Arc::clone(&services.store),
-            models: Arc::clone(&services.ports.models),
-            executor: services.ports.executor.clone(),
-            gate: services.ports.gate.clone(),
-            blackboard: arguments.blackboard.clone(),
-            tools: Arc::clone(&tools),
-            sources: Arc::clone(&arguments.sources),
-            live: Arc::new(move |task_id, delta| job_progress.live(task_id, delta)),
-        };
+        let ports = agent_ports(&arguments, &roles)?;
+        let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
         let began = services.clock.mono();
         let random = u64::from_le_bytes(std::array::from_fn(|index| {
             services.node_id.as_bytes()[8 + index]
         }));
-        // A job that has ended goes on where a person calls a part of its work wrong.
-        let terminal = job.status.is_terminal() && arguments.invalid.is_none();
+        // A job that has ended goes on where a person invalidates work or asks for compensation.
+        let compensates = matches!(arguments.request, Some(JobRequest::Compensate { .. }));
+        let terminal = job.status.is_terminal() && arguments.invalid.is_none() && !compensates;
         let prices = spec
             .map(|spec| prices(spec, (roles.bundle(), &*services.ports.models)))
             .unwrap_or_default();
@@ -306,7 +294,9 @@ impl LeadShell {
         let mut tasks = JoinSet::new();
         tasks.spawn(guarded(myself.clone(), appending).instrument(span.clone()));
         let shell = Self {
-            machine: Lead::new(job, lease.last_seq, roles).with_tools(tools, prices),
+            machine: Lead::new(job, lease.last_seq, roles)
+                .with_tools(tools, prices)
+                .with_rules(policy),
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
@@ -351,7 +341,7 @@ impl LeadShell {
             bundle: self.arguments.bundle.clone(),
             topup: self.arguments.topup,
             invalid: self.arguments.invalid.clone(),
-            answer: self.arguments.answer.clone(),
+            request: self.arguments.request.clone(),
         };
         Ok(self.myself.send_message(Mail::own(LeadMessage::Happened {
             input: Box::new(input),
@@ -420,6 +410,7 @@ impl LeadShell {
             LeadStep::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
+            LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
             LeadStep::Reply(outcome) => self.arguments.slot.reply(outcome),
             LeadStep::StopWaiting(key) => {
                 // One that has not started yet is told when it has.
@@ -625,6 +616,26 @@ impl LeadShell {
             })
         })
     }
+}
+
+/// Returns what the agents of a job need.
+fn agent_ports(arguments: &LeadArguments, roles: &Arc<Roles>) -> Result<AgentPorts, String> {
+    let (services, job_progress) = (&arguments.services, arguments.job_progress.clone());
+    Ok(AgentPorts {
+        roles: Arc::clone(roles),
+        natives: Arc::clone(&services.ports.natives),
+        programs: Arc::clone(&services.ports.programs),
+        clock: Arc::clone(&services.clock),
+        store: Arc::clone(&services.store),
+        models: Arc::clone(&services.ports.models),
+        executor: services.ports.executor.clone(),
+        gate: services.ports.gate.clone(),
+        rules: services.ports.policy.rules(roles.bundle())?,
+        blackboard: arguments.blackboard.clone(),
+        tools: roles.tools_beside(&services.ports.tools),
+        sources: Arc::clone(&arguments.sources),
+        live: Arc::new(move |task_id, delta| job_progress.live(task_id, delta)),
+    })
 }
 
 /// Work outside the handler. A panic in it must not leave the job waiting for ever.

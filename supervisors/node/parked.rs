@@ -11,7 +11,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::Knowledge;
-use anthill_contracts::ports::store::{Append, Lease, Store, StoreError};
+use anthill_contracts::ports::store::{Append, Lease, Store};
 
 use crate::lead::journal::{append_patiently, fold};
 use crate::lead::machine::{Cx, JobRequest, Lead, LeadInput, LeadStep};
@@ -35,7 +35,7 @@ pub(super) async fn cancel(
         bundle: Vec::new(),
         topup: None,
         invalid: None,
-        answer: None,
+        request: None,
     };
     let mut inputs = VecDeque::from([begin, LeadInput::Cancel]);
     while let Some(input) = inputs.pop_front() {
@@ -79,8 +79,8 @@ pub(super) async fn cancel(
     Ok(JobEnd::told_by(lead.job()))
 }
 
-/// Writes down what a person asks of a job, durably, and leaves it paused so that a daemon goes on with it. The outer error is
-/// that of the store; the inner one says why the job takes no such request. False where it was on record before.
+/// Writes down what a person asks of a job, durably, and leaves it paused so that a daemon goes on with it. Returns whether the
+/// job has something to continue with: not if the request was on record before, or if the job has ended.
 ///
 /// Nothing else is decided here: which nodes begin with it, the next lead finds out.
 pub(super) async fn note(
@@ -88,23 +88,35 @@ pub(super) async fn note(
     clock: &dyn Clock,
     (job_id, node_id): (JobId, NodeId),
     request: JobRequest,
-) -> Result<Result<bool, String>, StoreError> {
+) -> Result<bool, UserError> {
     let Lease { epoch, last_seq } = store.take_lease(job_id, node_id).await?;
     let job = fold(store, job_id).await?;
     let (mut events, mut blobs) = (vec![JobEvent::LeadChanged { node_id, epoch }], Vec::new());
     match request {
         JobRequest::TopUp(limits) => events.push(JobEvent::BudgetToppedUp { limits }),
         JobRequest::Answer(answer) => {
-            match answer.is_new_to(&job) {
-                Ok(true) => {}
-                known => return Ok(known),
+            if !answer.is_new_to(&job)? {
+                return Ok(false);
             }
             let (closing, body) = answer.record();
             events.extend(closing);
             blobs.push(body);
         }
+        JobRequest::Call(answer) => {
+            let (event, blob) = answer.record(&job, clock.now())?;
+            events.push(event);
+            blobs.extend(blob);
+        }
+        JobRequest::Compensate { .. } => {
+            return Err(UserError::new(&codes::DEFECT, "compensation needs a lead"));
+        }
     }
-    events.push(JobEvent::JobPaused {
+    let is_open = !job.status.is_terminal();
+    if !is_open {
+        // The job stays as it has ended.
+        events.remove(0);
+    }
+    events.extend(is_open.then(|| JobEvent::JobPaused {
         reason: ReasonCode::Interrupted,
         partial: job.output,
         wall_ms: 0,
@@ -112,7 +124,7 @@ pub(super) async fn note(
         until: None,
         obstacle: None,
         provider: None,
-    });
+    }));
     let append = Append {
         job_id,
         epoch,
@@ -122,7 +134,7 @@ pub(super) async fn note(
         blobs,
     };
     append_patiently(store, append).await?;
-    Ok(Ok(true))
+    Ok(is_open)
 }
 
 /// Pauses the job durably, and keeps the partial result of an earlier pause for its readers.

@@ -5,9 +5,11 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
+use serde_json::Value;
 
 use super::{JobRun, Listing, Node, defect, parked, wait_gone};
 use crate::lead::budgeted_job::BudgetedJob;
@@ -39,6 +41,10 @@ impl Node {
             return Err(has_ended(&row));
         }
         let job = fold(&*self.arguments.store, job_id).await?;
+        if job.compensation.is_some() {
+            let message = format!("{job_id} is undoing its writes: let that finish, or cancel it");
+            return Err(UserError::new(&codes::REQUEST_INVALID, message));
+        }
         let (task_id, because) = wrong;
         let invalid = Some(invalidation(&job, task_id, because)?);
         let begin = |arguments: LeadArguments| LeadArguments {
@@ -65,7 +71,7 @@ impl Node {
             _ = run.job_progress.wait_end() => answer.try_recv().ok(),
         };
         match answered {
-            Some(outcome) => outcome.map(|()| true).map_err(closed),
+            Some(outcome) => outcome.map(|()| true),
             None => Ok(false),
         }
     }
@@ -74,21 +80,32 @@ impl Node {
     pub async fn resume_for(&self, job_id: JobId, request: JobRequest) -> Result<Option<JobRun>, UserError> {
         let row = self.row(job_id).await?;
         let job = fold(&*self.arguments.store, job_id).await?;
-        let (topup, answer) = match request {
+        let (topup, request) = match request {
             JobRequest::TopUp(_) if row.status.is_terminal() => return Err(has_ended(&row)),
             JobRequest::TopUp(limits) => (Some(limits), None),
             JobRequest::Answer(answer) => {
                 // A lead that could not go on may have left it on record, and the job waits for a lead then.
-                if !answer.is_new_to(&job).map_err(closed)? && job.status != JobStatus::Running {
+                if !answer.is_new_to(&job)? && job.status != JobStatus::Running {
                     return Ok(None);
                 }
-                (None, Some(answer))
+                (None, Some(JobRequest::Answer(answer)))
+            }
+            JobRequest::Call(_) if self.note(&row, request.clone()).await? => {
+                return self.resume(job_id, None).await.map(Some);
+            }
+            JobRequest::Call(_) => return Ok(None),
+            JobRequest::Compensate { .. } if row.status.is_terminal() => (None, Some(request)),
+            JobRequest::Compensate { .. } => {
+                let message = format!(
+                    "{job_id} has not ended: cancel it first, or resume it if it is already compensating"
+                );
+                return Err(UserError::new(&codes::REQUEST_INVALID, message));
             }
         };
         let first_seq = row.seq + 1;
         let begin = |arguments: LeadArguments| LeadArguments {
             topup,
-            answer,
+            request,
             ..arguments
         };
         let (run, job_progress) = self.go_on((row, job), begin).await?;
@@ -112,7 +129,30 @@ impl Node {
         }
         let (store, clock) = (&*self.arguments.store, &*self.arguments.clock);
         let whom = (row.job_id, self.arguments.node_id);
-        parked::note(store, clock, whom, request).await?.map_err(closed)
+        parked::note(store, clock, whom, request).await
+    }
+
+    /// Starts to undo the writes of a job that has ended. Returns when that is durable.
+    pub async fn compensate(&self, job_id: JobId, by: String) -> Result<JobRun, UserError> {
+        let run = self.resume_for(job_id, JobRequest::Compensate { by }).await?;
+        run.ok_or_else(|| defect("the compensation did not start"))
+    }
+
+    /// Whether the submitter of a job may approve its calls.
+    pub fn allows_self_approval(&self) -> bool {
+        self.arguments.policy.allows_self_approval()
+    }
+
+    /// Checks edited arguments against the contract of a job's tool.
+    pub async fn check_arguments(&self, job_id: JobId, tool: &str, args: &Value) -> Result<(), UserError> {
+        let store = &*self.arguments.store;
+        let first = store.frames(job_id, 1, 1).await?;
+        let spec = first.first().and_then(Frame::spec).map(|spec| &**spec);
+        let roles = self.services.ports.bundles.of_known(spec, store).await?;
+        let misfit = roles.misfit(tool, args);
+        misfit.map_or(Ok(()), |misfit| {
+            Err(UserError::new(&codes::REQUEST_INVALID, misfit))
+        })
     }
 
     /// Begins a run of a job that stands like this.
@@ -157,11 +197,6 @@ impl Node {
 fn has_ended(row: &JobRow) -> UserError {
     let message = format!("job {} has already ended: {}", row.job_id, row.status);
     UserError::new(&codes::JOB_ENDED, message)
-}
-
-/// Why a task waits for no such answer.
-fn closed(why: String) -> UserError {
-    UserError::new(&codes::QUESTION_CLOSED, why)
 }
 
 /// What the lead is told of work that a person calls wrong.

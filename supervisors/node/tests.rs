@@ -124,6 +124,7 @@ async fn node(store: Arc<dyn Store>) -> Node {
         groups: BTreeSet::new(),
         guards: GuardMode::default(),
         embedder: None,
+        policy: Arc::new(anthill_contracts::ports::policy::NoRules),
         models: Arc::new(Scribe),
         toolbox: Arc::new(StandardToolbox::new()),
         answer_tool: post_artifact_spec(),

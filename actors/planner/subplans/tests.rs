@@ -152,7 +152,7 @@ fn names_stay_short_and_their_own() {
 /// A plan that is only a part of others may not make sense alone, so no learning may choose it for a job.
 #[test]
 fn a_part_of_other_plans_is_never_learned() {
-    let roles = Roles::new(std::sync::Arc::new(trip())).expect("a bundle");
+    let roles = Roles::new(Arc::new(trip())).expect("a bundle");
     let learned = |shape: &str| {
         let receipt = json!({
             "receipt_id": ReceiptId::from_bytes([1; 16]),

@@ -146,6 +146,7 @@ impl<'a> Check<'a> {
         let deps = node
             .deps
             .iter()
+            .filter(|dep| !node.after.contains(dep))
             .filter_map(|dep| self.nodes.get(dep.as_str()).copied());
         let behind = match node.kind {
             NodeKind::Check => deps
@@ -305,13 +306,10 @@ impl<'a> Check<'a> {
                 "{id} calls {name}, which neither the bundle nor anthill has{hint}"
             ));
         };
-        if !tool.only_reads() {
+        if !self.roles.callable().any(|callable| callable.name == *name) {
             return self.refuse_with(
-                "call a read-only tool, or let an agent call this one",
-                format!(
-                    "{id} calls {}, which writes, but a plan's tool call may run twice",
-                    quoted(name)
-                ),
+                "let an agent call it",
+                format!("{id} calls {}, which only agents can call", quoted(name)),
             );
         }
         for flaw in calls::flaws(node, tool) {

@@ -52,6 +52,7 @@ fn said(answer: &Answer, makes_data: bool) -> Word {
     let call = Call {
         name: "sum".to_owned(),
         args: Map::new(),
+        reason: String::new(),
     };
     let mut program = OneCall::new(call.clone(), makes_data);
     assert_eq!(program.word(b"{}"), (Duration::ZERO, Word::Tool(call)));
@@ -66,6 +67,7 @@ fn a_call_whose_outcome_is_unknown_is_made_again_after_a_pause() {
     let call = Call {
         name: "sum".to_owned(),
         args: Map::new(),
+        reason: String::new(),
     };
     let mut program = OneCall::new(call.clone(), true);
     let late = serde_json::to_vec(&result(false, true, "it was late")).expect("an answer is JSON");
@@ -86,6 +88,7 @@ fn result(ok: bool, unknown: bool, text: &str) -> Answer {
         ok,
         text: text.to_owned(),
         unknown,
+        note: None,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::event::{JobEvent, Wording};
 use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
 use anthill_contracts::job::task::ReasonCode;
 
@@ -82,10 +82,10 @@ impl AgentlessNodes<'_> {
     }
 
     /// Has the task of a node ask a person.
-    pub(super) fn ask(&mut self, index: usize, node: &PlanNode) -> bool {
+    pub(super) fn ask(&mut self, index: usize, node: &PlanNode, wording: Option<&Wording>) -> bool {
         self.nodes.insert(index, NodePhase::Launched);
         for task_id in self.standing().open_tasks(index) {
-            questions::ask(self.record, task_id, node);
+            questions::ask(self.record, task_id, node, wording.cloned().map(Box::new));
         }
         true
     }
@@ -96,7 +96,7 @@ impl AgentlessNodes<'_> {
         let mut makers = deps.filter(|dep| {
             self.standing()
                 .plan_node(*dep)
-                .is_some_and(|dep| dep.kind != NodeKind::List)
+                .is_some_and(|dep| dep.kind != NodeKind::List && !node.after.contains(&dep.id))
         });
         let job = &self.record.job;
         let output = match node.kind {

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentKey, AgentKind};
+use anthill_actors::worker::WorkerTask;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::task::ReasonCode;
 
 use super::assignment::{AgentPlan, AgentTask, author_of, level_of, routed, usual_model};
@@ -78,11 +80,21 @@ impl<B: Bugs> Lead<B> {
                 AgentKind::Critic => {
                     AgentTask::Review(Box::new(self.material().critic_task(key, task, &spec, round)?))
                 }
-                AgentKind::Worker => {
-                    AgentTask::Work(Box::new(self.material().worker_task(key, task, &spec)?))
-                }
+                AgentKind::Worker => AgentTask::Work(Box::new(self.worker_task(key, task, &spec)?)),
             },
             spec,
+        })
+    }
+
+    fn worker_task(&self, key: AgentKey, task: &TaskState, spec: &Arc<JobSpec>) -> Option<WorkerTask> {
+        if let Some((node, made)) = self.undo_node(key.task_id) {
+            let task = self.material().worker_task(key, task, spec, &node);
+            return Some(WorkerTask { made, ..task });
+        }
+        let (_, node) = self.record.job.node_of(key.task_id)?;
+        Some(WorkerTask {
+            effects: self.done_writes(key.task_id),
+            ..self.material().worker_task(key, task, spec, node)
         })
     }
 
@@ -129,6 +141,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn on_crashed(&mut self, cx: Cx, agent: AgentKey, detail: &str) {
+        self.after_stops.remove(&agent);
         if let Some(detail) = self.crashes().take_in(cx, agent, detail) {
             self.fail(agent.task_id, ReasonCode::Poison, detail);
         }

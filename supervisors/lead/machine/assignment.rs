@@ -126,7 +126,8 @@ pub(super) fn usual_model<'a>(spec: &'a JobSpec, role: Option<&'a RoleSpec>, lev
 /// The node whose work a `check` node checks again, by its position.
 pub(super) fn verified_node(job: &JobState, index: usize) -> Option<usize> {
     let plan = job.plan.as_ref()?;
-    let deps = plan.nodes.get(index)?.deps.iter();
+    let node = plan.nodes.get(index)?;
+    let deps = node.deps.iter().filter(|dep| !node.after.contains(dep));
     let mut indexes = deps.filter_map(|dep| job.node_index(dep));
     indexes.find(|dep| plan.nodes[*dep].has_agent())
 }

@@ -77,4 +77,10 @@ pub struct LeadBugs {
     pub leads_while_waiting: bool,
     /// Does not book what a model may have cost that was asked for an agent which has crashed.
     pub forgets_calls: bool,
+    /// Has a write sent before its preparation is durable.
+    pub sends_before_prepare: bool,
+    /// Resends a write with another key.
+    pub new_key_on_retry: bool,
+    /// Accepts an approval that was given under another rule.
+    pub approval_not_bound: bool,
 }

@@ -3,22 +3,24 @@
 use anthill_actors::agent::{AgentFailure, AgentKey};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
+use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::store::JobStatus;
 
 use super::ending::{Closing, LeadState};
 use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::plans::Repair;
 use super::reading::ReadingPhase;
-use super::{Bugs, Lead, questions};
+use super::{Bugs, Lead, approvals, questions};
 
 impl<B: Bugs> Lead<B> {
     /// Ends the job if nothing is left to do.
     pub(super) fn finish_if_complete(&mut self, cx: Cx) {
         let is_over = self.failed_planning.is_some() || self.standing().is_complete();
-        if !is_over || self.retrying {
+        if !is_over || self.retrying || self.record.job.compensation.is_some() {
             return;
         }
         if (self.failed_planning.is_none() && self.repairs_plan()) || !self.has_concluded() {
@@ -33,7 +35,11 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a job that is about to pause has nothing to resume.
     fn has_nothing_left(&self) -> bool {
-        self.standing().is_complete() && self.repair != Repair::UnderWay
+        let compensates = || {
+            let has_failed = self.standing().first_unsound().is_some();
+            self.record.job.compensation.is_some() || has_failed && self.compensates_on_failure()
+        };
+        self.standing().is_complete() && self.repair != Repair::UnderWay && !compensates()
     }
 
     fn finish(&mut self, cx: Cx) {
@@ -80,8 +86,9 @@ impl<B: Bugs> Lead<B> {
         if self.state != LeadState::Working || is_busy || !self.is_settled() {
             return;
         }
-        if let Some(detail) = questions::in_words(&self.record.job) {
-            self.pause(ReasonCode::Unanswered, detail);
+        let asks = || Some((ReasonCode::Unanswered, questions::in_words(&self.record.job)?));
+        if let Some((reason, detail)) = approvals::pause_for_calls(&self.record.job).or_else(asks) {
+            self.pause(reason, detail);
             self.finish_closing(cx);
         }
     }
@@ -115,6 +122,7 @@ impl<B: Bugs> Lead<B> {
     /// Pauses the job because an agent of its may not go on before this has changed.
     pub(super) fn on_held(&mut self, from: AgentKey, obstacle: Box<Obstacle>) {
         self.phases.let_go(from);
+        self.doubt_killed(from.task_id);
         self.record.release_all(from.task_id);
         self.close(Closing::Held(obstacle));
     }
@@ -184,6 +192,8 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         match closing.clone().pause() {
+            // Only the compensation is cancelled: the job had ended before.
+            None if self.record.job.compensation.is_some() => self.end_compensation(cx),
             None => {
                 self.cancel_open_tasks(ReasonCode::Cancelled);
                 self.record.emit(JobEvent::JobCancelled { wall_ms: cx.run_ms });
@@ -230,6 +240,15 @@ impl<B: Bugs> Lead<B> {
 
     fn fail_job(&mut self, cx: Cx, reason: ReasonCode, detail: String) {
         self.cancel_open_tasks(reason);
+        if self.compensates_on_failure() {
+            let then = Box::new(DeferredEnd {
+                status: JobStatus::Failed,
+                reason: Some(reason),
+                detail,
+                output: None,
+            });
+            return self.record.emit(JobEvent::CompensationStarted { by: None, then });
+        }
         self.record.emit(JobEvent::JobFailed {
             reason,
             detail,
@@ -238,13 +257,13 @@ impl<B: Bugs> Lead<B> {
         self.end();
     }
 
-    fn end(&mut self) {
+    pub(super) fn end(&mut self) {
         self.state = LeadState::Ended;
         self.record.hold(LeadStep::End);
     }
 
     /// Ends every task that has not ended, and gives its reservations back: the job is over.
-    fn cancel_open_tasks(&mut self, reason: ReasonCode) {
+    pub(super) fn cancel_open_tasks(&mut self, reason: ReasonCode) {
         for task_id in self.standing().unended_tasks() {
             self.record.release_all(task_id);
             self.record.emit(JobEvent::TaskCancelled { task_id, reason });

@@ -33,6 +33,7 @@ impl<B: Bugs> Lead<B> {
     fn finished(&mut self, held: Held) -> Option<LeadStep> {
         match held {
             Held::Step(step) => return Some(step),
+            Held::Send(from, order) => return self.release_send(from, order),
             Held::MakePlan => return Some(LeadStep::MakePlan(Box::new(self.material().plan_request()?))),
             Held::ValidatePlan(plan, author) => {
                 let proposal = self.material().plan_proposal(plan, author)?;

@@ -30,7 +30,7 @@ use super::ladder::refused_work;
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
 use super::planning::{PlanProposal, PlanRequest};
-use super::reading::{ListPlace, Output, Reading};
+use super::reading::{ListPlace, Output, QuestionDraft, Reading, Subject as QuestionSubject};
 use super::reopening::words_of;
 use super::stalls::reflections;
 use super::standing::Standing;
@@ -132,14 +132,14 @@ impl<'a> Material<'a> {
         key: AgentKey,
         task: &TaskState,
         spec: &Arc<JobSpec>,
-    ) -> Option<WorkerTask> {
-        let (_, node) = self.job.node_of(key.task_id)?;
+        node: &Arc<PlanNode>,
+    ) -> WorkerTask {
         let stalls = reflections(task, &spec.routing);
         let mut inputs = inputs(self.job, node);
         if self.planted.forgets_input {
             inputs.pop();
         }
-        Some(WorkerTask {
+        WorkerTask {
             spec: Arc::clone(spec),
             node: Arc::clone(node),
             task_id: key.task_id,
@@ -157,6 +157,7 @@ impl<'a> Material<'a> {
                 ..self.past(key, task, |step| step.phase == Phase::Work)
             },
             objections: task.objections().cloned().chain(stalls).collect(),
+            effects: Vec::new(),
             refused: refused_work(task).filter(|_| spec.routing.show_failed),
             receipt: self.receipt_of(key),
             change: self
@@ -164,7 +165,7 @@ impl<'a> Material<'a> {
                 .get(&key.task_id)
                 .and_then(|owner| changes::change(self.job, key.task_id, (*owner)?)),
             span: JobTrace::new(self.job.job_id, spec.trace.as_ref()).task(key.task_id, task.base().times),
-        })
+        }
     }
 
     /// What a node takes arguments from. One that was skipped has made nothing.
@@ -327,8 +328,45 @@ impl<'a> Material<'a> {
             node: index,
             condition: condition.transpose()?,
             list,
+            question: self.question_of(node),
         };
-        Ok(Some(reading).filter(|reading| reading.bodies().next().is_some()))
+        Ok(Some(reading).filter(|reading| reading.question.is_some() || reading.bodies().next().is_some()))
+    }
+
+    /// Returns the question of an `ask` node, unless it is plain text about nothing.
+    fn question_of(&self, node: &PlanNode) -> Option<QuestionDraft> {
+        const OUTPUTS_MAX: usize = 1000;
+        let template = node.instructions.clone().filter(|_| node.kind == NodeKind::Ask)?;
+        let subjects = self
+            .standing
+            .dep_indexes(self.job.node_index(&node.id)?)
+            .into_iter()
+            .filter_map(|index| {
+                let maker = self
+                    .standing
+                    .plan_node(index)
+                    .filter(|maker| node.is_given(maker))?;
+                let is_text = self.contract_of(maker) == Some(TEXT);
+                let bodies = outputs_for(self.job, node, [index]).into_iter().take(OUTPUTS_MAX);
+                let outputs = bodies.map(|body| Output { body, is_text }).collect();
+                // A subplan prefixes the names of its nodes.
+                let own = maker
+                    .within
+                    .as_ref()
+                    .and_then(|outer| maker.id.strip_prefix(&format!("{outer}-")));
+                let is_list = maker.kind == NodeKind::Map;
+                Some((
+                    own.unwrap_or(&maker.id).to_owned(),
+                    QuestionSubject { outputs, is_list },
+                ))
+            });
+        let subjects: BTreeMap<_, _> = subjects.collect();
+        let spec = self.job.spec.clone()?;
+        (!subjects.is_empty() || template.contains('{')).then_some(QuestionDraft {
+            template,
+            spec,
+            subjects,
+        })
     }
 
     /// The only thing that another node has made, as this one is handed it.

@@ -16,6 +16,9 @@ use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::Memo;
 
+use anthill_contracts::fault::UserError;
+
+use super::approvals::CallAnswer;
 use super::assignment::AgentPlan;
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
@@ -54,6 +57,13 @@ pub enum JobRequest {
     Answer(PersonAnswer),
     /// Raise limits; a dimension without one keeps its own.
     TopUp(Limits),
+    /// Answer a request for approval, or resolve an effect in doubt.
+    Call(CallAnswer),
+    /// Undo the writes of a job that has ended.
+    Compensate {
+        /// The caller.
+        by: String,
+    },
 }
 
 /// What happens to the lead.
@@ -73,8 +83,8 @@ pub enum LeadInput {
         topup: Option<Limits>,
         /// Work that a person calls wrong.
         invalid: Option<Invalidation>,
-        /// An answer to the question of a task.
-        answer: Option<PersonAnswer>,
+        /// The answer to a question, or the request for compensation, that this run starts with.
+        request: Option<JobRequest>,
     },
     /// The append with this frame number is durable.
     Appended {
@@ -156,6 +166,8 @@ pub enum LeadInput {
         /// The task.
         task_id: TaskId,
     },
+    /// The time of [`LeadStep::ArmExpiry`] is over.
+    ExpiryDue,
     /// The wall time that the budget allows is over.
     WallOver,
     /// Events that were waiting for the next frame have waited long enough.
@@ -239,8 +251,13 @@ pub enum LeadStep {
         /// How long.
         wait_ms: u64,
     },
+    /// Tell me when the next request for approval expires.
+    ArmExpiry {
+        /// How long that is from now.
+        wait_ms: u64,
+    },
     /// Answer the oldest request: what it asked for is durable, or this is why it cannot be done.
-    Reply(Result<(), String>),
+    Reply(Result<(), UserError>),
     /// Have an agent end that still waits for its turn. One that has begun goes on.
     StopWaiting(AgentKey),
     /// Stop every agent and report when they are gone.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentFailure, AgentKey};
-use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::event::{JobEvent, Wording};
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, PlanNode};
 use anthill_contracts::job::task::ReasonCode;
 
@@ -22,6 +22,8 @@ type FoundList = Option<Result<Vec<Arc<Item>>, String>>;
 enum Decided {
     /// It does, with this list.
     Begins(FoundList),
+    /// It asks a person this.
+    Asks(Box<Wording>),
     /// It does not, for this reason.
     Skipped(String),
     /// What it stands for must be worked on once more, for this reason.
@@ -33,7 +35,7 @@ enum Decided {
 impl<B: Bugs> Lead<B> {
     /// Begins every node whose dependencies have ended; repeats while that ends further nodes.
     pub(super) fn advance_nodes(&mut self) {
-        if self.state != LeadState::Working {
+        if self.state != LeadState::Working || self.record.job.compensation.is_some() {
             return;
         }
         loop {
@@ -84,13 +86,14 @@ impl<B: Bugs> Lead<B> {
             Decided::Skipped(detail) => return self.agentless().skip(index, &node, detail),
             Decided::Again(detail) => return self.repeat(index, &node, &detail),
             Decided::Later => return false,
+            Decided::Asks(wording) => return self.agentless().ask(index, &node, Some(&wording)),
             Decided::Begins(found) => found,
         };
         match node.kind {
             NodeKind::List if node.lists_inputs() => self.launch_documents(index),
             NodeKind::Map => self.launch_map(index, &node, found),
             NodeKind::List | NodeKind::Join | NodeKind::Subplan => self.agentless().launch_join(index, &node),
-            NodeKind::Ask => self.agentless().ask(index, &node),
+            NodeKind::Ask => self.agentless().ask(index, &node, None),
             NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool | NodeKind::Check => {
                 self.nodes.insert(index, NodePhase::Launched);
                 self.queue_tasks(index);
@@ -104,7 +107,12 @@ impl<B: Bugs> Lead<B> {
         let deps = self.standing().dep_indexes(index);
         // A subplan is skipped with its result, whatever it was given.
         let first = deps.len().saturating_sub(1) * usize::from(node.kind == NodeKind::Subplan);
-        let deps = deps.into_iter().skip(first);
+        let is_order = |dep: &usize| {
+            self.standing()
+                .plan_node(*dep)
+                .is_some_and(|dep| node.after.contains(&dep.id))
+        };
+        let deps = deps.into_iter().skip(first).filter(|dep| !is_order(dep));
         let is_list = |dep: usize| {
             self.standing()
                 .plan_node(dep)
@@ -130,6 +138,7 @@ impl<B: Bugs> Lead<B> {
             Some(Found::Unmet(detail)) if node.kind == NodeKind::Subplan => Decided::Again(detail),
             Some(Found::Unmet(detail)) => Decided::Skipped(detail),
             Some(Found::Items(items)) => Decided::Begins(has_list.then_some(Ok(items))),
+            Some(Found::Question(wording)) => Decided::Asks(wording),
             Some(Found::NoList(detail)) => Decided::Begins(Some(Err(detail))),
         }
     }

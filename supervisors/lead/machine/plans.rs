@@ -8,6 +8,7 @@ use anthill_contracts::id::TaskId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::Shape;
+use anthill_contracts::job::state::LedgerEntry;
 
 use super::ending::LeadState;
 use super::record::Held;
@@ -108,6 +109,8 @@ impl<B: Bugs> Lead<B> {
         let is_possible = self.state == LeadState::Working && by_model && self.repair == Repair::None;
         if !is_possible
             || self.standing().first_unsound().is_none()
+            || self.record.job.calls.in_effect().any(LedgerEntry::forbids_retry)
+            || self.record.job.calls.counts().in_doubt > 0
             || self.proposals >= self.standing().proposals_max()
         {
             return false;

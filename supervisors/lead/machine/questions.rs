@@ -6,18 +6,19 @@
 //! the clock moves it; the way rejected was to count the time of runs alone, and then a job that waits without a lead
 //! would wait for ever.
 
+use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TaskId;
-use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::event::{JobEvent, Wording};
 use anthill_contracts::job::plan::{PlanNode, REPLY_BYTES_MAX};
 use anthill_contracts::job::state::{JobState, Question};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
 use serde_json::Value;
 
-use super::bugs::LeadBugs;
+use super::LeadStep;
 use super::record::Record;
-use super::{Cx, JobRequest, LeadStep};
 
 /// What a person answers the question of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,12 @@ pub struct PersonAnswer {
 
 impl PersonAnswer {
     /// Whether it is news to a job; else it was given before. Fails where the task waits for no such answer, and says why.
-    pub fn is_new_to(&self, job: &JobState) -> Result<bool, String> {
+    pub fn is_new_to(&self, job: &JobState) -> Result<bool, UserError> {
+        self.check(job)
+            .map_err(|why| UserError::new(&codes::QUESTION_CLOSED, why))
+    }
+
+    fn check(&self, job: &JobState) -> Result<bool, String> {
         let task_id = self.task_id;
         let known = job.questions.get(task_id).zip(job.tasks.get(&task_id));
         if known.is_some_and(|(_, task)| task.attempt != self.asked_by) {
@@ -71,14 +77,18 @@ impl PersonAnswer {
 }
 
 /// Begins a task that asks a person. What an earlier lead has asked is not asked again.
-pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode) {
+pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording: Option<Box<Wording>>) {
     let task = record.job.tasks.get(&task_id);
     if task.is_some_and(|task| !task.has_begun()) {
         let attempt = task.map_or(0, |task| task.attempt) + 1;
         let now = record.now.0;
         let until = node.wait.map(|wait| Timestamp(now.saturating_add(wait.0)));
         record.emit(JobEvent::TaskStarted { task_id, attempt });
-        record.emit(JobEvent::QuestionAsked { task_id, until });
+        record.emit(JobEvent::QuestionAsked {
+            task_id,
+            until,
+            wording,
+        });
     }
     wait(record, task_id);
 }
@@ -92,27 +102,8 @@ pub(super) fn wait(record: &mut Record, task_id: TaskId) {
     }
 }
 
-/// Does what a person asks, and says so once that is durable. True where a task has ended with it.
-pub(super) fn on_request(record: &mut Record, cx: Cx, request: JobRequest, planted: LeadBugs) -> bool {
-    let outcome = match request {
-        JobRequest::Answer(answer) => on_answer(record, answer),
-        JobRequest::TopUp(limits) => {
-            record.raise_limits(cx, limits);
-            Ok(false)
-        }
-    };
-    let has_ended_task = outcome == Ok(true);
-    let reply = LeadStep::Reply(outcome.map(|_| ()));
-    if planted.replies_at_once {
-        record.at_once(reply);
-    } else {
-        record.hold(reply);
-    }
-    has_ended_task
-}
-
 /// Takes an answer in. True where its task has ended with it: the same answer once more changes nothing.
-pub(super) fn on_answer(record: &mut Record, answer: PersonAnswer) -> Result<bool, String> {
+pub(super) fn on_answer(record: &mut Record, answer: PersonAnswer) -> Result<bool, UserError> {
     let is_new = answer.is_new_to(&record.job)?;
     if is_new {
         close(record, answer.task_id, (answer.text, Some(answer.by)));
@@ -168,14 +159,21 @@ pub(super) fn close_overdue(record: &mut Record) -> bool {
 pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp> {
     let open = job.questions.open(&job.tasks);
     let times = open.filter_map(|(_, question)| question.until);
-    times.min().filter(|_| reason == ReasonCode::Unanswered)
+    let expiry = job.calls.waiting().next().map(|(at, _)| at);
+    let waits = matches!(
+        reason,
+        ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt
+    );
+    times.chain(expiry).min().filter(|_| waits)
 }
 
 /// What a job asks people, in words; nothing where no question is open.
 pub(super) fn in_words(job: &JobState) -> Option<String> {
     let mut open = job.questions.open(&job.tasks);
-    let (_, node) = job.node_of(open.next()?.0)?;
-    let question = node.instructions.as_deref().unwrap_or_default();
+    let (task_id, asked) = open.next()?;
+    let (_, node) = job.node_of(task_id)?;
+    let rendered = asked.wording.as_ref().map(|wording| wording.text.as_str());
+    let question = rendered.or(node.instructions.as_deref()).unwrap_or_default();
     let choices = match node.choices.as_slice() {
         [] => String::new(),
         choices => format!(" ({})", choices.join(", ")),

@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::job::event::Wording;
 use anthill_contracts::job::plan::{Condition, ITEMS_MAX, Item};
 use serde_json::Value;
+
+pub use question::{QuestionDraft, Subject};
+
+mod question;
 
 /// Most bytes of all elements of a list: they are written down once more, one for each task.
 const LIST_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -22,6 +27,8 @@ pub struct Reading {
     pub condition: Option<(Output, Condition)>,
     /// Where the list stands that the node maps over.
     pub list: Option<(Output, ListPlace)>,
+    /// The question that the node asks.
+    pub question: Option<QuestionDraft>,
 }
 
 /// What a node has made.
@@ -49,6 +56,8 @@ pub enum Found {
     Unmet(String),
     /// Nothing hinders the node; a map has these items.
     Items(Vec<Arc<Item>>),
+    /// The node asks this.
+    Question(Box<Wording>),
     /// There is no list where there should be one.
     NoList(String),
 }
@@ -76,7 +85,8 @@ impl Reading {
     pub fn bodies(&self) -> impl Iterator<Item = Digest> {
         let condition = self.condition.as_ref().map(|(output, _)| output.body);
         let list = self.list.as_ref().map(|(output, _)| output.body);
-        condition.into_iter().chain(list)
+        let subjects = self.question.iter().flat_map(QuestionDraft::bodies);
+        condition.into_iter().chain(list).chain(subjects)
     }
 
     /// What these bodies say.
@@ -87,6 +97,9 @@ impl Reading {
                 let found = value.pointer(condition.at.as_deref().unwrap_or_default());
                 return Found::Unmet(format!("{UNMET}{condition}, {}", in_words(found)));
             }
+        }
+        if let Some(question) = &self.question {
+            return Found::Question(Box::new(question.wording(bodies)));
         }
         let Some((output, place)) = &self.list else {
             return Found::Items(Vec::new());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind, Merged};
+use anthill_actors::dispatch::CallOrder;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{ReceiptId, StepId, TaskId};
 use anthill_contracts::job::artifact::{Review, Violation};
@@ -111,6 +112,12 @@ impl Record {
             self.conclude_task(task_id);
             self.conclude_round(task_id);
         }
+    }
+
+    /// Records an event that needs no frame of its own: nothing depends on it before the job's next frame is durable.
+    pub(super) fn emit_buffered(&mut self, event: JobEvent) {
+        self.emit(event);
+        self.outbox.buffered += 1;
     }
 
     /// Most agents of the job at work at once.
@@ -308,6 +315,8 @@ pub(super) enum Held {
     Recall(AgentKey, Cut),
     /// Start an agent.
     Start(AgentKey),
+    /// Order an agent to send its write.
+    Send(AgentKey, CallOrder),
 }
 
 impl From<LeadStep> for Held {

@@ -12,14 +12,15 @@ use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::ReasonCode;
 
 use super::ending::{Closing, LeadState};
-use super::messages::LeadStep;
+use super::history::forbids_retry;
+use super::messages::{Cx, LeadStep};
 use super::phases::TaskPhase;
 use super::record::Held;
 use super::stalls::{Stalls, cause};
 use super::{Bugs, Lead, changes};
 
 impl<B: Bugs> Lead<B> {
-    pub(super) fn on_report(&mut self, report: AgentReport) {
+    pub(super) fn on_report(&mut self, cx: Cx, report: AgentReport) {
         let from = report.from;
         if !self.phases.works(from) {
             return;
@@ -31,6 +32,9 @@ impl<B: Bugs> Lead<B> {
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
             AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
+            AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
+            AgentEvent::Called(outcome) => self.on_called(cx, from, outcome),
+            AgentEvent::Stopped => self.on_stopped(from),
             AgentEvent::StepTaken { step, bodies, next } => {
                 if self.on_step_taken(from, *step, bodies)
                     && let Some(wanted) = next
@@ -142,11 +146,16 @@ impl<B: Bugs> Lead<B> {
             .job
             .node_of(task_id)
             .filter(|(_, node)| node.kind == NodeKind::Check);
-        if let Some((index, _)) = verified {
+        if let Some((index, node)) = verified {
             let output = self
                 .standing()
                 .dep_indexes(index)
                 .into_iter()
+                .filter(|dep| {
+                    self.standing()
+                        .plan_node(*dep)
+                        .is_some_and(|dep| !node.after.contains(&dep.id))
+                })
                 .find_map(|dep| self.record.job.outputs_of(dep).pop());
             if accepted {
                 self.succeed(task_id, output);
@@ -156,9 +165,11 @@ impl<B: Bugs> Lead<B> {
             return;
         }
         let rounds_max = self.material().rounds_max(task_id);
+        // A model continues its conversation to fix its work; a program runs again.
+        let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
         if accepted {
             self.succeed(task_id, changes::accepted(&self.record.job, task_id));
-        } else if round >= rounds_max {
+        } else if round >= rounds_max || starts_over && forbids_retry(&self.record.job, task_id) {
             if !self.hand_on(task_id, ReasonCode::CriticRejected, &summary) {
                 self.fail(task_id, ReasonCode::CriticRejected, summary);
             }
@@ -170,7 +181,7 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    fn on_failed(&mut self, from: AgentKey, failure: AgentFailure) {
+    pub(super) fn on_failed(&mut self, from: AgentKey, failure: AgentFailure) {
         self.phases.let_go(from);
         let exhausted = matches!(failure.reason, ReasonCode::BudgetExhausted(_));
         if exhausted && self.state != LeadState::Working {

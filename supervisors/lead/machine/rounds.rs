@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anthill_actors::planner;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode, PlanPatch, ROUNDS_USUAL};
 
@@ -53,7 +54,19 @@ impl Rounds<'_> {
                 .node_index(dep)
                 .is_some_and(|dep| self.standing().node_is_sound(dep))
         };
-        if self.record.job.has_node_begun(index) || !outside.iter().all(stands) {
+        let job = &self.record.job;
+        let is_inside = |task_id| {
+            job.plan
+                .as_ref()
+                .zip(job.node_of(task_id))
+                .is_some_and(|(plan, (_, inner))| is_within(plan, inner, &node.id))
+        };
+        let mut entries = job.calls.entries().iter();
+        // A new round has new tasks, which an effect in doubt would not stop.
+        let is_final = entries.any(|entry| {
+            (entry.forbids_retry() || entry.state == CallState::InDoubt) && is_inside(entry.task_id)
+        });
+        if is_final || job.has_node_begun(index) || !outside.iter().all(stands) {
             return false;
         }
         let reason = reason.map_or_else(

@@ -254,6 +254,7 @@ impl<'a> Standing<'a> {
         let needed = nodes.filter(|(_, state)| !state.is_dropped());
         let needed = Plan {
             nodes: needed.map(|(node, _)| Arc::clone(node)).collect(),
+            on_failure: None,
         };
         Some(planner::collapse(&needed))
     }

@@ -19,6 +19,9 @@ use super::{Bugs, Lead};
 impl<B: Bugs> Lead<B> {
     /// Begins with what the journal leaves to do.
     pub(super) fn take_up(&mut self) {
+        if self.record.job.compensation.is_some() {
+            return;
+        }
         let failure = self.standing().planning_failure(self.proposals);
         match (&self.record.job.plan, failure) {
             (Some(_), _) if self.record.job.retry_due => {
@@ -50,6 +53,10 @@ impl<B: Bugs> Lead<B> {
             let Some(task_id) = self.phases.next_queued() else {
                 return;
             };
+            if self.record.job.calls.blocks(task_id) {
+                self.park(task_id);
+                continue;
+            }
             // Earlier work of the same kind has changed another artifact.
             let wants_memo = self.standing().wants_memo(task_id) && !self.owners.contains_key(&task_id);
             if wants_memo && !self.looked_up.contains_key(&task_id) {
@@ -110,11 +117,16 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn succeed(&mut self, task_id: TaskId, output: Option<Digest>) {
+        self.doubt_unsettled(task_id, None);
+        if self.record.job.calls.blocks(task_id) {
+            return self.park(task_id);
+        }
         // A critic that died while it asked may have left a reservation that its successor had no use for.
         self.record.release_all(task_id);
         let memo = self.looked_up.get_mut(&task_id).and_then(Option::take);
         // Other jobs would take it for work that had all that it needs.
-        let memo = memo.filter(|_| !self.record.had_less(task_id));
+        let is_draft = self.record.job.spec.as_ref().is_some_and(|spec| spec.draft);
+        let memo = memo.filter(|_| !self.record.had_less(task_id) && !is_draft);
         self.record.propose(task_id, None);
         self.record.emit(JobEvent::TaskSucceeded {
             task_id,
@@ -126,6 +138,31 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn start_attempt(&mut self, task_id: TaskId) {
+        let job = &self.record.job;
+        let spent = job
+            .calls
+            .of_task(task_id)
+            .find(|entry| entry.is_earlier && entry.forbids_retry());
+        if let Some(tool) = spent.map(|entry| &entry.tool) {
+            let detail = format!(
+                "it has called `{tool}`, which is irreversible, so only `anthill job invalidate` can redo it"
+            );
+            return self.fail(task_id, ReasonCode::IrreversibleEffect, detail);
+        }
+        if let Some(attempt) = job
+            .tasks
+            .get(&task_id)
+            .filter(|task| task.is_parked)
+            .map(|task| task.attempt)
+        {
+            let kind = self.standing().kind_of_first(task_id);
+            self.record.emit(JobEvent::TaskResumed { task_id });
+            return self.start_agent(AgentKey {
+                task_id,
+                attempt,
+                kind,
+            });
+        }
         let counts_as_agent = self.record.job.has_agent(task_id);
         if counts_as_agent && self.record.job.ledger.left(Dimension::Agents) == Some(0) {
             self.exhaust(Some((task_id, Amount::ZERO)), Dimension::Agents);

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use anthill_contracts::fault::UserError;
 use anthill_otp::mailbox::{MailError, Mailbox, RestartableMailbox};
 use tokio::sync::oneshot;
 
@@ -38,7 +39,7 @@ impl ControlRequest {
 }
 
 /// What has become of a request, or why it cannot be done.
-type Outcome = Result<(), String>;
+type Outcome = Result<(), UserError>;
 
 /// Shared by a node and the leads of one run of a job.
 #[derive(Default)]

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 
+use anthill_contracts::codes;
 use anthill_otp::mailbox::MailError;
 
 use super::*;
@@ -45,7 +46,7 @@ async fn people_are_answered_in_the_order_in_which_they_have_asked() {
     let (lead, _) = Actor::spawn(None, Silent, ()).await.expect("it starts");
     slot.attach(reports_to(lead.clone()));
     let second = slot.tell(request());
-    let refusal = Err("it has ended".to_owned());
+    let refusal = Err(UserError::new(&codes::REQUEST_INVALID, "it has ended"));
     slot.reply(Ok(()));
     slot.reply(refusal.clone());
     assert_eq!((first.await, second.await), (Ok(Ok(())), Ok(refusal)));

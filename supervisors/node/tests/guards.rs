@@ -74,6 +74,7 @@ impl Toolbox for Tools {
                 passages: Vec::new(),
                 is_unknown,
                 hindrance: None,
+                note: None,
             }
         })
     }
@@ -217,6 +218,9 @@ impl Rig {
             effect: EffectClass::Read,
             arguments: Arc::new(json!({ "type": "object" })),
             result: None,
+            key: None,
+            probe: None,
+            undo: None,
             run: ToolRun::Program(Program::new(vec!["true".to_owned()])),
         };
         let own = OwnTools {

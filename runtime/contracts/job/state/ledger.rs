@@ -62,6 +62,8 @@ pub struct LedgerEntry {
     pub replays: Option<ToolCallId>,
     /// The call that it compensates.
     pub undoes: Option<ToolCallId>,
+    /// Whether its task has ended or started over since.
+    pub is_earlier: bool,
     /// Whether a person has asked to redo work of the job since it took effect.
     pub is_acknowledged: bool,
 }
@@ -96,7 +98,7 @@ impl LedgerEntry {
     }
 
     fn decide(&mut self, decided: &CallDecision) {
-        (self.decision, self.arguments) = (decided.decision, decided.arguments);
+        (self.decision, self.arguments, self.is_earlier) = (decided.decision, decided.arguments, false);
         self.rule.clone_from(&decided.rule);
         self.detail.clone_from(&decided.message);
         self.state = match (decided.decision, &decided.approval) {
@@ -174,6 +176,8 @@ pub struct EffectLedger {
     /// Writes in the order in which they took effect.
     done: Vec<usize>,
     counts: CallCounts,
+    /// Number of writes that are prepared.
+    prepared: u64,
     /// Entries that the last event changed.
     #[serde(skip)]
     changed: Vec<usize>,
@@ -216,6 +220,12 @@ impl EffectLedger {
     /// Returns the numbers of entries by state.
     pub const fn counts(&self) -> CallCounts {
         self.counts
+    }
+
+    /// Returns the number of writes that took effect, may have, or were drafted.
+    pub const fn writes(&self) -> u64 {
+        let counts = &self.counts;
+        counts.done + counts.compensated + counts.in_doubt + counts.drafted + self.prepared
     }
 
     /// Returns the positions of the entries that the last event changed.
@@ -276,15 +286,17 @@ impl EffectLedger {
 
     /// Closes the open calls of a task that ends or restarts.
     pub(super) fn close_task(&mut self, task_id: TaskId) {
-        let open = self.of_task(task_id).filter_map(|entry| match entry.state {
-            CallState::Waiting | CallState::Allowed => Some((entry.call_id, CallState::Withdrawn)),
-            CallState::Prepared => Some((entry.call_id, CallState::InDoubt)),
-            _ => None,
-        });
-        for (call_id, state) in open.collect::<Vec<_>>() {
+        for position in self.positions_of(task_id).collect::<Vec<_>>() {
+            let entry = &mut self.entries[position];
+            entry.is_earlier = true;
+            let (state, detail) = match entry.state {
+                CallState::Waiting | CallState::Allowed => (CallState::Withdrawn, "before it was sent"),
+                CallState::Prepared => (CallState::InDoubt, "before its outcome was known"),
+                _ => continue,
+            };
+            let call_id = entry.call_id;
             self.change(call_id, |entry| {
-                entry.state = state;
-                "its task ended or restarted before the call was settled".clone_into(&mut entry.detail);
+                (entry.state, entry.detail) = (state, format!("its task ended or restarted {detail}"));
             });
         }
     }
@@ -324,6 +336,7 @@ impl EffectLedger {
             sends: 0,
             sent_at: None,
             replays: Some(of),
+            is_earlier: false,
             ..original.clone()
         };
         if !self.positions.contains_key(&call_id) {
@@ -357,7 +370,9 @@ impl EffectLedger {
         if let Some(count) = entry.count(&mut self.counts) {
             *count -= 1;
         }
+        self.prepared -= u64::from(entry.state == CallState::Prepared);
         change(entry);
+        self.prepared += u64::from(entry.state == CallState::Prepared);
         self.expiries.extend(entry.expiry().map(|at| (at, position)));
         if let Some(count) = entry.count(&mut self.counts) {
             *count += 1;
@@ -388,6 +403,7 @@ fn new_entry(task_id: TaskId, call: &CallDecision) -> LedgerEntry {
         result: None,
         replays: None,
         undoes: call.undoes,
+        is_earlier: false,
         is_acknowledged: false,
     }
 }

@@ -22,6 +22,7 @@ fn listed(value: &Value, at: &str) -> Found {
     };
     let reading = Reading {
         node: 1,
+        question: None,
         condition: None,
         list: Some((output, place)),
     };
@@ -76,6 +77,7 @@ fn a_condition_on_text_reads_all_of_it() {
         let condition = serde_json::from_value(condition).expect("a condition");
         let reading = Reading {
             node: 1,
+            question: None,
             condition: Some((output, condition)),
             list: None,
         };

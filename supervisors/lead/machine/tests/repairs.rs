@@ -50,7 +50,7 @@ impl Planned {
             bundle: Vec::new(),
             topup: None,
             invalid,
-            answer: None,
+            request: None,
         });
         planned
     }

@@ -48,7 +48,7 @@ impl Told {
             bundle: Vec::new(),
             topup,
             invalid: None,
-            answer: None,
+            request: None,
         });
         let (items, body) = (Vec::new(), Blob::new(b"listing".to_vec()));
         let listed = Ok(Listed {
@@ -201,7 +201,7 @@ fn the_record_of_a_step_and_the_reservation_of_the_next_share_a_frame() {
     );
     assert_eq!(told.lead.seq(), frames + 1);
     let orders = told.steps[orders..].iter().map(|step| match step {
-        LeadStep::Tell(_, order) => *order,
+        LeadStep::Tell(_, order) => order.clone(),
         other => panic!("an order is expected, not {other:?}"),
     });
     let expected = [AgentCommand::Durable(step_id), AgentCommand::Granted(next_id)];
@@ -596,7 +596,7 @@ fn a_job_that_stops_begins_no_planner() {
         bundle: Vec::new(),
         topup: None,
         invalid: None,
-        answer: None,
+        request: None,
     };
     told.hear(begin);
     told.lead
@@ -711,7 +711,7 @@ fn as_many_frames_are_under_way_as_the_bound_allows() {
         bundle: Vec::new(),
         topup: None,
         invalid: None,
-        answer: None,
+        request: None,
     };
     // Each of them is something to record, and no frame is durable yet.
     let inputs = [

@@ -234,7 +234,7 @@ impl World {
             bundle: Vec::new(),
             topup,
             invalid: self.invalid.take(),
-            answer: None,
+            request: None,
         });
         let mut inputs = 0;
         while let Some(input) = self.inbox.pop_front() {
@@ -320,7 +320,7 @@ impl World {
                 });
             }
             LeadStep::StartAgent(plan) => self.start(lead, &plan),
-            LeadStep::Tell(key, order) => self.tell(lead, key, order),
+            LeadStep::Tell(key, order) => self.tell(lead, key, &order),
             LeadStep::ArmBackoff { task_id, .. } => self.inbox.push_back(LeadInput::BackoffOver { task_id }),
             LeadStep::StopAgents => self.inbox.push_back(LeadInput::AgentsStopped),
             LeadStep::Compose(_) => {
@@ -328,6 +328,7 @@ impl World {
                 self.inbox.push_back(LeadInput::PartialReady { body });
             }
             LeadStep::ArmWall { .. }
+            | LeadStep::ArmExpiry { .. }
             | LeadStep::ValidatePlan(_)
             | LeadStep::OpenBlackboard { .. }
             | LeadStep::ShowVersion(_)
@@ -484,8 +485,8 @@ impl World {
         }
     }
 
-    fn tell(&mut self, lead: &Lead, key: AgentKey, order: AgentCommand) {
-        match order {
+    fn tell(&mut self, lead: &Lead, key: AgentKey, order: &AgentCommand) {
+        match *order {
             AgentCommand::Granted(step_id) if self.behaviour.asks => {
                 self.report(key, AgentEvent::Asks(step_id));
             }
@@ -532,7 +533,9 @@ impl World {
                 };
                 self.report(key, AgentEvent::Failed { failure });
             }
-            AgentCommand::Claimed(..) => unreachable!("no agent of this world claims work"),
+            AgentCommand::Claimed(..) | AgentCommand::Call(_) => {
+                unreachable!("no agent of this world claims work or calls a tool")
+            }
             AgentCommand::Durable(step_id) => {
                 if !self.durable_steps.contains(&step_id) {
                     self.told_early.push(format!("{step_id} was called durable"));

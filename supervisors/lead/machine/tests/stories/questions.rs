@@ -45,7 +45,7 @@ fn begin(epoch: u64, answer: Option<PersonAnswer>) -> LeadInput {
         bundle: Vec::new(),
         topup: None,
         invalid: None,
-        answer,
+        request: answer.map(JobRequest::Answer),
     }
 }
 
@@ -70,7 +70,7 @@ fn answer(text: &str) -> PersonAnswer {
 fn reply(told: &mut Told, text: &str) -> Result<(), String> {
     told.hear(LeadInput::Request(JobRequest::Answer(answer(text))));
     match told.steps.last() {
-        Some(LeadStep::Reply(outcome)) => outcome.clone(),
+        Some(LeadStep::Reply(outcome)) => outcome.clone().map_err(|error| error.message),
         other => panic!("a reply is expected, not {other:?}"),
     }
 }
@@ -124,7 +124,7 @@ fn an_answer_counts_for_the_question_that_was_asked() {
         ..answer("no")
     };
     let refused = answered.is_new_to(parked(question()).lead.job());
-    assert!(refused.is_err_and(|why| why.ends_with("has since asked a new question")));
+    assert!(refused.is_err_and(|why| why.message.ends_with("has since asked a new question")));
 }
 
 /// What the question is about was due to be done anew when the job was resumed with the answer. That was let go of, though its

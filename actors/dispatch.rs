@@ -1,0 +1,62 @@
+//! The protocol by which an agent has its lead decide, record and settle a tool call.
+//!
+//! The agent decides nothing. It states its intent, does what it is ordered to, and reports the outcome, until an order ends the
+//! exchange. Every write goes this way, and so does every other call that a rule may apply to.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::ToolCallId;
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput, WriteStep};
+use serde_json::Value;
+
+/// The result of every write in draft mode.
+pub const DRAFT_RESULT: &str = r#"{"draft":true}"#;
+
+/// A call that an agent wants to make in its current step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CallIntent {
+    /// The call's id.
+    pub call_id: ToolCallId,
+    /// The tool and the arguments.
+    pub call: Arc<ToolCall>,
+    /// The agent's reason, for an approver; may be empty.
+    pub reason: String,
+    /// Why the agent's role may not make the call, if that is so.
+    pub refusal: Option<String>,
+}
+
+/// The lead's order on a call.
+#[derive(Debug, Clone, PartialEq)]
+pub enum CallOrder {
+    /// Run the call, which only reads. The exchange ends.
+    Read {
+        /// Arguments that replace the agent's.
+        edit: Option<Arc<Value>>,
+    },
+    /// Send or probe the write once, and report the outcome.
+    Write {
+        /// The operation.
+        step: WriteStep,
+        /// The idempotency key.
+        key: ToolCallId,
+        /// Arguments that replace the agent's.
+        edit: Option<Arc<Value>>,
+    },
+    /// State the intent again after this many milliseconds.
+    Wait(u64),
+    /// Record this as the step's outcome. The exchange ends.
+    Return {
+        /// The outcome.
+        output: Box<ToolOutput>,
+        /// The blob that holds its text, if the outcome comes from the ledger.
+        stored: Option<Digest>,
+    },
+    /// Stop; the lead has already decided what becomes of the task.
+    Stop,
+}
+
+/// Returns the note that informs an agent of an approver's edit.
+pub fn edit_note(arguments: &Value) -> String {
+    format!("An approver changed the arguments. The call ran with: {arguments}")
+}

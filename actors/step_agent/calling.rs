@@ -1,0 +1,250 @@
+//! Tool calls of a step agent. A plain read goes straight to the executor; all else follows the lead's [orders](crate::dispatch).
+//!
+//! A write runs in a task of the agent itself, so it ends when the agent is killed: no queue can send it afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{StepId, ToolCallId};
+use anthill_contracts::job::bundle::CLAIM_TOOL;
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput};
+use ractor::ActorProcessingErr;
+use serde_json::Value;
+use tokio::sync::mpsc;
+use tracing::debug_span;
+
+use super::state::{AgentMessage, AgentState, Stage};
+use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, transcript};
+use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
+use crate::dispatch::{CallIntent, CallOrder, edit_note};
+use crate::gate::Origin;
+use crate::{claims, metrics};
+
+/// Maximum bytes of a write's result that a model is shown.
+const SHOWN_BYTES_MAX: usize = 16 * 1024;
+
+impl AgentState {
+    pub(super) fn take_tool(
+        &mut self,
+        step_id: StepId,
+        (call, call_id): (Arc<ToolCall>, ToolCallId),
+    ) -> Result<(), ActorProcessingErr> {
+        let ports = self.arguments.ports.clone();
+        let refusal = self.refusal(&call.tool);
+        // A job that began with a tool of its own by this name goes on with it.
+        let own = ports.roles.own_tools().tools.get(&call.tool);
+        let task_id = self.arguments.key.task_id;
+        let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
+        if refusal.is_none() && call.tool == CLAIM_TOOL && own.is_none() {
+            match claims::name_of(&call) {
+                Ok(name) => return self.say(AgentEvent::Claims(step_id, name)),
+                Err(invalid) => self.spawn(span, async move { ended(step_id, invalid) }),
+            }
+            return Ok(());
+        }
+        if refusal.is_none() && call.tool == POST_ARTIFACT {
+            let (craft, answer) = (Arc::clone(&self.arguments.craft), Answer::posted(step_id, &call));
+            self.spawn(span, async move {
+                ended(step_id, transcript::try_answer(&*craft, &ports, &answer).await)
+            });
+            return Ok(());
+        }
+        let writes = own.is_some_and(|tool| tool.effect.writes());
+        let caller = Caller {
+            context: self.context(step_id, call_id),
+            origin: Arc::clone(&self.arguments.origin),
+            // A draft sends nothing, so a hold on effects does not concern it.
+            sends: writes && refusal.is_none() && !self.arguments.spec.draft,
+            step_id,
+            ports,
+        };
+        if !writes && refusal.is_none() && !caller.ports.rules.may_apply(&call.tool) {
+            let reading = async move { caller.read(&call, None).await.unwrap_or_else(AgentMessage::held) };
+            self.spawn(span, reading);
+            return Ok(());
+        }
+        let intent = Arc::new(CallIntent {
+            call_id,
+            call,
+            reason: self.reason().to_owned(),
+            refusal: refusal.map(|refusal| refusal.text),
+        });
+        let (sender, orders) = mpsc::channel(1);
+        self.call_orders = Some(sender);
+        let lead = LeadLine {
+            from: self.arguments.key,
+            report: Arc::clone(&self.arguments.report),
+            orders,
+        };
+        self.spawn(span, async move {
+            caller
+                .follow(lead, intent)
+                .await
+                .unwrap_or_else(AgentMessage::held)
+        });
+        Ok(())
+    }
+
+    fn context(&self, step_id: StepId, call_id: ToolCallId) -> ToolContext {
+        let arguments = &self.arguments;
+        ToolContext {
+            job_id: arguments.job_id,
+            task_id: arguments.key.task_id,
+            call_id,
+            sources: Arc::clone(&arguments.ports.sources),
+            setting: Arc::clone(&arguments.setting),
+            own: Arc::clone(arguments.ports.roles.own_tools()),
+            needs_whole: matches!(self.stage, Stage::Running(_)),
+            span: Some(self.trace().step(step_id)),
+        }
+    }
+
+    /// Returns the agent's reason for its current call.
+    fn reason(&self) -> &str {
+        match &self.stage {
+            Stage::Preparing => "",
+            Stage::Working(machine) => machine.last_words(),
+            Stage::Running(running) => &running.reason,
+        }
+    }
+
+    /// Refuses a call of a tool that this agent was not offered: its role does not list it, or it is held back while work is
+    /// degraded.
+    pub(super) fn refusal(&self, tool: &str) -> Option<ToolOutput> {
+        let offered: Vec<&str> = match &self.stage {
+            Stage::Preparing => Vec::new(),
+            Stage::Working(machine) => {
+                let tools = machine.prompts().tools().iter();
+                tools.map(|tool| tool.name.as_str()).collect()
+            }
+            Stage::Running(running) => running.tools.iter().map(String::as_str).collect(),
+        };
+        if offered.contains(&tool) {
+            return None;
+        }
+        metrics::refused_action(&self.arguments.origin.tenant, "allow_list");
+        let name: String = tool.chars().take(64).collect();
+        let text = match offered.as_slice() {
+            [] => format!("the role may not call a tool `{name}`, nor any other"),
+            offered => format!(
+                "the role may not call a tool `{name}`; it may call: {}",
+                offered.join(", ")
+            ),
+        };
+        Some(ToolOutput::failure(text))
+    }
+}
+
+/// The agent's side of an exchange with its lead.
+struct LeadLine {
+    from: AgentKey,
+    report: ReportSink,
+    orders: mpsc::Receiver<CallOrder>,
+}
+
+impl LeadLine {
+    /// Reports, and waits for the order. Without a lead, the agent stops.
+    async fn ask(&mut self, news: AgentEvent) -> CallOrder {
+        let from = self.from;
+        match (self.report)(AgentReport { from, news }) {
+            Ok(()) => self.orders.recv().await.unwrap_or(CallOrder::Stop),
+            Err(_) => CallOrder::Stop,
+        }
+    }
+}
+
+/// One call of an agent, outside its handler.
+struct Caller {
+    step_id: StepId,
+    context: ToolContext,
+    origin: Arc<Origin>,
+    ports: AgentPorts,
+    /// Whether the call may change anything.
+    sends: bool,
+}
+
+impl Caller {
+    /// Follows the lead's orders until one ends the exchange.
+    async fn follow(
+        self,
+        mut lead: LeadLine,
+        intent: Arc<CallIntent>,
+    ) -> Result<AgentMessage, Box<Obstacle>> {
+        loop {
+            let turn = self.attempt(&mut lead, &intent);
+            // The lead decides only once the call has its turn, so the decision and the record are as fresh as can be.
+            let order = if self.sends {
+                let place = self.ports.executor.write_turn(&self.context);
+                let (gate, tool) = (&self.ports.gate, &intent.call.tool);
+                gate.write(&self.origin, tool, place, turn).await?
+            } else {
+                turn.await
+            };
+            match order {
+                CallOrder::Wait(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
+                CallOrder::Read { edit } => return self.read(&intent.call, edit).await,
+                CallOrder::Return { output, stored } => return Ok(self.returned(*output, stored).await),
+                CallOrder::Stop | CallOrder::Write { .. } => return Ok(AgentMessage::Stop),
+            }
+        }
+    }
+
+    /// States the intent, sends or probes at most once, and returns the order that follows.
+    async fn attempt(&self, lead: &mut LeadLine, intent: &Arc<CallIntent>) -> CallOrder {
+        match lead.ask(AgentEvent::Calls(Arc::clone(intent))).await {
+            CallOrder::Write { step, key, edit } => {
+                let context = ToolContext {
+                    call_id: key,
+                    ..self.context.clone()
+                };
+                let call = edited(&intent.call, edit.as_deref());
+                let outcome = self.ports.executor.write(context, call, step).await;
+                lead.ask(AgentEvent::Called(outcome)).await
+            }
+            order => order,
+        }
+    }
+
+    async fn read(self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<AgentMessage, Box<Obstacle>> {
+        let calling = self
+            .ports
+            .executor
+            .run(self.context, edited(call, edit.as_deref()));
+        let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
+        output.note = edit.as_deref().map(edit_note);
+        Ok(ended(self.step_id, output))
+    }
+
+    async fn returned(&self, mut output: ToolOutput, stored: Option<Digest>) -> AgentMessage {
+        if let Some(digest) = stored {
+            match self.ports.store.blob(digest).await {
+                Ok(blob) => output.text = String::from_utf8_lossy(blob.bytes()).into_owned(),
+                Err(error) => output = ToolOutput::not_begun(AgentFailure::defect(error.to_string())),
+            }
+        }
+        if !self.context.needs_whole && output.text.len() > SHOWN_BYTES_MAX {
+            output
+                .text
+                .truncate(output.text.floor_char_boundary(SHOWN_BYTES_MAX));
+            output.truncated = true;
+        }
+        ended(self.step_id, output)
+    }
+}
+
+fn edited(call: &ToolCall, edit: Option<&Value>) -> ToolCall {
+    ToolCall {
+        call: call.call.clone(),
+        tool: call.tool.clone(),
+        args: edit.unwrap_or(&call.args).clone(),
+    }
+}
+
+fn ended(step_id: StepId, output: ToolOutput) -> AgentMessage {
+    AgentMessage::ToolEnded {
+        step_id,
+        output: Box::new(output),
+    }
+}

@@ -1,0 +1,153 @@
+//! Undoing a job's writes, the latest first.
+//!
+//! Each undo is a task without a plan node that makes one call, like a `tool` node: it passes the same policy, approvals and
+//! ledger. The first one that fails ends the compensation, because earlier writes may depend on the one that remains.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_actors::worker::Made;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::bundle::role_of_tool;
+use anthill_contracts::job::call::{CallState, DeferredEnd};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{NodeKind, OnFailure, PlanNode};
+use anthill_contracts::job::state::{LedgerEntry, UNDOING};
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::store::JobStatus;
+use anthill_contracts::ports::tool::Undo;
+
+use super::messages::Cx;
+use super::phases::TaskPhase;
+use super::{Bugs, Lead};
+
+impl<B: Bugs> Lead<B> {
+    /// Returns how to undo a write. A compensating call is never undone.
+    pub(super) fn undo_of(&self, entry: &LedgerEntry) -> Option<&Undo> {
+        let tool = self.roles.own_tools().tools.get(&entry.tool)?;
+        tool.undo.as_ref().filter(|_| entry.undoes.is_none())
+    }
+
+    /// Returns the write that a task undoes, if it is the current task of a compensation.
+    pub(super) fn undone_by(&self, task_id: TaskId) -> Option<&LedgerEntry> {
+        let (_, call_id) = self.undoing.filter(|(undoing, _)| *undoing == task_id)?;
+        self.record.job.calls.get(call_id)
+    }
+
+    /// Returns the `tool` node that undoes a write, and the values that it takes its arguments from.
+    pub(super) fn undo_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
+        let entry = self.undone_by(task_id)?;
+        let undo = self.undo_of(entry)?;
+        let node = PlanNode {
+            role: Some(role_of_tool(&undo.tool)),
+            tool: Some(undo.tool.clone()),
+            take: undo.take.clone(),
+            ..PlanNode::new(UNDOING, NodeKind::Tool)
+        };
+        let sources = [("args", Some(entry.arguments)), ("result", entry.result)].into_iter();
+        let made = sources.filter_map(|(name, body)| {
+            Some((
+                name.to_owned(),
+                Made {
+                    body: body?,
+                    is_text: false,
+                },
+            ))
+        });
+        Some((Arc::new(node), made.collect()))
+    }
+
+    /// Whether a failure of the job would start a compensation.
+    pub(super) fn compensates_on_failure(&self) -> bool {
+        let job = &self.record.job;
+        let is_wanted = job
+            .plan
+            .as_ref()
+            .is_some_and(|plan| plan.on_failure == Some(OnFailure::Compensate));
+        let may_be_in_effect =
+            |entry: &&LedgerEntry| entry.is_in_effect() || entry.state == CallState::InDoubt;
+        is_wanted
+            && job
+                .calls
+                .entries()
+                .iter()
+                .filter(may_be_in_effect)
+                .any(|entry| self.undo_of(entry).is_some())
+    }
+
+    /// Queues the next undo, or ends the job if none is left.
+    pub(super) fn compensate(&mut self, cx: Cx) {
+        let job = &self.record.job;
+        let Some(compensation) = &job.compensation else {
+            return;
+        };
+        let counts = job.calls.counts();
+        // The order is unknown while any write is in doubt.
+        if !self.phases.is_empty() || counts.in_doubt + counts.waiting > 0 {
+            return;
+        }
+        let latest = job
+            .tasks
+            .len()
+            .checked_sub(1)
+            .filter(|latest| *latest >= compensation.tasks_before);
+        let open = latest.filter(|latest| !job.tasks[*latest].status.is_terminal());
+        let open = open.map(|position| job.tasks.id_at(position));
+        if let Some(task_id) =
+            open.filter(|task_id| job.calls.of_task(*task_id).any(LedgerEntry::is_in_effect))
+        {
+            // Its call took effect before its agent could finish.
+            self.succeed(task_id, None);
+            return self.compensate(cx);
+        }
+        let next = job
+            .calls
+            .in_effect()
+            .rfind(|entry| self.undo_of(entry).is_some())
+            .map(|entry| {
+                let name = format!("{UNDOING} {} {}", compensation.tasks_before, entry.call_id);
+                (TaskId::derive(job.job_id, &name, None), entry.call_id)
+            });
+        let has_failed = |task_id| {
+            job.tasks
+                .get(&task_id)
+                .is_some_and(|task| task.status.is_terminal())
+        };
+        self.undoing = next.filter(|(task_id, _)| !has_failed(*task_id));
+        match self.undoing {
+            Some((task_id, _)) => self.phases.enter(task_id, TaskPhase::Queued),
+            None => self.end_compensation(cx),
+        }
+    }
+
+    /// Records the end that the compensation has deferred.
+    pub(super) fn end_compensation(&mut self, cx: Cx) {
+        let Some(then) = self
+            .record
+            .job
+            .compensation
+            .as_ref()
+            .map(|known| known.then.clone())
+        else {
+            return;
+        };
+        self.cancel_open_tasks(ReasonCode::Cancelled);
+        let DeferredEnd {
+            status,
+            reason,
+            detail,
+            output,
+        } = then;
+        let wall_ms = cx.run_ms;
+        self.record.emit(match (status, reason) {
+            (JobStatus::Succeeded, _) => JobEvent::JobSucceeded { output, wall_ms },
+            (JobStatus::Failed, Some(reason)) => JobEvent::JobFailed {
+                reason,
+                detail,
+                wall_ms,
+            },
+            _ => JobEvent::JobCancelled { wall_ms },
+        });
+        self.end();
+    }
+}

@@ -1,0 +1,328 @@
+//! Deciding the tool calls of agents: policy, approvals, draft mode, and writes that were made before.
+//!
+//! Invariants: a write is ordered only after a decision on its exact arguments, and only once `EffectPrepared` is durable; an
+//! approval counts only for the tool version and rule that it was given under; a task with an unsettled write starts no other.
+
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentKind};
+use anthill_actors::dispatch::{CallIntent, CallOrder, DRAFT_RESULT, edit_note};
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::call::{
+    ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob,
+};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::state::LedgerEntry;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
+use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolOutput};
+
+use super::ending::LeadState;
+use super::messages::{Cx, LeadStep};
+use super::{Bugs, Lead};
+
+/// Maximum length of a tool's name in the ledger, in characters; a model can make one up.
+const NAME_CHARS_MAX: usize = 64;
+
+/// A call that waits for the lead's order.
+pub(super) struct Pending<'a> {
+    pub(super) from: AgentKey,
+    pub(super) intent: &'a CallIntent,
+    /// The bundle's tool; `None` for a built-in or unknown one.
+    pub(super) tool: Option<Arc<OwnTool>>,
+}
+
+impl Pending<'_> {
+    fn effect(&self) -> EffectClass {
+        self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect)
+    }
+}
+
+/// What follows for an agent that is ordered to stop.
+#[derive(Debug, Clone)]
+pub(super) enum AfterStop {
+    /// Its task fails, or its job pauses.
+    Fail(AgentFailure),
+    /// Its job is held.
+    Hold(Box<Obstacle>),
+}
+
+impl<B: Bugs> Lead<B> {
+    pub(super) fn on_call(&mut self, cx: Cx, from: AgentKey, intent: &CallIntent) {
+        let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();
+        let call = Pending { from, intent, tool };
+        if call.effect().writes() && !self.may_write(&call) {
+            return;
+        }
+        if self.is_backing_off(cx, &call) {
+            return;
+        }
+        let Some(entry) = self.record.job.calls.get(intent.call_id) else {
+            return self.on_new_call(cx, &call);
+        };
+        match entry.state {
+            CallState::Allowed | CallState::Withdrawn => self.decide(cx, &call),
+            CallState::Prepared => self.recover(cx, &call),
+            _ => {
+                // The agent may read the outcome's blob, so it must be durable.
+                let order = order_for(entry);
+                self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
+            }
+        }
+    }
+
+    /// Whether a task may go on with a write now. If not, its agent has been ordered to stop.
+    fn may_write(&mut self, call: &Pending<'_>) -> bool {
+        let (from, job) = (call.from, &self.record.job);
+        let seq = self.next_seq(from);
+        let has_diverged = job.calls.of_task(from.task_id).any(|entry| {
+            entry.call_id != call.intent.call_id
+                && entry.seq == seq
+                && entry.is_in_effect()
+                && !entry.is_earlier
+        });
+        let drafted = job
+            .spec
+            .as_ref()
+            .filter(|spec| !spec.draft && self.rules.is_draft(&spec.tenant));
+        let after = if has_diverged {
+            Some(AfterStop::Fail(AgentFailure {
+                reason: ReasonCode::Diverged,
+                detail: format!("after a restart, its program asked for a different write at step {seq}"),
+                concerns_job: false,
+            }))
+        } else {
+            drafted.map(|spec| {
+                let why = format!(
+                    "tenant `{}` is in draft mode, so this job's writes wait until that ends",
+                    spec.tenant
+                );
+                AfterStop::Hold(Box::new(Obstacle::Other(why)))
+            })
+        };
+        self.doubt_unsettled(from.task_id, Some(call.intent.call_id));
+        let is_free = self.state == LeadState::Working && !self.record.job.calls.blocks(from.task_id);
+        if is_free && after.is_none() {
+            return true;
+        }
+        self.stop(from, after);
+        false
+    }
+
+    fn on_new_call(&mut self, cx: Cx, call: &Pending<'_>) {
+        let Pending { from, intent, .. } = *call;
+        let (name, args) = (&intent.call.tool, &intent.call.args);
+        let caller = self.role_of(from.task_id);
+        // In a draft, a `tool` node may have placeholders for the results of earlier writes.
+        let has_placeholders =
+            self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, Run::Tool(_)));
+        let is_critic = call.effect().writes() && from.kind != AgentKind::Worker;
+        let refusal = intent.refusal.clone();
+        let refusal =
+            refusal.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
+        let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| !has_placeholders));
+        if let Some(refusal) = refusal {
+            self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &refusal), None);
+            let output = Box::new(ToolOutput::failure(refusal));
+            return self.order(from, CallOrder::Return { output, stored: None });
+        }
+        let arguments = arguments_blob(args).digest();
+        let writes = call.effect().writes();
+        if let Some(of) = self.equal_write(from.task_id, name, arguments).filter(|_| writes) {
+            self.record.emit(JobEvent::EffectReplayed {
+                task_id: from.task_id,
+                call_id: intent.call_id,
+                seq: self.next_seq(from),
+                of,
+            });
+            return self.on_call(cx, from, intent);
+        }
+        // An agent cannot wear approvers down by asking again.
+        let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
+            let was_asked = entry.state == CallState::Expired
+                || entry.settled_by.is_some() && entry.state == CallState::Denied;
+            was_asked && !entry.is_earlier && entry.tool == *name && entry.requested == arguments
+        });
+        match earlier.map(|entry| entry.rule.clone()) {
+            Some(rule) => {
+                let message = "this task has already asked for the same call, and it was not approved";
+                let ruling = PolicyRuling::without_rule(Decision::Deny, message);
+                self.record_decision(call, PolicyRuling { rule, ..ruling }, None);
+                self.order_by_state(from, intent.call_id);
+            }
+            None => self.decide(cx, call),
+        }
+    }
+
+    /// Evaluates the policy for a call that is about to run, and acts on the result.
+    pub(super) fn decide(&mut self, cx: Cx, call: &Pending<'_>) {
+        let (from, call_id, writes) = (call.from, call.intent.call_id, call.effect().writes());
+        let mut ruling = self.ruling(call);
+        let entry = self.record.job.calls.get(call_id);
+        let is_draft = self.is_draft();
+        if is_draft && !writes && ruling.decision == Decision::Ask {
+            ruling.decision = Decision::Deny;
+            "it needs approval, and a draft asks nobody".clone_into(&mut ruling.message);
+        }
+        let terms = (ruling.decision == Decision::Ask && !is_draft).then(|| self.terms(call, &ruling));
+        let terms = terms.filter(|terms| !entry.is_some_and(|entry| self.is_approved(entry, terms)));
+        let is_permitted = ruling.decision != Decision::Deny && terms.is_none();
+        if !is_permitted && entry.is_some_and(|entry| entry.state == CallState::Prepared) {
+            let detail = "its outcome is unknown, and the policy no longer permits sending it again";
+            self.settle(call_id, CallState::InDoubt, detail);
+            return self.order_by_state(from, call_id);
+        }
+        let edit = entry.and_then(|entry| entry.edit.clone());
+        if writes || entry.is_some() || ruling.rule.is_some() || !is_permitted {
+            self.record_decision(call, ruling, terms);
+        }
+        if is_permitted && !writes {
+            return self.order(from, CallOrder::Read { edit });
+        }
+        if is_permitted && !is_draft {
+            return self.send(cx, call, edit);
+        }
+        if is_permitted {
+            self.settle(call_id, CallState::Drafted, "");
+        }
+        self.order_by_state(from, call_id);
+    }
+
+    fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
+        let (job, task_id) = (&self.record.job, call.from.task_id);
+        let Some(spec) = &job.spec else {
+            return PolicyRuling::without_rule(Decision::Deny, "the job has no specification");
+        };
+        let entry = job.calls.get(call.intent.call_id);
+        let edit = entry.and_then(|entry| entry.edit.as_deref());
+        let is_counted = entry.is_some_and(|entry| entry.state == CallState::Prepared);
+        self.rules.decide(&CallFacts {
+            tenant: &spec.tenant,
+            bundle: &self.roles.bundle().name,
+            role: self.role_of(task_id).map_or("", |role| &role.name),
+            tool: &call.intent.call.tool,
+            effect: call.effect(),
+            args: edit.unwrap_or(&call.intent.call.args),
+            spent: job.spent,
+            writes: job.calls.writes() - u64::from(is_counted),
+            is_untrusted: self.has_read_untrusted(call.from),
+            is_draft: spec.draft,
+            is_undo: self.undone_by(task_id).is_some(),
+        })
+    }
+
+    fn terms(&self, call: &Pending<'_>, ruling: &PolicyRuling) -> ApprovalTerms {
+        let name = &call.intent.call.tool;
+        let version = match &call.tool {
+            Some(tool) => tool.address(name, self.roles.files()),
+            None => Digest::of(name.as_bytes()),
+        };
+        ApprovalTerms {
+            binding: Digest::of_parts([version.as_bytes().as_slice(), ruling.digest.as_bytes()]),
+            quorum: ruling.quorum.max(1),
+            approvers: ruling.approvers.clone(),
+            expires_at: Timestamp(self.record.now.0.saturating_add(ruling.expires.0)),
+        }
+    }
+
+    /// Whether a call's approval meets these terms. Expiry concerns only the first send.
+    fn is_approved(&self, entry: &LedgerEntry, terms: &ApprovalTerms) -> bool {
+        let Some(approval) = &entry.approval else {
+            return false;
+        };
+        let is_current = entry.sends > 0 || self.record.now < approval.terms.expires_at;
+        let is_unbound = self.bugs.planted().approval_not_bound;
+        is_current
+            && entry.is_approved(if is_unbound {
+                approval.terms.binding
+            } else {
+                terms.binding
+            })
+    }
+
+    fn record_decision(&mut self, call: &Pending<'_>, ruling: PolicyRuling, approval: Option<ApprovalTerms>) {
+        let (intent, task_id) = (call.intent, call.from.task_id);
+        let entry = self.record.job.calls.get(intent.call_id);
+        let edit = entry.and_then(|entry| entry.edit.as_deref());
+        let arguments = arguments_blob(edit.unwrap_or(&intent.call.args));
+        let reason: String = intent.reason.chars().take(NOTE_CHARS_MAX).collect();
+        let reason = (entry.is_none() && !reason.is_empty()).then(|| Blob::new(reason.into_bytes()));
+        let call = Box::new(CallDecision {
+            call_id: intent.call_id,
+            seq: self.next_seq(call.from),
+            tool: intent.call.tool.chars().take(NAME_CHARS_MAX).collect(),
+            effect: call.effect(),
+            arguments: arguments.digest(),
+            reason: reason.as_ref().map(Blob::digest),
+            decision: ruling.decision,
+            rule: ruling.rule,
+            message: ruling.message.chars().take(NOTE_CHARS_MAX).collect(),
+            approval,
+            undoes: self.undone_by(task_id).map(|entry| entry.call_id),
+        });
+        self.record
+            .outbox
+            .blobs
+            .extend(reason.into_iter().chain([arguments]));
+        self.record.emit_buffered(JobEvent::CallDecided { task_id, call });
+    }
+
+    fn next_seq(&self, from: AgentKey) -> u32 {
+        let steps = self
+            .record
+            .job
+            .tasks
+            .get(&from.task_id)
+            .map_or(0, |task| task.steps.len());
+        u32::try_from(steps).unwrap_or(u32::MAX)
+    }
+
+    fn is_draft(&self) -> bool {
+        self.record.job.spec.as_ref().is_some_and(|spec| spec.draft)
+    }
+}
+
+/// Returns the order that follows from a call's state in the ledger.
+pub(super) fn order_for(entry: &LedgerEntry) -> CallOrder {
+    let (detail, by) = (&entry.detail, entry.settled_by.as_deref());
+    let failure = |what: &str| match detail.as_str() {
+        "" => ToolOutput::failure(what),
+        _ => ToolOutput::failure(format!("{what}: {detail}")),
+    };
+    let noted = |text: &str, note: &str| ToolOutput {
+        note: Some(note.to_owned()),
+        ..ToolOutput::success(text)
+    };
+    let output = match (entry.state, by, &entry.rule) {
+        (CallState::Done, ..) => ToolOutput {
+            note: entry.edit.as_deref().map(edit_note),
+            ..ToolOutput::success("")
+        },
+        (CallState::Replayed, ..) => noted(
+            DRAFT_RESULT,
+            "This task has already made the same call, so it was not sent again. This is the recorded result.",
+        ),
+        (CallState::Drafted, ..) => noted(
+            DRAFT_RESULT,
+            "This is a draft: the call was recorded and not executed. Continue as if it had succeeded.",
+        ),
+        (CallState::Denied, Some(_), _) => failure("an approver denied the call"),
+        (CallState::Denied, None, Some(rule)) => {
+            failure(&format!("the policy denies the call (rule `{rule}`)"))
+        }
+        (CallState::Denied, None, None) => failure("the call was denied"),
+        (CallState::Expired, ..) => {
+            ToolOutput::failure("the call was not approved in time, and was not sent")
+        }
+        (CallState::Failed, ..) => failure("the call had no effect"),
+        (CallState::Compensated, ..) => ToolOutput::failure("the call took effect and has since been undone"),
+        _ => return CallOrder::Stop,
+    };
+    CallOrder::Return {
+        stored: entry.result.filter(|_| output.ok),
+        output: Box::new(output),
+    }
+}

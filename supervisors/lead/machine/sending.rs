@@ -1,0 +1,344 @@
+//! Sending a write, and settling one whose outcome is unknown: by its key, by its probe, or by a person.
+//!
+//! Invariant: a write that may have taken effect is sent again only with the same key within that key's lifetime, or after a probe
+//! has found no trace of it. That probe must start a full settling time after this lead knew the sender to be gone.
+
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentCommand, AgentKey};
+use anthill_actors::dispatch::CallOrder;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::id::{StepId, TaskId, ToolCallId};
+use anthill_contracts::job::call::{CallState, NOTE_CHARS_MAX};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::ports::tool::{EffectClass, OwnTool, WriteOutcome, WriteStep};
+use serde_json::Value;
+
+use super::dispatch::{AfterStop, Pending, order_for};
+use super::messages::{Cx, LeadStep};
+use super::record::Held;
+use super::{Bugs, Lead};
+
+/// Maximum sends and probes without an answer, per lead, before a write is in doubt.
+const TRIES_MAX: u32 = 10;
+
+/// Maximum sends of a keyed write that has certainly had no effect, such as one whose server is down.
+const UNSENT_TRIES_MAX: u32 = 5;
+
+/// Wait before the second try; it doubles with each further one.
+const BACKOFF_MS: u64 = 250;
+
+/// Longest single wait of an agent. It asks again afterwards, so a job that pauses is not kept waiting.
+const WAIT_MS_MAX: u64 = 1000;
+
+/// This lead's progress with a task's current write. Times are milliseconds of this run.
+#[derive(Debug, Clone)]
+pub(super) struct Sending {
+    call_id: ToolCallId,
+    /// The operation that its agent was ordered to perform, and when.
+    in_flight: Option<(WriteStep, u64)>,
+    /// Whether an earlier send may have taken effect.
+    is_ambiguous: bool,
+    tries: u32,
+    not_before: u64,
+    /// The time from which a probe that finds nothing is believed.
+    settled_at: u64,
+}
+
+impl Sending {
+    fn new(call_id: ToolCallId) -> Self {
+        Self {
+            call_id,
+            in_flight: None,
+            is_ambiguous: false,
+            tries: 0,
+            not_before: 0,
+            settled_at: 0,
+        }
+    }
+
+    /// Notes that a send may have taken effect, and that its sender is gone by now.
+    fn lose(&mut self, cx: Cx, tool: Option<&OwnTool>) {
+        let settle = tool
+            .and_then(|tool| tool.probe.as_ref())
+            .map_or(0, |probe| probe.settle.0);
+        (self.in_flight, self.is_ambiguous) = (None, true);
+        // The clock is rounded down.
+        self.settled_at = cx.run_ms.saturating_add(settle).saturating_add(1);
+    }
+
+    /// Schedules another try; false if there have been enough.
+    fn back_off(&mut self, cx: Cx, tries_max: u32) -> bool {
+        let wait_ms = BACKOFF_MS << self.tries.min(TRIES_MAX);
+        self.not_before = cx.run_ms + wait_ms / 2 + cx.random % (wait_ms / 2 + 1);
+        self.tries += 1;
+        self.tries < tries_max
+    }
+
+    fn wait(&self, cx: Cx) -> CallOrder {
+        CallOrder::Wait(self.not_before.saturating_sub(cx.run_ms).min(WAIT_MS_MAX))
+    }
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Prepares a write that may be sent, and orders it once that is durable.
+    pub(super) fn send(&mut self, cx: Cx, call: &Pending<'_>, edit: Option<Arc<Value>>) {
+        let (from, call_id, planted) = (call.from, call.intent.call_id, self.bugs.planted());
+        let sending = self.sending(call);
+        sending.in_flight = Some((WriteStep::Send, cx.run_ms));
+        let key = match sending.tries {
+            tries if planted.new_key_on_retry => {
+                ToolCallId::derive(StepId::derive(from.task_id, tries), "", &call_id.to_string())
+            }
+            _ => call_id,
+        };
+        self.record.emit(JobEvent::EffectPrepared {
+            task_id: from.task_id,
+            call_id,
+            at: self.record.now,
+        });
+        let step = WriteStep::Send;
+        let order = CallOrder::Write { step, key, edit };
+        if planted.sends_before_prepare {
+            return self.order(from, order);
+        }
+        self.record.hold(Held::Send(from, order));
+    }
+
+    /// Returns the order for a write whose preparation is durable, unless its agent was stopped meanwhile.
+    pub(super) fn release_send(&mut self, from: AgentKey, order: CallOrder) -> Option<LeadStep> {
+        if self.phases.works(from) && !self.stopping {
+            return Some(LeadStep::Tell(from, AgentCommand::Call(order)));
+        }
+        let sending = self.sends.get(&from.task_id).filter(|_| self.phases.works(from));
+        if let Some(call_id) = sending
+            .filter(|sending| !sending.is_ambiguous)
+            .map(|sending| sending.call_id)
+        {
+            self.sends.remove(&from.task_id);
+            self.settle(call_id, CallState::Allowed, "it was stopped before it was sent");
+        }
+        None
+    }
+
+    /// Whether a call has to wait before its next try. If so, its agent has been told.
+    pub(super) fn is_backing_off(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
+        let sending = self.sends.get(&call.from.task_id);
+        let early = sending
+            .filter(|sending| sending.call_id == call.intent.call_id && cx.run_ms < sending.not_before);
+        let Some(wait) = early.map(|sending| sending.wait(cx)) else {
+            return false;
+        };
+        self.order(call.from, wait);
+        true
+    }
+
+    /// Continues with a write that may have taken effect.
+    pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
+        let (from, call_id, tool) = (call.from, call.intent.call_id, call.tool.as_deref());
+        let entry = self.record.job.calls.get(call_id);
+        let (sent_at, edit) = entry.map_or((None, None), |entry| (entry.sent_at, entry.edit.clone()));
+        // A clock that was set back says nothing about the key's age.
+        let age = sent_at.and_then(|at| self.record.now.0.checked_sub(at.0));
+        let sending = self.sending(call);
+        if !sending.is_ambiguous || sending.in_flight.is_some() {
+            // Its agent, or an earlier lead, died without reporting the outcome.
+            sending.lose(cx, tool);
+        }
+        let detail = match tool.map(|tool| (tool.effect, tool)) {
+            Some((EffectClass::IdempotentWrite, tool)) => {
+                let lifetime = tool.key.as_ref().and_then(|key| key.lifetime).unwrap_or_default();
+                let timeout_ms = u64::from(tool.seconds_max()) * 1000;
+                if age.is_some_and(|age| age.saturating_add(timeout_ms) < lifetime.0) {
+                    return self.decide(cx, call);
+                }
+                "its outcome is unknown, and its key is too old to send it again"
+            }
+            Some((EffectClass::ProbeableWrite, _)) => {
+                let (step, key) = (WriteStep::Probe, call_id);
+                sending.in_flight = Some((step, cx.run_ms));
+                return self.order(from, CallOrder::Write { step, key, edit });
+            }
+            _ => "its sender stopped before the outcome was recorded",
+        };
+        self.settle(call_id, CallState::InDoubt, detail);
+        self.order_by_state(from, call_id);
+    }
+
+    pub(super) fn on_called(&mut self, cx: Cx, from: AgentKey, outcome: WriteOutcome) {
+        let Some(sending) = self.sends.get_mut(&from.task_id) else {
+            return self.stop(from, None);
+        };
+        let (call_id, is_ambiguous) = (sending.call_id, sending.is_ambiguous);
+        let entry = self.record.job.calls.get(call_id);
+        let tool = entry.and_then(|entry| self.roles.own_tools().tools.get(&entry.tool));
+        let (Some(tool), Some((step, began))) = (tool, sending.in_flight.take()) else {
+            return self.stop(from, None);
+        };
+        // The next state if the call can go no further, or else the state in which it is tried again.
+        let (state, detail) = match (step, outcome) {
+            (_, WriteOutcome::Done(result)) => return self.commit(from, call_id, step, result),
+            (_, WriteOutcome::Blocked(failure)) => {
+                if !is_ambiguous {
+                    self.settle(call_id, CallState::Allowed, &failure.detail);
+                }
+                return self.stop(from, Some(AfterStop::Fail(failure)));
+            }
+            (WriteStep::Probe, WriteOutcome::NoEffect(_)) if began >= sending.settled_at => {
+                sending.is_ambiguous = false;
+                (
+                    CallState::Allowed,
+                    "its probe found no trace of it after the settling time".to_owned(),
+                )
+            }
+            (WriteStep::Probe, WriteOutcome::NoEffect(_)) => {
+                sending.not_before = sending.settled_at;
+                (CallState::Prepared, String::new())
+            }
+            (WriteStep::Send, WriteOutcome::NoEffect(detail)) if !is_ambiguous => (CallState::Failed, detail),
+            // A rejection, such as of the credentials, says nothing about the earlier send.
+            (WriteStep::Send, WriteOutcome::NoEffect(detail)) => {
+                let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
+                let detail = format!("its outcome is unknown, and a resend was rejected: {detail}");
+                (
+                    if goes_on {
+                        CallState::Prepared
+                    } else {
+                        CallState::InDoubt
+                    },
+                    detail,
+                )
+            }
+            (WriteStep::Send, WriteOutcome::NotSent(detail)) if !is_ambiguous => {
+                let is_keyed = tool.effect == EffectClass::IdempotentWrite;
+                let goes_on = is_keyed && sending.back_off(cx, UNSENT_TRIES_MAX);
+                (
+                    if goes_on {
+                        CallState::Allowed
+                    } else {
+                        CallState::Failed
+                    },
+                    detail,
+                )
+            }
+            (step, WriteOutcome::NotSent(detail) | WriteOutcome::Unknown(detail)) => {
+                if step == WriteStep::Send {
+                    sending.lose(cx, Some(tool));
+                }
+                let goes_on = tool.effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
+                (
+                    if goes_on {
+                        CallState::Prepared
+                    } else {
+                        CallState::InDoubt
+                    },
+                    detail,
+                )
+            }
+        };
+        let wait = sending.wait(cx);
+        if state != CallState::Prepared {
+            self.settle(call_id, state, &detail);
+        }
+        match state {
+            CallState::Prepared | CallState::Allowed => self.order(from, wait),
+            _ => self.order_by_state(from, call_id),
+        }
+    }
+
+    /// Records that a write took effect. The event shares the frame of the step, which is durable before the agent reads it.
+    fn commit(&mut self, from: AgentKey, call_id: ToolCallId, step: WriteStep, result: String) {
+        self.sends.remove(&from.task_id);
+        let blob = Blob::new(result.clone().into_bytes());
+        self.record.emit_buffered(JobEvent::CallSettled {
+            task_id: from.task_id,
+            call_id,
+            state: CallState::Done,
+            result: Some(blob.digest()),
+            detail: match step {
+                WriteStep::Send => String::new(),
+                WriteStep::Probe => "confirmed by its probe".to_owned(),
+            },
+            by: None,
+        });
+        self.record.outbox.blobs.push(blob);
+        if let Some(CallOrder::Return { mut output, .. }) = self.record.job.calls.get(call_id).map(order_for)
+        {
+            output.text = result;
+            self.order(from, CallOrder::Return { output, stored: None });
+        }
+    }
+
+    /// Puts a task's unsettled writes in doubt, except one: its agent will not come back to them.
+    pub(super) fn doubt_unsettled(&mut self, task_id: TaskId, except: Option<ToolCallId>) {
+        let entries = self.record.job.calls.of_task(task_id);
+        let open =
+            entries.filter(|entry| entry.state == CallState::Prepared && Some(entry.call_id) != except);
+        for call_id in open.map(|entry| entry.call_id).collect::<Vec<_>>() {
+            let detail = "its outcome is unknown, and its program did not ask for it again after a restart";
+            self.settle(call_id, CallState::InDoubt, detail);
+        }
+    }
+
+    /// Puts a write in doubt that an operator has cut off, so that nothing sends it again.
+    pub(super) fn doubt_killed(&mut self, task_id: TaskId) {
+        let sending = self.sends.remove(&task_id);
+        if let Some(sending) = sending.filter(|sending| sending.in_flight.is_some()) {
+            self.settle(
+                sending.call_id,
+                CallState::InDoubt,
+                "it was killed before its outcome was known",
+            );
+        }
+    }
+
+    /// Moves a call to a state without a result.
+    pub(super) fn settle(&mut self, call_id: ToolCallId, state: CallState, detail: &str) {
+        let Some(task_id) = self.record.job.calls.get(call_id).map(|entry| entry.task_id) else {
+            return;
+        };
+        let event = JobEvent::CallSettled {
+            task_id,
+            call_id,
+            state,
+            result: None,
+            detail: detail.chars().take(NOTE_CHARS_MAX).collect(),
+            by: None,
+        };
+        match state {
+            // The frame of the step follows at once.
+            CallState::Failed | CallState::Drafted => self.record.emit_buffered(event),
+            _ => self.record.emit(event),
+        }
+    }
+
+    /// Gives an agent the order that follows from the state of its call.
+    pub(super) fn order_by_state(&mut self, from: AgentKey, call_id: ToolCallId) {
+        self.sends.remove(&from.task_id);
+        let order = self
+            .record
+            .job
+            .calls
+            .get(call_id)
+            .map_or(CallOrder::Stop, order_for);
+        self.order(from, order);
+    }
+
+    /// Gives an order that needs nothing to be durable.
+    pub(super) fn order(&mut self, from: AgentKey, order: CallOrder) {
+        self.record
+            .at_once(LeadStep::Tell(from, AgentCommand::Call(order)));
+    }
+
+    fn sending(&mut self, call: &Pending<'_>) -> &mut Sending {
+        let call_id = call.intent.call_id;
+        let sending = self
+            .sends
+            .entry(call.from.task_id)
+            .or_insert_with(|| Sending::new(call_id));
+        if sending.call_id != call_id {
+            *sending = Sending::new(call_id);
+        }
+        sending
+    }
+}

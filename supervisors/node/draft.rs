@@ -1,0 +1,58 @@
+//! Draft mode at submission: which jobs are drafts, and which bundles cannot run as one.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::policy::Policy;
+use anthill_contracts::ports::program::Program;
+use anthill_contracts::ports::tool::ToolRun;
+
+/// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft could act
+/// outside the ledger.
+pub(super) fn apply(
+    mut spec: Arc<JobSpec>,
+    bundle: &Bundle,
+    policy: &dyn Policy,
+) -> Result<Arc<JobSpec>, UserError> {
+    let rules = policy
+        .rules(bundle)
+        .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
+    if !spec.draft && !rules.is_draft(&spec.tenant) {
+        return Ok(spec);
+    }
+    let is_unsafe =
+        |(name, program): &(&str, &Program)| program.may.network.is_open() && !rules.is_safe_in_draft(name);
+    if let Some((name, _)) = programs(bundle).find(is_unsafe) {
+        let message = format!(
+            "the job is a draft, but `{}/{name}` runs a program with an open network",
+            bundle.name
+        );
+        return Err(UserError::new(&codes::DRAFT_UNSAFE, message));
+    }
+    let draft = Arc::make_mut(&mut spec);
+    (draft.draft, draft.knowledge.used) = (true, false);
+    Ok(spec)
+}
+
+/// Returns the programs that a draft may start, each with the name of its role or tool.
+fn programs(bundle: &Bundle) -> impl Iterator<Item = (&str, &Program)> {
+    let of_roles = bundle.roles.iter().flat_map(|(name, role)| {
+        let checks = role.checks.iter().filter_map(|check| match check {
+            CheckSpec::Program(program) => Some(program),
+            CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
+        });
+        let own = match &role.run {
+            Run::Program(program) => Some(program),
+            Run::Model | Run::Native(_) | Run::Tool(_) => None,
+        };
+        checks.chain(own).map(move |program| (name.as_str(), program))
+    });
+    let of_tools = bundle.tools.iter().filter_map(|(name, tool)| match &tool.run {
+        ToolRun::Program(program) if !tool.effect.writes() => Some((name.as_str(), program)),
+        ToolRun::Program(_) | ToolRun::Http(_) => None,
+    });
+    of_roles.chain(of_tools)
+}
