@@ -1,8 +1,9 @@
 //! What need not be kept for ever: ended jobs with their receipts, bodies that no other job names, documents that were sent, files that were laid
 //! out for programs, the keys under which jobs were submitted, and who has changed what.
 //!
-//! A job goes by its age, unless a person keeps it, and the oldest of a tenant go before where that one takes too much room on
-//! the disk. A limit on the bytes of all was rejected: it would remove the results of one tenant for the noise of another. What
+//! A job goes by its age, unless a person keeps it or one of its writes is in doubt, and the oldest of a tenant go before where that
+//! one takes too much room on the disk.
+//! A limit on the bytes of all was rejected: it would remove the results of one tenant for the noise of another. What
 //! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,6 +135,8 @@ struct Listed {
     tenant: TenantId,
     seq: u64,
     updated_at: Timestamp,
+    /// Whether a write is in doubt. The job's journal is the only record of that.
+    has_doubt: bool,
 }
 
 /// Why an ended job goes.
@@ -404,7 +407,8 @@ impl Collector {
         let oldest = JobId::new(now.0.saturating_sub(shortest.0), 0);
         let before = (!self.arguments.disk.has_quotas()).then_some(oldest);
         let mut ended: BTreeMap<TenantId, Vec<Listed>> = BTreeMap::new();
-        for job in self.listed(true, before).await? {
+        let listed = self.listed(true, before).await?;
+        for job in listed.into_iter().filter(|job| !job.has_doubt) {
             ended.entry(job.tenant.clone()).or_default().push(job);
         }
         Ok(ended)
@@ -432,6 +436,7 @@ impl Collector {
                     tenant: job.tenant,
                     seq: job.seq,
                     updated_at: job.updated_at,
+                    has_doubt: job.effects.in_doubt > 0,
                 }));
             }
         }

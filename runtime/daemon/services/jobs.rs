@@ -15,6 +15,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::calls::OpenCalls;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::colony::{Admission, JobControl, JobReads};
 use anthill_contracts::ports::control::ControlStore;
@@ -40,7 +41,9 @@ use wall::Wall;
 use anthill_supervisors::node::{JobRun, LedJob, Node};
 use anthill_supervisors::watch::JobEnd;
 
+mod audit;
 mod bodies;
+mod calls;
 mod comparing;
 mod control;
 mod leads;
@@ -50,6 +53,8 @@ mod reads;
 mod starts;
 mod submissions;
 mod tasks;
+#[cfg(test)]
+pub(super) mod testing;
 mod timetable;
 mod turns;
 mod wall;
@@ -113,8 +118,8 @@ struct Room {
     shared: Arc<Shared>,
     /// How often held work had been let go on when it was taken, which is before the run begins.
     liftings: u64,
-    _place: Place,
-    _permit: OwnedSemaphorePermit,
+    place: Place,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Room {
@@ -122,15 +127,17 @@ impl Room {
         Self {
             shared: Arc::clone(shared),
             liftings: shared.liftings.load(Ordering::SeqCst),
-            _place: place,
-            _permit: permit,
+            place,
+            permit,
         }
     }
 
     /// Waits for the end of a run, and notes when the daemon goes on with the job by itself.
-    async fn follow(&self, JobRun { job_id, watch }: JobRun) {
+    async fn follow(self, JobRun { job_id, watch }: JobRun) {
         let shared = &self.shared;
         let end = watch.into_end().await;
+        // Released at once: a command has room for one job, and may already be answering what this one paused for.
+        drop((self.place, self.permit));
         if end.status != JobStatus::Paused {
             return;
         }
@@ -270,6 +277,11 @@ impl JobService {
     /// How many jobs have not ended, by tenant and by why they have paused.
     pub(super) async fn open_jobs(&self) -> Result<OpenJobs, StoreError> {
         self.shared.store.open_jobs().await
+    }
+
+    /// Returns the calls that wait for a person, by tenant.
+    pub(super) async fn open_calls(&self) -> Result<BTreeMap<TenantId, OpenCalls>, StoreError> {
+        self.shared.store.open_calls().await
     }
 
     /// The jobs that run.

@@ -1,5 +1,5 @@
-//! What is counted of a job as its journal grows: money, the work of models from lists, and work on what was not the newest any
-//! more.
+//! What is counted of a job as its journal grows: money, the work of models from lists, decisions on calls and their
+//! outcomes, and work on what was not the newest any more.
 //!
 //! All of it is read from the events that are written, so that the figures agree with the journal, and a step that a later lead
 //! reads back is counted once.
@@ -10,6 +10,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::call::{CallState, Verdict};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
@@ -41,6 +42,9 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     for (role, tier, outcome) in events.iter().filter_map(|event| tier_end(job, event)) {
         metrics::tier_ended(&spec.tenant, (role, tier), outcome);
     }
+    for event in events {
+        count_call(job, event);
+    }
     let costs = events.iter().filter_map(|event| match event {
         JobEvent::StepRecorded { step, .. } => Some(step.cost),
         JobEvent::StepLost { cost, .. } => Some(*cost),
@@ -53,6 +57,30 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     let results = superseded(job, events);
     if results > 0 {
         metrics::superseded(&spec.tenant, results);
+    }
+}
+
+/// Counts a decision on a call, an answer to its request for approval, or its outcome.
+fn count_call(job: &JobState, event: &JobEvent) {
+    let settled = |call_id, state| {
+        if let Some(entry) = job.calls.get(call_id) {
+            metrics::call_settled(entry.effect, state);
+        }
+    };
+    match event {
+        JobEvent::CallDecided { call, .. } => metrics::call_decided(call.decision),
+        JobEvent::ApprovalAnswered { verdict, .. } => metrics::approval_answered(match verdict {
+            Verdict::Approve => "approved",
+            Verdict::Edit(_) => "edited",
+            Verdict::Deny(_) => "denied",
+        }),
+        JobEvent::CallSettled {
+            state: CallState::Expired,
+            ..
+        } => metrics::approval_answered("expired"),
+        JobEvent::CallSettled { call_id, state, .. } => settled(*call_id, *state),
+        JobEvent::EffectReplayed { call_id, .. } => settled(*call_id, CallState::Replayed),
+        _ => {}
     }
 }
 

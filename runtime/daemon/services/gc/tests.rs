@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TenantId;
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_kit::jobs::append_frames;
@@ -12,6 +13,7 @@ use anthill_store::StoreOptions;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::services::jobs::testing::{Journal, store_with};
 
 #[test]
 fn a_job_goes_by_its_age_or_to_make_room() {
@@ -86,4 +88,24 @@ async fn old_jobs_and_documents_go_unless_they_are_kept_or_needed() {
     assert_eq!(removed, expected);
     assert_eq!(rest, Collection::default());
     assert!(needed.exists() && !unused.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_with_an_effect_in_doubt_is_never_removed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let journals = [(1, CallState::InDoubt), (2, CallState::Done)].map(|(number, state)| {
+        let mut journal = Journal::new(JobId::new(1, number), "shop");
+        journal.write(state, &json!({}), "");
+        journal.cancel();
+        journal
+    });
+    drop(store_with(folder.path(), journals).await);
+    let mut config = Config::default();
+    config.data.dir = folder.path().to_owned();
+    let left = offline(&config, async |collector| {
+        collector.collect(false).await?;
+        Ok(collector.arguments.store.job_ids().await?)
+    });
+    let left = left.await.expect("the round ends");
+    assert_eq!(Vec::from_iter(left), [JobId::new(1, 1)]);
 }

@@ -4,14 +4,16 @@ use std::sync::Arc;
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::call::{Finding, Resolution, Verdict};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::colony::{Answer, JobControl, Resumption, Submission};
-use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow};
@@ -22,10 +24,10 @@ use tracing::warn;
 use super::opening::Open;
 use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
-use super::wall::Wall;
-use super::{Room, Shared, opening};
+use super::wall::{Wall, require_role};
+use super::{Room, Shared, calls, opening};
 use crate::services::trail::Asked;
-use anthill_supervisors::lead::machine::{JobRequest, PersonAnswer};
+use anthill_supervisors::lead::machine::{CallAnswer, CallAnswerKind, JobRequest, PersonAnswer};
 use anthill_supervisors::node::JobRun;
 use anthill_supervisors::watch::JobEnd;
 
@@ -72,6 +74,17 @@ impl Control {
             });
             resuming.await
         })
+    }
+
+    /// Records the caller's answer to a call in its job's journal, and returns the call as it is then.
+    async fn answer_call(&self, call: &CallRow, kind: CallAnswerKind) -> Result<CallView, UserError> {
+        let answer = CallAnswer {
+            call_id: call.call_id,
+            by: self.acting.caller.name.clone(),
+            kind,
+        };
+        self.request(call.job_id, JobRequest::Call(answer)).await?;
+        calls::current(&self.acting.wall, call).await
     }
 }
 
@@ -152,6 +165,76 @@ impl JobControl for Control {
         })
     }
 
+    fn approve(&self, approval_id: ApprovalId, verdict: Verdict) -> Answer<'_, CallView> {
+        Box::pin(async move {
+            let Acting { caller, wall, shared } = &*self.acting;
+            if !caller.may_approve() {
+                return Err(lacks(caller, "the permission `approver`"));
+            }
+            let id = approval_id.to_string();
+            let call = calls::find(wall, ("approval", id.clone())).await?.into_row();
+            let command = match verdict {
+                Verdict::Approve => "approval approve",
+                Verdict::Edit(_) => "approval approve --args",
+                Verdict::Deny(_) => "approval deny",
+            };
+            let asked = self.acting.record_on((command, &id), call.job_id).await?;
+            let answering = async {
+                if let Verdict::Edit(arguments) = &verdict {
+                    if !arguments.is_object() {
+                        let message = "invalid arguments: expected a JSON object";
+                        return Err(UserError::new(&codes::REQUEST_INVALID, message));
+                    }
+                    let checked = shared.node.check_arguments(call.job_id, &call.tool, arguments);
+                    checked
+                        .await
+                        .map_err(|problem| self.acting.without_places(problem))?;
+                }
+                let kind = CallAnswerKind::Approval {
+                    approval_id,
+                    verdict,
+                    allows_self_approval: shared.node.allows_self_approval(),
+                };
+                self.answer_call(&call, kind).await
+            };
+            asked.settled(answering.await).await
+        })
+    }
+
+    fn resolve(&self, call_id: ToolCallId, resolution: Resolution) -> Answer<'_, CallView> {
+        Box::pin(async move {
+            let Acting { caller, wall, .. } = &*self.acting;
+            if !caller.may_approve() && caller.role < Role::Operator {
+                return Err(lacks(caller, "the permission `approver` or the role operator"));
+            }
+            let id = call_id.to_string();
+            let call = calls::find(wall, ("effect", id.clone())).await?.into_row();
+            let command = match resolution.finding {
+                Finding::Done => "effect resolve --done",
+                Finding::Failed => "effect resolve --failed",
+                Finding::Retry => "effect resolve --retry",
+            };
+            let asked = self.acting.record_on((command, &id), call.job_id).await?;
+            let kind = CallAnswerKind::Resolution(resolution);
+            asked.settled(self.answer_call(&call, kind).await).await
+        })
+    }
+
+    fn compensate(&self, job_id: JobId) -> Answer<'_, ()> {
+        let acting = Arc::clone(&self.acting);
+        Box::pin(async move {
+            require_role(&acting.caller, Role::Developer)?;
+            let turn = acting.turn_with(job_id).await?;
+            let asked = acting.record("job compensate", job_id).await?;
+            let compensating = self.tasks.carry_out(async move {
+                let begun = asked.settled(acting.compensate(job_id).await).await?;
+                drop(turn);
+                Ok(((), to_the_end(begun)))
+            });
+            compensating.await
+        })
+    }
+
     fn top_up(&self, job_id: JobId, budget: Limits) -> Answer<'_, ()> {
         Box::pin(async move {
             let asked = self.acting.record("job budget", job_id).await?;
@@ -160,6 +243,16 @@ impl JobControl for Control {
                 .await
         })
     }
+}
+
+/// The error for a caller that lacks a permission.
+fn lacks(caller: &Caller, permission: &str) -> UserError {
+    let message = format!(
+        "this request requires {permission}, which {} does not have; an admin creates such a key with \
+         `anthill key create NAME --approver`",
+        caller.name
+    );
+    UserError::new(&codes::CALLER_REFUSED, message)
 }
 
 /// Whether the daemon goes on with a job by itself that was written to while it was paused. What a command carries out is left
@@ -215,12 +308,17 @@ impl Acting {
     /// Puts on record what the caller is about to do with a job: its journal tells who has submitted it and who has answered, and
     /// not who has done the rest.
     async fn record(&self, command: &str, job_id: JobId) -> Result<Asked, UserError> {
+        self.record_on((command, &job_id.to_string()), job_id).await
+    }
+
+    /// Logs a command on an object that belongs to a job.
+    async fn record_on(&self, (command, object): (&str, &str), job_id: JobId) -> Result<Asked, UserError> {
         let Some(control) = &self.shared.control else {
             return Ok(Asked::default());
         };
         let job = self.wall.row(job_id).await?;
         let by = (&self.caller, self.shared.clock.now());
-        let mut entry = AuditEntry::new(by, command, &job_id.to_string(), AuditEntry::ASKED);
+        let mut entry = AuditEntry::new(by, command, object, AuditEntry::ASKED);
         entry.tenant = Some(job.tenant);
         Asked::record(Arc::clone(control), entry).await
     }
@@ -330,6 +428,18 @@ impl Acting {
         let run = resumed.map_err(|problem| self.without_places(problem))?;
         // Not before: those who wait for the job look for its run now.
         shared.waiting.remove(job_id);
+        Ok(Some((run, room)))
+    }
+
+    async fn compensate(&self, job_id: JobId) -> Result<Begun, UserError> {
+        let row = self.wall.row(job_id).await?;
+        let room = self.shared.room(&self.caller, &row.tenant)?;
+        let started = self
+            .shared
+            .node
+            .compensate(job_id, self.caller.name.clone())
+            .await;
+        let run = started.map_err(|problem| self.without_places(problem))?;
         Ok(Some((run, room)))
     }
 

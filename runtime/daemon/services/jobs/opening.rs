@@ -290,7 +290,7 @@ async fn own_room(shared: &Arc<Shared>, tenant: &TenantId) -> Option<(OwnedSemap
 
 /// Goes on with one job and keeps its room until the run ends.
 async fn go_on_with(job: Open, (_own_permit, room): (OwnedSemaphorePermit, Room)) {
-    let (shared, job_id) = (&room.shared, job.job_id);
+    let (shared, job_id) = (&Arc::clone(&room.shared), job.job_id);
     let turn = shared.turns.take(&job_id.to_string()).await;
     if !shared.waiting.has(job_id) {
         // A caller was faster.

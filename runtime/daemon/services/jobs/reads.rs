@@ -8,12 +8,13 @@ use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::why::Why;
+use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{Answer, JobReads, JobUpdates, JobView};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, StepRow, TaskRow};
 
 use super::wall::Wall;
 use super::watching::Watching;
-use super::{comparing, why};
+use super::{audit, calls, comparing, why};
 
 /// The jobs of a caller.
 pub(super) struct Reads(pub(super) Wall);
@@ -49,6 +50,14 @@ impl JobReads for Reads {
 
     fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Answer<'_, Vec<ArtifactRow>> {
         Box::pin(async move { Ok(self.0.pass(job_id).await?.artifacts_at(positions).await?) })
+    }
+
+    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallView>> {
+        Box::pin(calls::list(&self.0, filter))
+    }
+
+    fn audit_calls(&self, query: CallAuditQuery) -> Answer<'_, CallAudit> {
+        Box::pin(audit::page(&self.0, query))
     }
 
     fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Answer<'_, Vec<Frame>> {

@@ -10,14 +10,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::calls::{CallFilter, CallRow};
 use anthill_contracts::ports::colony::JobView;
-use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::store::{
     ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, Store, StoreError, TaskRow,
 };
+use futures::future::OptionFuture;
 
 use super::bodies::Bodies;
 use super::leads::{Following, Leads};
@@ -42,6 +44,20 @@ struct Behind {
 pub(super) struct VisibleJob {
     job_id: JobId,
     behind: Arc<Behind>,
+}
+
+/// A ledger entry that the caller may see.
+pub(super) struct VisibleCall {
+    row: CallRow,
+    behind: Arc<Behind>,
+}
+
+/// The blobs that a ledger entry names.
+pub(super) struct CallBodies {
+    pub(super) arguments: Blob,
+    pub(super) requested: Option<Blob>,
+    pub(super) reason: Option<Blob>,
+    pub(super) result: Option<Blob>,
 }
 
 impl Wall {
@@ -92,17 +108,41 @@ impl Wall {
 
     /// The caller's jobs, newest first.
     pub(super) async fn list(&self, mut filter: JobFilter) -> Result<Vec<JobView>, StoreError> {
-        if let Some(own) = &self.caller.tenant {
-            let asked = filter.tenant.replace(own.clone());
-            if asked.is_some_and(|asked| asked != *own) {
-                return Ok(Vec::new());
-            }
+        if !self.narrow(&mut filter.tenant) {
+            return Ok(Vec::new());
         }
         let Behind { store, leads, .. } = &*self.behind;
         leads.views(&**store, store.jobs(filter).await?).await
     }
 
-    /// Walks the chain of one job, or of all.
+    /// Returns entries of the ledgers of the caller's jobs.
+    pub(super) async fn calls(&self, mut filter: CallFilter) -> Result<Vec<VisibleCall>, StoreError> {
+        if !self.narrow(&mut filter.tenant) {
+            return Ok(Vec::new());
+        }
+        let visible = |row| VisibleCall {
+            row,
+            behind: Arc::clone(&self.behind),
+        };
+        Ok(self
+            .behind
+            .store
+            .calls(filter)
+            .await?
+            .into_iter()
+            .map(visible)
+            .collect())
+    }
+
+    /// Narrows a filter to the caller's tenant. Returns false if it names another one, and so selects nothing.
+    fn narrow(&self, tenant: &mut Option<TenantId>) -> bool {
+        let Some(own) = &self.caller.tenant else {
+            return true;
+        };
+        tenant.replace(own.clone()).is_none_or(|asked| asked == *own)
+    }
+
+    /// Verifies the hash chain of one job, or those of all jobs and of the audit log.
     pub(super) async fn verify(&self, job_id: Option<JobId>) -> Result<AuditReport, UserError> {
         // Whose a job is cannot be told of every damaged journal, and those who see all tenants need not know.
         if self.caller.tenant.is_some() {
@@ -115,7 +155,13 @@ impl Wall {
             })?;
             self.pass(job_id).await?;
         }
-        Ok(self.behind.store.verify(job_id).await?)
+        let mut report = self.behind.store.verify(job_id).await?;
+        if let (None, Leads::Own(shared)) = (job_id, &self.behind.leads)
+            && let Some(control) = &shared.control
+        {
+            report.trail = Some(control.verify_trail().await?);
+        }
+        Ok(report)
     }
 }
 
@@ -156,6 +202,12 @@ impl VisibleJob {
         self.behind.store.artifacts_at(self.job_id, positions).await
     }
 
+    /// Returns entries of its ledger.
+    pub(super) async fn calls(&self, filter: CallFilter) -> Result<Vec<CallRow>, StoreError> {
+        let job_id = Some(self.job_id);
+        self.behind.store.calls(CallFilter { job_id, ..filter }).await
+    }
+
     /// Frames of its journal from this one on.
     pub(super) async fn frames(&self, from_seq: u64, frames_max: usize) -> Result<Vec<Frame>, StoreError> {
         self.behind.store.frames(self.job_id, from_seq, frames_max).await
@@ -175,6 +227,35 @@ impl VisibleJob {
         let Behind { store, leads, .. } = &*self.behind;
         leads.following(&**store, (self.job_id, next_seq), looks).await
     }
+}
+
+impl VisibleCall {
+    /// Returns the entry.
+    pub(super) fn into_row(self) -> CallRow {
+        self.row
+    }
+
+    /// Reads its arguments, reason and result.
+    pub(super) async fn bodies(&self) -> Result<CallBodies, StoreError> {
+        let (store, row) = (&self.behind.store, &self.row);
+        let optional = |digest: Option<Digest>| OptionFuture::from(digest.map(|digest| store.blob(digest)));
+        Ok(CallBodies {
+            arguments: store.blob(row.arguments_digest).await?,
+            requested: optional(row.requested_digest).await.transpose()?,
+            reason: optional(row.reason_digest).await.transpose()?,
+            result: optional(row.result_digest).await.transpose()?,
+        })
+    }
+}
+
+/// Rejects a caller whose role is below `least`.
+pub(super) fn require_role(caller: &Caller, least: Role) -> Result<(), UserError> {
+    if caller.role >= least {
+        return Ok(());
+    }
+    let (name, role, least) = (&caller.name, caller.role.as_str(), least.as_str());
+    let message = format!("{name} has the role {role}, but this request requires the role {least}");
+    Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
 fn not_found(job_id: JobId) -> UserError {

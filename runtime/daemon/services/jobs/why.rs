@@ -2,22 +2,23 @@
 //!
 //! Its tasks are read only where they have a say, page by page, and few of them are kept: there may be a hundred thousand.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::WorkSpec;
-use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::store::{JobRow, StoreError};
-use reasons::{Facts, Led, Room, SeenTasks};
+use open_calls::OpenCalls;
+use reasons::{Facts, Led, Room, SeenTasks, waits_for_person};
 
 use super::Shared;
 use super::leads::Leads;
 use super::wall::{VisibleJob, Wall};
 
+mod open_calls;
 mod reasons;
 
 /// Tasks that are read at once. Beside another process each read may cost a walk over the journal.
@@ -38,19 +39,21 @@ pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError
         Leads::Own(shared) => &shared.clock,
         Leads::Other(_, clock) => clock,
     };
+    let open = OpenCalls::read(&visible, &job).await?;
     let mut facts = Facts {
         now: clock.now(),
         caller: wall.caller().tenant.clone(),
         job,
         led,
+        calls: open.reasons,
         outlook: None,
         tasks: SeenTasks::default(),
         plan: Plan::default(),
         workers_max: 0,
         delays: BTreeMap::new(),
     };
-    if matches!(facts.led, Led::Now) || facts.job.reason == Some(ReasonCode::Unanswered) {
-        facts.tasks = tasks(&visible).await?;
+    if matches!(facts.led, Led::Now) || facts.job.reason.is_some_and(waits_for_person) {
+        facts.tasks = tasks(&visible, &open.tasks).await?;
         facts.plan = visible.plan().await?;
         facts.workers_max = workers_max(&visible).await?;
     }
@@ -103,13 +106,18 @@ async fn room(shared: &Shared, job: &JobRow) -> Room {
     }
 }
 
-async fn tasks(job: &VisibleJob) -> Result<SeenTasks, StoreError> {
+/// Reads the tasks of a job; `blocked` are those with a call that waits for a person.
+async fn tasks(job: &VisibleJob, blocked: &BTreeSet<TaskId>) -> Result<SeenTasks, StoreError> {
     let (mut seen, mut from) = (SeenTasks::default(), 0);
     loop {
         let page = job.tasks_at(from..from + PAGE_ROWS).await?;
         let is_last = (page.len() as u64) < PAGE_ROWS;
         for task in page {
-            seen.take(task);
+            if blocked.contains(&task.task_id) && !task.status.is_terminal() {
+                seen.take_parked(task);
+            } else {
+                seen.take(task);
+            }
         }
         if is_last {
             return Ok(seen);

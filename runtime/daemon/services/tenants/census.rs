@@ -13,7 +13,8 @@ use anthill_actors::gate::accounts::Statement;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
-use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::calls::OpenCalls;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::store::{OpenJobs, StoreError};
 use anthill_policy::periods::{Period, share_spent};
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ pub(super) async fn keep(
         service.turns.tell_longest_waits();
         let mut tenants = keys.borrow().clone();
         tenants.insert(TenantId::default());
-        match look(&service, tenants).await {
+        match look(&service, tenants, clock.now()).await {
             Ok(seen) => tell(&mut census, &seen, clock.mono()),
             // The probes of the daemon say so, and the next round tries again.
             Err(error) => debug!(%error, "cannot count the open jobs"),
@@ -53,19 +54,28 @@ pub(super) async fn keep(
 struct Seen {
     /// Tenants that there are, whatever they do.
     tenants: BTreeSet<TenantId>,
+    /// The time of the round.
+    at: Timestamp,
     open: OpenJobs,
+    calls: BTreeMap<TenantId, OpenCalls>,
     led: Vec<LedJob>,
     statements: BTreeMap<TenantId, Statement>,
     common: Statement,
 }
 
-async fn look(service: &TenantService, tenants: BTreeSet<TenantId>) -> Result<Seen, StoreError> {
+async fn look(
+    service: &TenantService,
+    tenants: BTreeSet<TenantId>,
+    at: Timestamp,
+) -> Result<Seen, StoreError> {
     Ok(Seen {
         led: service.jobs.led(),
         open: service.jobs.open_jobs().await?,
+        calls: service.jobs.open_calls().await?,
         statements: service.accounts.statements().await?,
         common: service.accounts.common_statement().await?,
         tenants,
+        at,
     })
 }
 
@@ -77,6 +87,8 @@ fn tell(census: &mut Census, seen: &Seen, now: Duration) {
             metrics::open_jobs(tenant, doing, figures.jobs[doing as usize]);
         }
         metrics::still(tenant, figures.still);
+        metrics::effects_in_doubt(tenant, figures.in_doubt);
+        metrics::waiting_approvals(tenant, figures.approvals, figures.approval_age);
         tell_budget(tenant, figures.used);
     }
     tell_budget(&Arc::from(""), used(&seen.common));
@@ -106,6 +118,12 @@ struct Figures {
     still: Duration,
     /// How much is spent of the fullest budget, in the order of [`Period::ALL`].
     used: [f64; 3],
+    /// Number of writes in doubt.
+    in_doubt: u64,
+    /// Number of calls waiting for approval.
+    approvals: u64,
+    /// Time for which the oldest of them has waited.
+    approval_age: Duration,
 }
 
 impl Census {
@@ -119,6 +137,15 @@ impl Census {
         }
         for ((tenant, reason), jobs) in &seen.open {
             self.of(tenant).jobs[doing(*reason) as usize] += jobs;
+        }
+        for (tenant, calls) in &seen.calls {
+            let figures = self.of(tenant);
+            let age_ms = calls
+                .waiting_since
+                .map_or(0, |since| seen.at.0.saturating_sub(since.0));
+            figures.in_doubt += calls.in_doubt;
+            figures.approvals += calls.waiting;
+            figures.approval_age = figures.approval_age.max(Duration::from_millis(age_ms));
         }
         let before = mem::take(&mut self.signs);
         for job in &seen.led {
@@ -153,7 +180,9 @@ const fn doing(reason: Option<ReasonCode>) -> Doing {
     match reason {
         None => Doing::Waiting,
         Some(ReasonCode::Held) => Doing::Held,
-        Some(ReasonCode::Unanswered) => Doing::Asking,
+        Some(ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt) => {
+            Doing::Asking
+        }
         Some(_) => Doing::Paused,
     }
 }

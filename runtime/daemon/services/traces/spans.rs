@@ -208,6 +208,8 @@ impl JobSpans {
                 escalated.attributes.extend(models);
                 self.tell(*task_id, escalated);
             }
+            JobEvent::TaskParked { task_id } => self.tell(*task_id, mark("parked", at)),
+            JobEvent::TaskResumed { task_id } => self.tell(*task_id, mark("resumed", at)),
             JobEvent::JobPaused { reason, detail, .. } if self.pauses.len() < PAUSES_TOLD => {
                 let paused = self.event("paused", (reason.to_string(), detail.as_str()), at);
                 self.pauses.push(paused);
@@ -318,8 +320,10 @@ impl JobSpans {
             return None;
         }
         let node = self.job.node_of(task_id).map(|(_, node)| node);
-        let worker = node.map_or("planner", |node| node.role.as_deref().unwrap_or(&node.id));
         let is_agent = self.job.has_agent(task_id);
+        // The tasks without a node are the planner's and those that undo a write.
+        let unplanned = if is_agent { "planner" } else { "compensate" };
+        let worker = node.map_or(unplanned, |node| node.role.as_deref().unwrap_or(&node.id));
         let mut attributes = vec![text("anthill.task.id", task_id.to_string())];
         if is_agent {
             attributes.extend([text(OPERATION, "invoke_agent"), text("gen_ai.agent.name", worker)]);
@@ -411,6 +415,15 @@ fn begun(own: TraceParent, parent: Option<TraceParent>, (began, ended): (Timesta
         start_time_unix_nano: nanoseconds(began.min(ended)),
         end_time_unix_nano: nanoseconds(ended),
         ..Span::default()
+    }
+}
+
+/// An event without attributes.
+fn mark(name: &str, at: Timestamp) -> Event {
+    Event {
+        time_unix_nano: nanoseconds(at),
+        name: name.to_owned(),
+        ..Event::default()
     }
 }
 

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ArtifactId, JobId, StepId, ToolCallId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Change, Trust};
+use anthill_contracts::job::call::{CallDecision, Decision};
+use anthill_contracts::ports::tool::EffectClass;
+use anthill_kit::recorded::Recorded;
 
 use super::*;
 
@@ -35,6 +38,42 @@ fn proposed() -> (JobState, TaskId, ArtifactId) {
     job.apply(&JobEvent::TaskStarted { task_id, attempt: 1 });
     job.apply(&JobEvent::ArtifactPosted { task_id, version });
     (job, task_id, artifact_id)
+}
+
+#[test]
+fn decisions_outcomes_and_expiries_are_counted() {
+    let recorded = Recorded::begin();
+    let (mut job, task_id, _) = proposed();
+    let call_id = ToolCallId::derive(StepId::derive(task_id, 2), "refund", "{}");
+    let call = Box::new(CallDecision {
+        call_id,
+        seq: 2,
+        tool: "refund".to_owned(),
+        effect: EffectClass::Irreversible,
+        arguments: Digest::of(b"{}"),
+        reason: None,
+        decision: Decision::Ask,
+        rule: None,
+        message: String::new(),
+        approval: None,
+        undoes: None,
+    });
+    let settled =
+        [CallState::Expired, CallState::InDoubt, CallState::Allowed].map(|state| JobEvent::CallSettled {
+            task_id,
+            call_id,
+            state,
+            result: None,
+            detail: String::new(),
+            by: None,
+        });
+    for event in [JobEvent::CallDecided { task_id, call }].iter().chain(&settled) {
+        job.apply(event);
+        count_call(&job, event);
+    }
+    recorded.check("anthill_supervisors_policy_decisions_total{decision=\"ask\"} 1");
+    recorded.check("anthill_supervisors_approvals_total{answer=\"expired\"} 1");
+    recorded.check("anthill_supervisors_effects_total{class=\"irreversible\",outcome=\"in_doubt\"} 1");
 }
 
 #[test]

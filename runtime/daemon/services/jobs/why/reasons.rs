@@ -32,6 +32,8 @@ pub(super) struct Facts {
     pub(super) caller: Option<TenantId>,
     pub(super) job: JobRow,
     pub(super) led: Led,
+    /// Its calls that wait for approval or are in doubt.
+    pub(super) calls: Vec<Reason>,
     pub(super) tasks: SeenTasks,
     pub(super) plan: Plan,
     /// Most agents that the job has at work at once.
@@ -75,6 +77,8 @@ pub(super) struct SeenTasks {
     longest: Vec<TaskRow>,
     /// Those that wait for a person.
     asking: Vec<TaskRow>,
+    /// Number of tasks whose call waits for a person.
+    parked: u64,
 }
 
 /// What is known of the tasks of a node.
@@ -112,6 +116,13 @@ impl SeenTasks {
         }
     }
 
+    /// Adds a task whose call waits for a person, and which is therefore neither queued nor at work.
+    pub(super) fn take_parked(&mut self, task: TaskRow) {
+        let node = self.nodes.entry(task.node).or_default();
+        (node.has_begun, node.open) = (true, node.open + 1);
+        self.parked += 1;
+    }
+
     /// How many wait for nothing but an agent.
     fn ready(&self, plan: &Plan) -> u64 {
         let has_ended = |dep: &String| self.nodes.get(dep).is_some_and(|node| node.open == 0);
@@ -132,6 +143,7 @@ impl Facts {
         } else {
             self.in_the_way()
         };
+        reasons.extend_from_slice(&self.calls);
         if reasons.is_empty() {
             // It waits for what was there a moment ago.
             reasons.push(told(Kind::Fault, self.detail()));
@@ -252,7 +264,7 @@ impl Facts {
         let since = Some(self.job.updated_at);
         match self.job.reason {
             Some(ReasonCode::Held) => self.of_obstacle().into_iter().collect(),
-            Some(ReasonCode::Unanswered) => self.questions(),
+            Some(reason) if waits_for_person(reason) => self.questions(),
             Some(ReasonCode::BudgetExhausted(dimension)) => {
                 let spent = dimension.in_words(self.job.spent.get(dimension));
                 let remedy = format!(
@@ -355,7 +367,7 @@ impl Facts {
         reasons.extend(self.of_workers());
         reasons.extend(self.failures());
         let at_work = self.tasks.running.saturating_sub(waiting);
-        let is_idle = self.tasks.running == 0 && self.tasks.asking.is_empty();
+        let is_idle = self.tasks.running + self.tasks.parked == 0 && self.tasks.asking.is_empty();
         if at_work > 0 || is_idle {
             let quiet_ms = self.now.0.saturating_sub(self.job.updated_at.0);
             reasons.push(if quiet_ms > SILENCE_MS {
@@ -609,6 +621,14 @@ impl Facts {
     fn command(&self, text: &str) -> String {
         text.replace("JOB", &self.job.job_id.to_string())
     }
+}
+
+/// Whether a job that paused for this reason waits for an answer, an approval or a resolution.
+pub(super) const fn waits_for_person(reason: ReasonCode) -> bool {
+    matches!(
+        reason,
+        ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt
+    )
 }
 
 /// How an operator makes room in a budget.

@@ -24,7 +24,9 @@ fn seen(open: &[(Option<ReasonCode>, u64)], led: Vec<LedJob>) -> Seen {
         .map(|(reason, jobs)| ((tenant("census"), *reason), *jobs));
     Seen {
         tenants: BTreeSet::from([tenant("idle")]),
+        at: Timestamp(9_000),
         open: open.collect(),
+        calls: BTreeMap::new(),
         led,
         statements: BTreeMap::new(),
         common: Statement::default(),
@@ -58,6 +60,30 @@ fn jobs_are_counted_by_what_they_do() {
         Figures::default(),
         "it has no more jobs"
     );
+}
+
+#[test]
+fn calls_that_wait_for_a_person_are_counted_until_they_are_settled() {
+    let calls = OpenCalls {
+        waiting: 3,
+        waiting_since: Some(Timestamp(2_000)),
+        in_doubt: 2,
+    };
+    let open = [
+        (Some(ReasonCode::AwaitingApproval), 1),
+        (Some(ReasonCode::EffectInDoubt), 1),
+    ];
+    let round = Seen {
+        calls: BTreeMap::from([(tenant("census"), calls)]),
+        ..seen(&open, Vec::new())
+    };
+    let mut census = Census::default();
+    census.take(&round, seconds(0));
+    let figures = census.figures["census"];
+    assert_eq!((figures.approvals, figures.approval_age), (3, seconds(7)));
+    assert_eq!((figures.in_doubt, figures.jobs[Doing::Asking as usize]), (2, 2));
+    census.take(&seen(&[], Vec::new()), seconds(2));
+    assert_eq!(census.figures["census"], Figures::default());
 }
 
 #[test]

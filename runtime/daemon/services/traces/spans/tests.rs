@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::{NodeId, ToolCallId};
+use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::model::Counted;
@@ -140,6 +141,57 @@ fn killed_once() -> Vec<(u64, Vec<JobEvent>)> {
         (9_500, vec![recorded(1, called_tool())]),
         (9_600, succeeded()),
     ]
+}
+
+#[test]
+fn a_parked_task_is_one_span_and_a_compensation_has_its_own() {
+    let (task_id, undo) = (task_id(), TaskId::derive(job_id(), "#undo", None));
+    let then = Box::new(DeferredEnd {
+        status: JobStatus::Succeeded,
+        reason: None,
+        detail: String::new(),
+        output: None,
+    });
+    let by = Some("key ci".to_owned());
+    let undoing = JobEvent::TaskStarted {
+        task_id: undo,
+        attempt: 1,
+    };
+    let undone = JobEvent::TaskSucceeded {
+        task_id: undo,
+        output: None,
+        reused: None,
+        memo: None,
+    };
+    let frames = vec![
+        (1, submitted()),
+        (2, vec![started(1)]),
+        (3, vec![JobEvent::TaskParked { task_id }]),
+        (4, vec![led(2), JobEvent::TaskResumed { task_id }]),
+        (5, succeeded()),
+        (
+            7,
+            vec![led(3), JobEvent::CompensationStarted { by, then }, undoing],
+        ),
+        (8, vec![undone, succeeded().remove(1)]),
+    ];
+    let spans = spans(false, frames);
+    let summary = |span: &Span| {
+        let [start, end] = [span.start_time_unix_nano, span.end_time_unix_nano].map(|time| time / 1_000_000);
+        let events: Vec<&str> = span.events.iter().map(|event| event.name.as_str()).collect();
+        format!("{} {start}..{end} {}", span.name, events.join(","))
+    };
+    assert_eq!(
+        spans.iter().map(summary).collect::<Vec<_>>(),
+        [
+            "invoke_agent finder 2..5 parked,resumed",
+            "invoke_workflow ants 1..5 ",
+            "compensate 7..8 ",
+            "invoke_workflow ants 7..8 ",
+        ]
+    );
+    assert_eq!(spans[2].parent_span_id, spans[3].span_id);
+    assert_ne!(spans[1].span_id, spans[3].span_id);
 }
 
 #[test]

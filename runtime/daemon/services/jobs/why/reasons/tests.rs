@@ -34,6 +34,7 @@ fn facts(status: JobStatus, reason: Option<ReasonCode>, led: Led) -> Facts {
             ..job_row()
         },
         led,
+        calls: Vec::new(),
         tasks: SeenTasks::default(),
         plan: ["read", "write"].map(node).into_iter().collect(),
         workers_max: 8,
@@ -106,6 +107,7 @@ fn asking(text: &str) -> TaskRow {
         choices: vec!["north".to_owned(), "south".to_owned()],
         until: Some(Timestamp(NOW.0 + 5)),
         answer: None,
+        about: BTreeMap::new(),
     };
     TaskRow {
         question: Some(Box::new(question)),
@@ -173,6 +175,25 @@ fn check(facts: &Facts, expected: &[Expected<'_>]) {
     }
     let moves = expected_kinds.contains(&Kind::Work);
     assert_eq!(why.moves, moves, "{why:?}");
+}
+
+#[test]
+fn a_parked_task_is_neither_queued_nor_silent() {
+    let parked = |mut facts: Facts| {
+        facts.tasks.take_parked(task("read", TaskStatus::Pending));
+        facts.calls = vec![told(Kind::Approval, "a call waits")];
+        facts
+    };
+    let waits = (Kind::Approval, "a call waits", "");
+    let mut quiet = parked(running([]));
+    quiet.job.updated_at = Timestamp(0);
+    check(&quiet, &[waits]);
+    let mut full = parked(running([task("read", TaskStatus::Running)]));
+    full.workers_max = 1;
+    check(&full, &[waits, (Kind::Work, "working on `read`", "")]);
+    let mut both = parked(paused(ReasonCode::AwaitingApproval));
+    both.tasks.take(asking("Where to?"));
+    check(&both, &[waits, (Kind::Question, "Where to?", "")]);
 }
 
 #[test]

@@ -1,0 +1,91 @@
+//! Entries of the effect ledger with their arguments, reasons and results, as one caller sees them.
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
+use serde_json::Value;
+
+use super::wall::{VisibleCall, Wall};
+
+/// Bytes of arguments, reasons and results after which a page ends, however few rows it has.
+const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Maximum length of a result in a list, in characters.
+const LISTED_RESULT_CHARS_MAX: usize = 4096;
+
+/// Returns one page of the caller's calls. Results are truncated, unless the filter selects a single call by its id.
+pub(super) async fn list(wall: &Wall, filter: CallFilter) -> Result<Vec<CallView>, UserError> {
+    let has_id = filter.id_prefix.is_some();
+    let calls = wall.calls(filter).await?;
+    let is_lookup = has_id && calls.len() == 1;
+    let (mut views, mut bytes) = (Vec::new(), 0);
+    for call in calls {
+        let (mut view, read) = load(call).await?;
+        if let Some(result) = view.result.as_mut().filter(|_| !is_lookup) {
+            truncate(result);
+        }
+        bytes += read + view.result.as_ref().map_or(0, String::len);
+        views.push(view);
+        if bytes >= PAGE_BYTES_MAX {
+            break;
+        }
+    }
+    Ok(views)
+}
+
+/// Returns the call with this call id or latest approval id. The error is the same for another tenant's call and for none.
+pub(super) async fn find(wall: &Wall, (noun, id): (&str, String)) -> Result<VisibleCall, UserError> {
+    let missing = UserError::new(&codes::CALL_NOT_FOUND, format!("no such {noun} {id}"));
+    let filter = CallFilter {
+        id_prefix: Some(id),
+        rows_max: 1,
+        ..CallFilter::default()
+    };
+    wall.calls(filter).await?.pop().ok_or(missing)
+}
+
+/// Returns a call as it is now.
+pub(super) async fn current(wall: &Wall, row: &CallRow) -> Result<CallView, UserError> {
+    let call = find(wall, ("effect", row.call_id.to_string())).await?;
+    Ok(load(call).await?.0)
+}
+
+/// Reads the bodies of a call. Also returns their size, without the result's.
+async fn load(call: VisibleCall) -> Result<(CallView, usize), UserError> {
+    let bodies = call.bodies().await?;
+    let whole = [
+        Some(&bodies.arguments),
+        bodies.requested.as_ref(),
+        bodies.reason.as_ref(),
+    ];
+    let bytes = whole.iter().flatten().map(|blob| blob.bytes().len()).sum();
+    let text = |blob: Blob| String::from_utf8_lossy(blob.bytes()).into_owned();
+    let view = CallView {
+        arguments: json(&bodies.arguments)?,
+        requested: bodies.requested.as_ref().map(json).transpose()?,
+        reason: bodies.reason.map(text),
+        result: bodies.result.map(text),
+        row: call.into_row(),
+    };
+    Ok((view, bytes))
+}
+
+fn json(arguments: &Blob) -> Result<Value, UserError> {
+    serde_json::from_slice(arguments.bytes()).map_err(|error| {
+        let digest = arguments.digest();
+        UserError::new(
+            &codes::DEFECT,
+            format!("cannot parse the arguments {digest}: {error}"),
+        )
+    })
+}
+
+fn truncate(result: &mut String) {
+    if let Some((end, _)) = result.char_indices().nth(LISTED_RESULT_CHARS_MAX) {
+        *result = format!("{}…", &result[..end]);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,128 @@
+//! The calls of a job that wait for a person, as reasons why it does not move.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::call::{Approval, CallState};
+use anthill_contracts::job::why::{Kind, Reason};
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow};
+use anthill_contracts::ports::store::{JobRow, StoreError};
+
+use crate::services::jobs::shortened;
+use crate::services::jobs::wall::VisibleJob;
+
+/// Maximum number of calls in each state that are named, which leaves room for other reasons.
+const NAMED_MAX: usize = 5;
+
+/// Number of calls in one read.
+const PAGE_ROWS: usize = 10_000;
+
+/// A job's calls that wait for approval or are in doubt.
+#[derive(Debug, Default)]
+pub(super) struct OpenCalls {
+    /// One reason for each of the first calls, and one for the rest in each state.
+    pub(super) reasons: Vec<Reason>,
+    /// The tasks of all of them.
+    pub(super) tasks: BTreeSet<TaskId>,
+}
+
+impl OpenCalls {
+    /// Reads them, if the job's row counts any.
+    pub(super) async fn read(job: &VisibleJob, row: &JobRow) -> Result<Self, StoreError> {
+        let mut open = Self::default();
+        let counts = row.effects;
+        let states = [
+            (CallState::InDoubt, counts.in_doubt),
+            (CallState::Waiting, counts.waiting),
+        ];
+        for (state, _) in states.into_iter().filter(|(_, count)| *count > 0) {
+            let mut filter = CallFilter {
+                state: Some(state),
+                rows_max: PAGE_ROWS,
+                ..CallFilter::default()
+            };
+            let (mut named, mut count) = (Vec::new(), 0);
+            loop {
+                let page = job.calls(filter.clone()).await?;
+                count += page.len();
+                open.tasks.extend(page.iter().map(|call| call.task_id));
+                named.extend(page.iter().take(NAMED_MAX - named.len()).map(reason));
+                let Some(last) = page.last().filter(|_| page.len() == PAGE_ROWS) else {
+                    break;
+                };
+                let (job_id, position) = (last.job_id, last.position);
+                filter.after = Some(CallCursor { job_id, position });
+            }
+            let more = count - named.len();
+            open.reasons.extend(named);
+            open.reasons
+                .extend((more > 0).then(|| remainder(row, state, more)));
+        }
+        Ok(open)
+    }
+}
+
+fn reason(call: &CallRow) -> Reason {
+    let item = call.label.as_deref().map(shortened);
+    let item = item.map_or_else(String::new, |label| format!(" ({label})"));
+    let name = format!("`{}`{item}", call.tool);
+    let detail = match call.detail.as_str() {
+        "" => String::new(),
+        detail => format!(": {}", shortened(detail)),
+    };
+    let waiting = call
+        .approval
+        .as_ref()
+        .filter(|_| call.state == CallState::Waiting);
+    let Some(Approval {
+        approval_id,
+        terms,
+        approved_by,
+    }) = waiting
+    else {
+        let id = call.call_id;
+        return Reason {
+            kind: Kind::InDoubt,
+            text: format!("a call of {name} may or may not have taken effect{detail}"),
+            since: Some(call.updated_at),
+            until: None,
+            remedy: Some(format!(
+                "check the other system, then run `anthill effect resolve {id}` with `--done`, `--failed` or `--retry`"
+            )),
+        };
+    };
+    let rule = call.rule.as_deref().map(shortened);
+    let rule = rule.map_or_else(
+        || "the default policy".to_owned(),
+        |rule| format!("rule `{rule}`"),
+    );
+    let (given, quorum) = (approved_by.len(), terms.quorum);
+    Reason {
+        kind: Kind::Approval,
+        text: format!("a call of {name} is waiting for approval ({given} of {quorum}) under {rule}{detail}"),
+        since: Some(call.updated_at),
+        until: Some(terms.expires_at),
+        remedy: Some(format!(
+            "review it with `anthill approval show {approval_id}`, then approve or deny it"
+        )),
+    }
+}
+
+/// Summarizes the calls in a state that are not named.
+fn remainder(job: &JobRow, state: CallState, more: usize) -> Reason {
+    let (kind, words, list) = match state {
+        CallState::Waiting => (Kind::Approval, "waiting for approval", "approval list"),
+        _ => (Kind::InDoubt, "in doubt", "effect list --state in_doubt"),
+    };
+    let calls = if more == 1 { "call is" } else { "calls are" };
+    Reason {
+        kind,
+        text: format!("{more} more {calls} {words}"),
+        since: None,
+        until: None,
+        remedy: Some(format!("list them with `anthill {list} --job {}`", job.job_id)),
+    }
+}
+
+#[cfg(test)]
+mod tests;
