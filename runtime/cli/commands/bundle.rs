@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use anthill_bundle::folder::{Flaw, Reading};
+use anthill_bundle::folder::{Flaw, POLICY, Reading};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
@@ -90,14 +90,12 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
         warnings,
         ..
     } = bundles::read(dir)?;
+    let checked = anthill_daemon::policy::check_bundle(&bundle);
+    flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
     // They are jobs, which can be read only where the roles can.
     if flaws.is_empty() && dir.join(evals::FOLDER).is_dir() {
-        flaws.extend(evals::ready(dir, dir, None).err().map(|problem| Flaw {
-            file: evals::FOLDER.to_owned(),
-            line: 0,
-            message: problem.message,
-            remedy: problem.code.remedy.to_owned(),
-        }));
+        let problem = evals::ready(dir, dir, None).err();
+        flaws.extend(problem.map(|problem| flaw_of(evals::FOLDER, problem)));
     }
     if console.is_json() {
         console.document(&json!({ "bundle": bundle.name, "flaws": flaws, "warnings": warnings }))?;
@@ -125,6 +123,16 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
         console.line(format!("`{}` is valid: {roles}, {plans}{tools}", bundle.name))?;
     }
     Ok(0)
+}
+
+/// An error as a flaw of a whole file.
+fn flaw_of(file: &str, problem: UserError) -> Flaw {
+    Flaw {
+        file: file.to_owned(),
+        line: 0,
+        message: problem.message,
+        remedy: problem.code.remedy.to_owned(),
+    }
 }
 
 /// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.
@@ -181,7 +189,7 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
     };
     console.line(format!("{}{version}{description}", bundle.name))?;
     // A bundle may bring tools alone, or roles alone.
-    for table in [roles(bundle), tools(bundle), given::table(&given)] {
+    for table in [roles(bundle), tools(bundle), writes(bundle), given::table(&given)] {
         if !table.is_empty() {
             console.line(format!("\n{}", tables::rows(&table)))?;
         }
@@ -192,6 +200,9 @@ fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
         let is_usual = *name == usual.one || *name == usual.many;
         let usual = if is_usual { " (default)" } else { "" };
         console.line(format!("\nplan `{name}`{usual}: {}", nodes.join(" -> ")))?;
+    }
+    if bundle.policy.is_some() {
+        console.line(format!("\nits `{POLICY}` adds rules to the operator's policy"))?;
     }
     Ok(0)
 }
@@ -221,15 +232,41 @@ fn tools(bundle: &Bundle) -> Table {
     let mut table = tables::table(["TOOL", "IMPLEMENTATION", "OUTPUT", "DESCRIPTION"]);
     for (name, tool) in &bundle.tools {
         let makes = bundle.role(&role_of_tool(name)).map(|role| role.output.clone());
-        let how = match &tool.run {
-            ToolRun::Program(program) => command(program),
-            ToolRun::Http(page) => page.url.clone(),
-        };
         let makes = makes.unwrap_or_default();
         let named = format!("{name} {}", tool.version).trim_end().to_owned();
-        table.add_row([named, how, makes, tool.description.clone()]);
+        table.add_row([named, implementation(&tool.run), makes, tool.description.clone()]);
     }
     table
+}
+
+/// The tools that write, with their means of recovery.
+fn writes(bundle: &Bundle) -> Table {
+    let mut table = tables::table(["WRITE TOOL", "EFFECT", "KEY", "PROBE", "UNDO"]);
+    for (name, tool) in bundle.tools.iter().filter(|(_, tool)| tool.effect.writes()) {
+        let key = tool.key.as_ref().map(|key| match key.lifetime {
+            Some(lifetime) => format!("{} for {lifetime}", key.name),
+            None => key.name.clone(),
+        });
+        let probe = tool.probe.as_ref().map(|probe| implementation(&probe.run));
+        let undo = tool.undo.as_ref().map(|undo| undo.tool.clone());
+        let row = [
+            Some(name.clone()),
+            Some(tool.effect.as_str().to_owned()),
+            key,
+            probe,
+            undo,
+        ];
+        table.add_row(row.map(|cell| words::name(&cell.unwrap_or_default()).into_owned()));
+    }
+    table
+}
+
+fn implementation(run: &ToolRun) -> String {
+    match run {
+        ToolRun::Program(program) => command(program),
+        ToolRun::Http(http) if http.method.is_get() => http.url.clone(),
+        ToolRun::Http(http) => format!("{} {}", format!("{:?}", http.method).to_uppercase(), http.url),
+    }
 }
 
 fn who(role: &RoleSpec) -> String {

@@ -93,7 +93,7 @@ fn reserved(bundle: &Bundle) -> Vec<Flaw> {
     let roles = bundle.roles.iter().filter(|(_, role)| runs_program(role));
     let roles = roles.map(|(name, _)| (format!("roles/{name}.md"), "it runs a program"));
     let tools = bundle.tools.iter().filter_map(|(name, tool)| {
-        let message = reach_of(&tool.run)?;
+        let message = reach_of(&tool.run).or_else(|| reach_of(&tool.probe.as_ref()?.run))?;
         Some((format!("tools/{name}.toml"), message))
     });
     let files = bundle.files.keys();

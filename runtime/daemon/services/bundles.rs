@@ -441,6 +441,7 @@ impl BundleControl for BundleDesk {
         Box::pin(async move {
             let reading = tokio::task::spawn_blocking(move || {
                 let bundle = archive::read(&archive)?;
+                crate::policy::check_bundle(&bundle)?;
                 let body = serde_json::to_vec(&bundle);
                 let body = body.map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
                 Ok::<_, UserError>((bundle.name, Blob::new(body)))

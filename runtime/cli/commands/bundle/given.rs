@@ -61,6 +61,13 @@ impl Given {
         }
     }
 
+    fn of_tool(to: String, run: &ToolRun) -> Self {
+        match run {
+            ToolRun::Program(program) => Self::of_program(to, program),
+            ToolRun::Http(page) => Self::of_page(to, page),
+        }
+    }
+
     fn is_nothing(&self) -> bool {
         let nothing = Self {
             to: self.to.clone(),
@@ -94,11 +101,10 @@ pub(super) fn in_bundle(bundle: &Bundle) -> Vec<Given> {
         }
     }
     for (name, tool) in &bundle.tools {
-        let to = format!("tool {name}");
-        all.push(match &tool.run {
-            ToolRun::Program(program) => Given::of_program(to, program),
-            ToolRun::Http(page) => Given::of_page(to, page),
-        });
+        all.push(Given::of_tool(format!("tool {name}"), &tool.run));
+        if let Some(probe) = &tool.probe {
+            all.push(Given::of_tool(format!("probe of {name}"), &probe.run));
+        }
     }
     all.retain(|given| !given.is_nothing());
     all

@@ -64,6 +64,39 @@ fn what_could_reach_the_machine_is_refused_with_its_file() {
 }
 
 #[test]
+fn writes_and_probes_obey_the_rules_of_reads() {
+    let pushed = |host: &str, probe: &str| {
+        let tool = page(host, &format!("probe = {{ {probe}, settle = \"1s\" }}\n"));
+        let tool = tool.replace("\"read\"", "\"probeable_write\"");
+        read(&archive(&[("tools/mail.toml", &tool)])).map_err(|refused| refused.message)
+    };
+    pushed("api.example.org", r#"url = "https://api.example.org/b""#).expect("it may be pushed");
+    for (host, probe, why) in [
+        ("api.example.org", r#"program = ["id"]"#, "it runs a program"),
+        ("127.0.0.1", r#"url = "https://127.0.0.1/b""#, "it requests a URL"),
+    ] {
+        let refused = pushed(host, probe).expect_err(why);
+        assert!(refused.contains(why), "{refused}");
+    }
+}
+
+#[test]
+fn a_policy_file_is_pushed_with_its_bundle() {
+    let dir = tempfile::tempdir().expect("a folder");
+    std::fs::create_dir(dir.path().join("roles")).expect("a folder");
+    let rules = "[[rules]]\nname = \"none\"\ndecision = \"deny\"\n";
+    for (path, text) in [
+        ("bundle.toml", "name = \"notes\"\n"),
+        ("roles/one.md", &role("")),
+        ("policy.toml", rules),
+    ] {
+        std::fs::write(dir.path().join(path), text).expect("it is written");
+    }
+    let bundle = read(&pack(dir.path()).expect("it is packed")).expect("it may be pushed");
+    assert_eq!(bundle.policy.as_deref(), Some(rules));
+}
+
+#[test]
 fn what_is_no_archive_of_files_is_refused() {
     let whole = archive(&[]);
     let mut link = Header::new_gnu();

@@ -72,6 +72,15 @@ fn what_a_bundle_grants_itself_is_told() {
 }
 
 #[test]
+fn the_secrets_of_a_probe_are_listed() {
+    let probe = "secrets = { DB = \"env:DB\" }\nprobe = { program = [\"awk\"], settle = \"1s\" }\n";
+    let tool = PAGE.replace("\"read\"", "\"probeable_write\"") + probe;
+    let all = in_bundle(&bundle(&[("tools/mail.toml", &tool)]));
+    let probe = all.iter().find(|given| given.to == "probe of mail");
+    assert_eq!(probe.map(Given::secrets_in_words).as_deref(), Some("DB = env:DB"));
+}
+
+#[test]
 fn no_name_looks_like_another_row() {
     let sum = "description = \"Adds.\"\neffect = \"pure\"\nprogram = [\"awk\"]\nenv = [\"A\\nrole other\"]\n";
     let all = in_bundle(&bundle(&[("roles/finder.md", ROLE), ("tools/sum.toml", sum)]));
