@@ -194,9 +194,10 @@ impl Sources {
 
 impl std::fmt::Display for Remark {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let message = words::name(&self.message);
         match self.line {
-            Some(line) => write!(f, "{}:{line}: {}", self.file, self.message),
-            None => write!(f, "{}: {}", self.file, self.message),
+            Some(line) => write!(f, "{}:{line}: {message}", self.file),
+            None => write!(f, "{}: {message}", self.file),
         }
     }
 }
@@ -253,7 +254,7 @@ fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
                 "expected": { "decision": case.expect, "rule": case.rule }, "actual": document(&ruling),
             }));
             if !console.is_json() {
-                console.line(test_line(path, &case, &ruling))?;
+                console.line(words::name(&test_line(path, &case, &ruling)))?;
             }
         }
     }
