@@ -7,7 +7,7 @@ use std::time::Duration;
 use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::call::{CallState, Decision};
+use anthill_contracts::job::call::{CallState, Decision, Verdict};
 use anthill_contracts::labels;
 use anthill_contracts::ports::store::{JobStatus, TierOutcome};
 use anthill_contracts::ports::tool::EffectClass;
@@ -321,7 +321,17 @@ pub(crate) fn call_settled(class: EffectClass, state: CallState) {
     }
 }
 
-pub(crate) fn approval_answered(answer: &'static str) {
+pub(crate) fn approval_expired() {
+    counter!(APPROVALS, "answer" => "expired").increment(1);
+}
+
+/// Counts an approver's answer.
+pub fn approval_answered(verdict: &Verdict) {
+    let answer = match verdict {
+        Verdict::Approve => "approved",
+        Verdict::Edit(_) => "edited",
+        Verdict::Deny(_) => "denied",
+    };
     counter!(APPROVALS, "answer" => answer).increment(1);
 }
 

@@ -10,7 +10,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::call::{CallState, Verdict};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
@@ -60,7 +60,8 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     }
 }
 
-/// Counts a decision on a call, an answer to its request for approval, or its outcome.
+/// Counts a decision on a call, its expiry, or its outcome. The job service counts approvers' answers, most of which are written
+/// while no lead runs.
 fn count_call(job: &JobState, event: &JobEvent) {
     let settled = |call_id, state| {
         if let Some(entry) = job.calls.get(call_id) {
@@ -69,16 +70,17 @@ fn count_call(job: &JobState, event: &JobEvent) {
     };
     match event {
         JobEvent::CallDecided { call, .. } => metrics::call_decided(call.decision),
-        JobEvent::ApprovalAnswered { verdict, .. } => metrics::approval_answered(match verdict {
-            Verdict::Approve => "approved",
-            Verdict::Edit(_) => "edited",
-            Verdict::Deny(_) => "denied",
-        }),
         JobEvent::CallSettled {
             state: CallState::Expired,
             ..
-        } => metrics::approval_answered("expired"),
-        JobEvent::CallSettled { call_id, state, .. } => settled(*call_id, *state),
+        } => metrics::approval_expired(),
+        // A resolution is no second outcome: the write was counted as in doubt.
+        JobEvent::CallSettled {
+            call_id,
+            state,
+            by: None,
+            ..
+        } => settled(*call_id, *state),
         JobEvent::EffectReplayed { call_id, .. } => settled(*call_id, CallState::Replayed),
         _ => {}
     }

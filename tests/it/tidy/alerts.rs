@@ -102,7 +102,8 @@ fn short_ranges(path: &str, text: &str, scrape: u32) -> Vec<Flaw> {
 /// What is wrong with a command of ours that a page names, if anything. `help` has the help of each command by its words.
 fn mistake(command: &str, help: impl Fn(&str) -> Option<String>) -> Option<String> {
     let mut words = command.split(' ').skip(1).peekable();
-    let is_command = |word: &&str| word.bytes().all(|byte| byte.is_ascii_lowercase());
+    // `effects` is a scope, and no subcommand of `pause`.
+    let is_command = |word: &&str| *word != "effects" && word.bytes().all(|byte| byte.is_ascii_lowercase());
     let name: Vec<&str> = std::iter::from_fn(|| words.next_if(is_command)).collect();
     let Some(help) = help(&name.join("-")) else {
         return Some(format!("there is no command `{command}`"));
@@ -201,13 +202,14 @@ fn pages_of_alerts_name_commands_that_exist() {
 #[test]
 fn commands_that_do_not_exist_are_found() {
     let help = |name: &str| {
-        ["job-list", "explain"]
+        ["job-list", "explain", "pause"]
             .contains(&name)
             .then(|| "--state <STATE>".to_owned())
     };
     for (command, expected) in [
         ("anthill job list --state paused", None),
         ("anthill explain AH0001", None),
+        ("anthill pause effects", None),
         (
             "anthill explain AH9999",
             Some("`anthill explain AH9999` explains nothing"),

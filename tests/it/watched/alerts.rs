@@ -5,6 +5,7 @@
 //! The alerts that are left out here fire in [every] and in [slow].
 
 mod every;
+mod open_calls;
 mod slow;
 
 use std::collections::BTreeMap;

@@ -86,9 +86,13 @@ anthill_store_frames_total
 anthill_store_projected_frames_total
 anthill_store_removed_bytes_total
 anthill_store_removed_jobs_total
+anthill_supervisors_approval_age_seconds{tenant="web"}
+anthill_supervisors_approvals_total{answer="approved"}
 anthill_supervisors_budget_used_ratio{tenant="",period="month"}
 anthill_supervisors_budget_used_ratio{tenant="poor",period="day"}
+anthill_supervisors_effects_total{class="irreversible",outcome="in_doubt"}
 anthill_supervisors_frames_total
+anthill_supervisors_in_doubt_effects{tenant="web"}
 anthill_supervisors_job_run_seconds_count{tenant="web"}
 anthill_supervisors_job_runs_total{tenant="web",status="failed"}
 anthill_supervisors_job_runs_total{tenant="web",status="paused"}
@@ -98,10 +102,12 @@ anthill_supervisors_open_jobs{tenant="quiet",state="waiting"}
 anthill_supervisors_open_jobs{tenant="web",state="asking"}
 anthill_supervisors_open_jobs{tenant="web",state="paused"}
 anthill_supervisors_open_jobs{tenant="web",state="running"}
+anthill_supervisors_policy_decisions_total{decision="ask"}
 anthill_supervisors_spent_dollars_total{tenant="web"}
 anthill_supervisors_still_seconds{tenant="web"}
 anthill_supervisors_superseded_results_total{tenant="web"}
 anthill_supervisors_tier_runs_total{role="teller",tier="1",outcome="accepted"}
+anthill_supervisors_waiting_approvals{tenant="web"}
 anthill_tools_calls_total{tool="search",outcome="ok"}
 anthill_tools_file_bytes_total
 anthill_tools_files_total{outcome="document"}

@@ -47,13 +47,17 @@ agents_max = 1
 "#;
 
 /// The files of the bundle `crew`: each role does one thing.
-const CREW: [(&str, &str); 16] = [
+const CREW: [(&str, &str); 17] = [
     ("bundle.toml", "name = \"crew\"\n"),
     ("contracts/any.json", "{\"type\": \"object\"}\n"),
     (
         "tools/lots.toml",
         "description = \"Draws lots.\"\neffect = \"pure\"\narguments = \"any\"\n\
          program = [\"od\", \"-An\", \"-N8\", \"/dev/urandom\"]\n",
+    ),
+    (
+        "tools/send.toml",
+        "description = \"Crashes.\"\neffect = \"irreversible\"\narguments = \"any\"\nprogram = [\"false\"]\n",
     ),
     ("roles/teller.md", "---\nanthill:\n  input: item\n---\nSay it.\n"),
     (
@@ -170,6 +174,7 @@ impl Watched {
             ["web", "poor", "quiet"].map(|tenant| self.one.key(tenant, "developer", tenant));
         self.run_on_models(&web, &poor);
         self.run_programs(&web, &quiet);
+        self.write(&web);
         self.refuse(&web);
         self.learn();
         self.cut_off(&web);
@@ -254,6 +259,29 @@ impl Watched {
         ] {
             self.submit((key, name), json!({}), nodes);
         }
+    }
+
+    /// Two writes need approval. One gets it and ends in doubt; the other keeps waiting.
+    #[track_caller]
+    fn write(&self, web: &str) {
+        for name in ["approved", "unapproved"] {
+            self.submit(
+                (web, name),
+                json!({}),
+                json!([{ "id": "send", "kind": "tool", "tool": "send" }]),
+            );
+        }
+        let admin = Some(self.one.admin_key.as_str());
+        let id = wait_for("a request for approval", || {
+            let waiting = self.one.call(("GET", "/v1/approvals"), admin, None).json();
+            waiting["rows"][0]["approval"]["approval_id"]
+                .as_str()
+                .map(str::to_owned)
+        });
+        let reply = self
+            .one
+            .call(("POST", &format!("/v1/approvals/{id}/approve")), admin, None);
+        assert_eq!(reply.status, 200, "{}", reply.text());
     }
 
     /// Callers without a key that holds, and with a wish that is not granted.

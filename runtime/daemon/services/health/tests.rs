@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::ControlChange;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::{JournalStore as _, StoreError};
+use anthill_contracts::ports::store::{JournalStore as _, StoreError, TrailReport};
 use anthill_store::StoreOptions;
 use futures::future::BoxFuture;
 use tokio::runtime::Builder;
@@ -123,6 +123,10 @@ async fn a_part_that_does_not_work_is_named_with_its_reason() {
 struct Row(Mutex<Option<ControlRow>>);
 
 impl ControlStore for Row {
+    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
+        unreachable!("this store has no audit log")
+    }
+
     fn get(&self, _: ControlSpace, _: String) -> BoxFuture<'_, Result<Option<ControlRow>, StoreError>> {
         let row = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Box::pin(std::future::ready(Ok(row)))

@@ -63,6 +63,7 @@ fn caller(tenant: Option<&str>) -> Caller {
         role: Role::Developer,
         tenant: tenant.map(|name| name.parse().expect("a tenant")),
         is_owner: false,
+        is_approver: false,
     }
 }
 

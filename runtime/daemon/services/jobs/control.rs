@@ -28,6 +28,7 @@ use super::wall::{Wall, require_role};
 use super::{Room, Shared, calls, opening};
 use crate::services::trail::Asked;
 use anthill_supervisors::lead::machine::{CallAnswer, CallAnswerKind, JobRequest, PersonAnswer};
+use anthill_supervisors::metrics;
 use anthill_supervisors::node::JobRun;
 use anthill_supervisors::watch::JobEnd;
 
@@ -192,12 +193,14 @@ impl JobControl for Control {
                 }
                 let kind = CallAnswerKind::Approval {
                     approval_id,
-                    verdict,
+                    verdict: verdict.clone(),
                     allows_self_approval: shared.node.allows_self_approval(),
                 };
                 self.answer_call(&call, kind).await
             };
-            asked.settled(answering.await).await
+            let answered = asked.settled(answering.await).await?;
+            metrics::approval_answered(&verdict);
+            Ok(answered)
         })
     }
 

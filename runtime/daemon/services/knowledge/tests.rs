@@ -93,6 +93,7 @@ fn operator(tenant: &str) -> Caller {
         role: Role::Operator,
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
+        is_approver: false,
     }
 }
 

@@ -24,7 +24,7 @@ use anthill_kit::wait::wait_for;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
-use super::{Daemons, FAULTS, configure, slow};
+use super::{Daemons, FAULTS, configure, open_calls, slow};
 use crate::cli::workplace;
 use crate::served::rig::Served;
 use crate::served::tls::{TLS, install, issue};
@@ -33,7 +33,7 @@ use crate::served::tls::{TLS, install, issue};
 pub(super) type Fired = [&'static str; 3];
 
 /// The alerts that fire here.
-const FIRED: [Fired; 15] = [
+const FIRED: [Fired; 17] = [
     ["AnthillKeepsStarting", "dying", "a daemon is killed six times"],
     [
         "AnthillDiskNearlyFull",
@@ -60,6 +60,16 @@ const FIRED: [Fired; 15] = [
         "AnthillBudgetSpent",
         "busy",
         "the next call of a job could cost more than is left",
+    ],
+    [
+        "AnthillEffectsInDoubt",
+        "expiring",
+        "a daemon is started on a journal with a write whose outcome is unknown",
+    ],
+    [
+        "AnthillApprovalOld",
+        "expiring",
+        "a daemon is started on a journal with a request for approval from long ago",
     ],
     [
         "AnthillBreakerOpen",
@@ -367,7 +377,11 @@ impl Scene {
             disk.resize("1g");
         }
         let expiring = self.daemons.remove("expiring").expect("it runs");
-        self.daemons.insert("expiring", expiring.again_after(expire));
+        let neglected = expiring.again_after(|place| {
+            expire(place);
+            open_calls::add(place);
+        });
+        self.daemons.insert("expiring", neglected);
         lock(&self.daemons["locked"])
     }
 
@@ -396,6 +410,7 @@ impl Scene {
             let key = place.path(".anthill/fleet/authority.key");
             fs::rename(place.path(HIDDEN), key).expect("it is there");
         });
+        open_calls::settle(&renewed);
         self.daemons.insert("expiring", renewed);
     }
 

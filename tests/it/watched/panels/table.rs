@@ -18,6 +18,7 @@ pub(super) fn dashboards() -> [Dashboard; 6] {
             rows: vec![
                 ("Last hour", figures()),
                 ("Needs attention", needs()),
+                ("Writes and approvals", effects()),
                 ("Top ten tenants", tenants()),
             ],
         },
@@ -130,6 +131,37 @@ fn needs() -> Vec<Panel> {
         Panel::lines("Open jobs", Count)
             .about("Jobs that are paused or waiting for an answer need attention. `anthill top` lists them first.")
             .sum(&["state"], "anthill_supervisors_open_jobs{tenant}"),
+    ]
+}
+
+fn effects() -> Vec<Panel> {
+    vec![
+        Panel::lines("Effects in doubt", Count)
+            .about("Writes that a person must resolve. See `anthill explain AnthillEffectsInDoubt`.")
+            .bad_from(1.0)
+            .sum(&["tenant"], "anthill_supervisors_in_doubt_effects{tenant}")
+            .moves(),
+        Panel::lines("Waiting approvals", Count)
+            .about("Calls waiting for approval. `anthill approval list` shows them.")
+            .sum(&["tenant"], "anthill_supervisors_waiting_approvals{tenant}")
+            .moves(),
+        Panel::lines("Oldest approval", Seconds)
+            .about("Time for which the oldest call has waited. See `anthill explain AnthillApprovalOld`.")
+            .bad_from(3600.0)
+            .max(&["tenant"], "anthill_supervisors_approval_age_seconds{tenant}")
+            .moves(),
+        Panel::lines("Writes", PerMinute)
+            .about("All tenants, by effect class and outcome. `anthill effect list` shows each call.")
+            .rate(&["class", "outcome"], "anthill_supervisors_effects_total")
+            .moves(),
+        Panel::lines("Policy decisions", PerMinute)
+            .about("All tenants. `anthill audit calls` shows the rule behind each decision.")
+            .rate(&["decision"], "anthill_supervisors_policy_decisions_total")
+            .moves(),
+        Panel::lines("Answers to approvals", PerMinute)
+            .about("All tenants. Expired requests suggest too few approvers.")
+            .rate(&["answer"], "anthill_supervisors_approvals_total")
+            .moves(),
     ]
 }
 
