@@ -1,4 +1,4 @@
-//! The policy file under which a job started without a daemon.
+//! The policy file under which a job last ran without a daemon.
 //!
 //! Each command that continues such a job starts a new node. If it is given no policy, it uses the job's: otherwise, omitting
 //! `--policy` from `anthill approval approve` would run the rest of the job without rules.

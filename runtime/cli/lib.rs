@@ -4,6 +4,7 @@
 pub mod bench;
 mod blocking;
 pub mod call;
+mod call_answer;
 pub mod commands;
 mod connect;
 pub mod console;
@@ -52,6 +53,12 @@ pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: Natives)
 /// Carries out one command line, the program's name included, and answers with the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
+    // An application that passes on its own command line can be started again as a launcher.
+    if arguments.iter().cloned().eq(std::env::args_os())
+        && let Some(exit) = anthill_programs::launch_if_requested(arguments.iter().cloned())
+    {
+        return exit;
+    }
     anthill_daemon::version::set_commit(env!("ANTHILL_COMMIT"));
     panic::set_hook(Box::new(metrics::tell_panic));
     let json_wanted = arguments.iter().skip(1).any(|argument| argument == "--json");

@@ -26,11 +26,11 @@ use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::json;
 
 use crate::call::Call;
+use crate::call_answer::CallAnswer;
 use crate::config::Config;
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
 use crate::export::{self, ResultFolder, report};
-use crate::ledger::CallAnswer;
 use crate::outputs::{Outputs, Target};
 use crate::results::{self, ResultFile};
 use crate::services::health::Vitals;
@@ -156,9 +156,7 @@ impl<'a> Session<'a> {
             },
         };
         let job_id = self.place.control.submit(submission).await?;
-        if let Some(policy) = &self.policy {
-            job_policy::record(self.outputs.data_dir(), job_id, policy).await?;
-        }
+        self.record_policy(job_id).await?;
         Ok(Begun {
             job_id,
             from_seq: 1,
@@ -192,6 +190,7 @@ impl<'a> Session<'a> {
             return self.refuse(has_ended(&row)).await;
         }
         watching::show_past(&*self.place.jobs, &mut self.view, (job_id, row.seq)).await?;
+        self.record_policy(job_id).await?;
         let control = &self.place.control;
         let resumed = match how {
             Continuation::Resume(how) => control.resume(job_id, how).await,
@@ -212,16 +211,25 @@ impl<'a> Session<'a> {
         }
     }
 
+    async fn record_policy(&self, job_id: JobId) -> Result<(), Failure> {
+        match &self.policy {
+            Some(policy) => job_policy::record(self.outputs.data_dir(), job_id, policy).await,
+            None => Ok(()),
+        }
+    }
+
     /// Submits an answer to a call, and reports what it did.
     async fn answer(&mut self, answer: &CallAnswer) -> Result<(), UserError> {
         let answered = answer.submit(&*self.place.control).await?;
         self.approver.skip(&answered.row);
-        if self.console.is_json() {
-            // The job is running again, and must not stop because its output has no reader.
-            let _ = self.console.object(&json!({ "call": answered }));
+        self.view.close();
+        // The job is running again, and must not stop because its output has no reader.
+        let _ = if self.console.is_json() {
+            self.console.object(&json!({ "call": answered }))
         } else {
-            self.view.say(&answer.outcome(&answered.row, &self.call));
-        }
+            self.console.line(answer.outcome(&answered.row, &self.call))
+        };
+        self.view.reopen();
         Ok(())
     }
 
@@ -229,6 +237,7 @@ impl<'a> Session<'a> {
     pub(crate) async fn compensate(mut self, job_id: JobId) -> Result<u8, Failure> {
         let seq = self.row(job_id).await?.seq;
         watching::show_past(&*self.place.jobs, &mut self.view, (job_id, seq)).await?;
+        self.record_policy(job_id).await?;
         if let Err(problem) = self.place.control.compensate(job_id).await {
             return self.refuse(problem).await;
         }

@@ -9,10 +9,10 @@ use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::json;
 
+use crate::call_answer::CallAnswer;
 use crate::commands::{Common, calls};
 use crate::console::{Console, Failure};
 use crate::edit::{self, Assignment};
-use crate::ledger::CallAnswer;
 use crate::view::{self, exact};
 use crate::{tables, words};
 

@@ -3,14 +3,14 @@
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, CallView};
 
+use crate::call_answer::CallAnswer;
 use crate::commands::{Common, prefix, run};
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
-use crate::ledger::{self, CallAnswer};
 use crate::session::Continuation;
 use crate::view::fields::Fields;
 use crate::view::{self, Audience};
-use crate::{blocking, boot};
+use crate::{blocking, boot, ledger};
 
 /// Maximum length of the arguments in a table, in characters.
 pub(super) const ARGUMENTS_CHARS_MAX: usize = 100;

@@ -7,9 +7,9 @@ use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueP
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use crate::call_answer::CallAnswer;
 use crate::commands::{Common, calls};
 use crate::console::{Console, Failure};
-use crate::ledger::CallAnswer;
 use crate::view::exact;
 use crate::{tables, words};
 

@@ -13,9 +13,10 @@ use serde_json::Value;
 
 use super::prompt::{Prompt, say};
 use crate::call::Call;
+use crate::call_answer::CallAnswer;
 use crate::connect::Workplace;
 use crate::edit::{self, Assignment};
-use crate::ledger::{self, CallAnswer};
+use crate::ledger;
 use crate::view::fields::Fields;
 use crate::view::{self, exact};
 

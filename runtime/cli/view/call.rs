@@ -65,8 +65,10 @@ pub fn sheet(view: &CallView, job: &JobRow) -> Vec<String> {
     fields.add("updated", [words::moment(row.updated_at)]);
     fields.add("result", view.result.as_deref().map(exact::line));
     if let Some(reason) = view.reason.as_deref().filter(|reason| !reason.trim().is_empty()) {
-        let warning = "the agent's own words, not verified:".to_owned();
-        fields.add("reason", [warning, exact::quoted(reason)]);
+        // The reason of a `tool` node or a compensation is written by the runtime.
+        let is_agent = row.role.as_ref().is_none_or(|role| !role.starts_with("tool:"));
+        let warning = is_agent.then(|| "the agent's own words, not verified:".to_owned());
+        fields.add("reason", warning.into_iter().chain([exact::quoted(reason)]));
     } else {
         fields.add("reason", ["the agent gave none".to_owned()]);
         fields.add("goal", [exact::quoted(&job.goal)]);

@@ -99,7 +99,7 @@ fn drafted(view: &CallView) -> [String; 2] {
     };
     [
         format!("{} {}", row.tool, exact::compact(&view.arguments)),
-        format!("  {}{note}", view::call::decision(row)),
+        format!("  policy: {}{note}", view::call::decision(row)),
     ]
 }
 

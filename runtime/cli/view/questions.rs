@@ -55,7 +55,14 @@ impl OpenQuestion {
         let text = exact::line(self.text.trim());
         let question = format!("{}: {text}{choices}", self.node);
         let about = self.about.iter();
-        let about = about.map(|(node, output)| format!("about {node}: {}", exact::line(output.trim())));
+        let about = about.flat_map(|(node, output)| {
+            // The margin keeps an output from imitating the lines around it.
+            let lines = output
+                .trim_end()
+                .lines()
+                .map(|line| format!("| {}", exact::line(line)));
+            std::iter::once(format!("about {node}:")).chain(lines)
+        });
         std::iter::once(question).chain(about).chain(until).collect()
     }
 }

@@ -116,7 +116,7 @@ fn calls_are_edited_denied_compensated_and_audited_without_a_daemon() {
         .refused(2, "AH0114");
     let edited = place.run(["approval", "approve", &id, "--set", "amount=60"]);
     assert!(
-        edited.stderr().contains("is approved under the new ID"),
+        edited.stdout().contains("is approved under the new ID"),
         "{edited:?}"
     );
     // The command had no `--policy`, and the job's rules still apply.
@@ -195,6 +195,24 @@ fn drafts_and_trials_execute_nothing() {
         eval.exit() == Some(0) && eval.stderr().contains("as a draft"),
         "{eval:?}"
     );
+}
+
+#[test]
+fn a_question_shows_its_rendered_text_and_its_subject() {
+    let place = shop("cat", "");
+    let ask =
+        "[[nodes]]\nid = \"check\"\nkind = \"ask\"\ndeps = [\"pay\"]\ninstructions = \"{{ goal }} Done?\"\n";
+    place.write(
+        "shop/plans/default.toml",
+        place.read("shop/plans/default.toml") + ask,
+    );
+    let run = place.run(["run", "job.toml", "--draft", "--quiet"]);
+    run.refused(3, "AH0509");
+    for shown in [run.stdout(), place.run(["job", "show", "job"]).ok()] {
+        for part in ["check: Settle the tickets. Done?\n", "about pay:\n", "| [\n"] {
+            assert!(shown.contains(part), "{part}: {shown}");
+        }
+    }
 }
 
 /// Starts a run in a terminal that is wide enough for all of its output.

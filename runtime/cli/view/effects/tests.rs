@@ -19,7 +19,10 @@ fn a_job_without_effects_prints_nothing() {
 fn a_draft_lists_whole_arguments() {
     let mut view = refund(CallState::Drafted);
     view.arguments = json!("x".repeat(2 * ARGUMENTS_CHARS_MAX));
-    let expected = format!("refund {}\n             ask, by rule large", view.arguments);
+    let expected = format!(
+        "refund {}\n             policy: ask, by rule large",
+        view.arguments
+    );
     let shown = shown(&Effects {
         draft: true,
         calls: vec![view],

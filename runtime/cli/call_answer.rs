@@ -1,0 +1,76 @@
+//! A person's answer to a call that waits for approval or is in doubt.
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{ApprovalId, ToolCallId};
+use anthill_contracts::job::call::{CallState, Finding, Resolution, Verdict};
+use anthill_contracts::ports::calls::{CallRow, CallView};
+use anthill_contracts::ports::colony::JobControl;
+
+use crate::call::Call;
+use crate::view::{self, exact};
+use crate::words;
+
+/// A person's answer to a call.
+#[derive(Debug, Clone)]
+pub(crate) enum CallAnswer {
+    /// An answer to a request for approval.
+    Approval(ApprovalId, Verdict),
+    /// The resolution of an effect in doubt.
+    Resolution(ToolCallId, Resolution),
+}
+
+impl CallAnswer {
+    /// Submits the answer, and returns the call once the answer is durable.
+    pub(crate) async fn submit(&self, control: &dyn JobControl) -> Result<CallView, UserError> {
+        match self.clone() {
+            Self::Approval(approval_id, verdict) => control.approve(approval_id, verdict).await,
+            Self::Resolution(call_id, resolution) => control.resolve(call_id, resolution).await,
+        }
+    }
+
+    /// Describes what the answer did to the call, and what happens next.
+    pub(crate) fn outcome(&self, row: &CallRow, call: &Call) -> String {
+        let (tool, job_id) = (&row.tool, row.job_id);
+        let answered = match self {
+            Self::Approval(_, Verdict::Deny(_)) => {
+                return format!("`{tool}` is denied; {job_id} continues, and its agent is told why");
+            }
+            Self::Approval(answered, _) => answered,
+            Self::Resolution(call_id, resolution) => {
+                let finding = match resolution.finding {
+                    Finding::Done => "is recorded as done",
+                    Finding::Failed => "is recorded as failed",
+                    Finding::Retry => "had no effect and may be sent again",
+                };
+                return format!("`{tool}` ({call_id}) {finding}");
+            }
+        };
+        let renewed = row.approval.as_ref().filter(|now| now.approval_id != *answered);
+        let renewed = renewed.map_or_else(String::new, |now| {
+            format!(" under the new ID {}", now.approval_id)
+        });
+        match (row.state, &row.approval) {
+            (CallState::Waiting, Some(approval)) => {
+                let missing =
+                    u64::from(approval.terms.quorum).saturating_sub(approval.approved_by.len() as u64);
+                format!(
+                    "`{tool}` has {} approvals{renewed} and waits for {}: {}",
+                    view::call::tally(approval),
+                    words::counted(missing, "more approver"),
+                    view::call::show_command(row, call),
+                )
+            }
+            (CallState::Denied | CallState::Expired | CallState::Withdrawn, _) => {
+                let detail = exact::line(&row.detail);
+                format!(
+                    "`{tool}` was approved{renewed}, but is now {}: {detail}",
+                    row.state
+                )
+            }
+            _ => format!("`{tool}` is approved{renewed}; {job_id} continues"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
