@@ -1,6 +1,6 @@
 //! The README and the manual, tested from their text: `sh` blocks run, and `toml` blocks parse.
 //!
-//! Pages that need Python, a daemon or a fleet are run in `bundles` and `served`.
+//! Pages that need Python, a daemon or a fleet are run in `bundles`, `effects` and `served`.
 
 use std::fs;
 use std::path::Path;
@@ -36,7 +36,7 @@ pub(crate) fn pages() -> Vec<String> {
 }
 
 /// The fenced blocks of one language.
-fn blocks(page: &str, language: &str) -> Vec<String> {
+pub(crate) fn blocks(page: &str, language: &str) -> Vec<String> {
     let fence = format!("```{language}\n");
     let starts = page.split(&fence).skip(1);
     let blocks = starts.filter_map(|rest| rest.split_once("```"));
@@ -165,6 +165,11 @@ fn every_toml_block_parses() {
                 place.write("anthill.toml", &text);
                 let job = format!("{ROOT}/examples/brief/job.toml");
                 place.run(["plan", &job, "--config", "anthill.toml"]).ok();
+                None
+            }
+            "# policy.toml" => {
+                place.write("policy.toml", &text);
+                place.run(["policy", "check", "policy.toml"]).ok();
                 None
             }
             _ => panic!("the first line names no kind of file:\n{text}"),
