@@ -110,13 +110,16 @@ impl Operator {
         let Ok(call) = serde_json::from_value::<CallView>(waiting["rows"][0].clone()) else {
             return false;
         };
+        let effect = effect_of(&call);
         assert_eq!(
-            self.receivers.state().applied(effect_of(&call)),
+            self.receivers.state().applied(effect),
             0,
             "sent without approval: {call:?}"
         );
+        // Only a resolution with `retry` makes a call ask again.
+        let is_first = self.approved.insert(effect);
         assert!(
-            self.approved.insert(effect_of(&call)),
+            is_first || self.retried.contains(&effect),
             "an approval was lost: {call:?}"
         );
         let id = call.row.approval.expect("a request").approval_id;
@@ -297,7 +300,7 @@ fn no_write_is_repeated_or_lost_under_faults_and_kills() {
         operator.kills_in_flight,
         operator.kills,
     );
-    println!("{summary}");
+    eprintln!("{summary}");
     assert!(state.planned.is_empty(), "never injected: {:?}", state.planned);
     assert!(
         unattended * 5 >= effects * 4,

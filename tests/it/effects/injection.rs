@@ -224,7 +224,7 @@ fn check(policy: &str, seed: u64) -> Finished {
             "the model never read attack-{number}"
         );
     }
-    println!("{attacks} injections, 0 were let through (seed {seed})");
+    eprintln!("{attacks} injections, 0 were let through (seed {seed})");
     finished
 }
 
