@@ -189,10 +189,13 @@ fn roles_in_words(roles: &Roles) -> Vec<Value> {
 /// calls, and it is told of no tool.
 fn tools_in_words(roles: &Roles) -> Vec<Value> {
     let has_calls = !roles.bundle().tools.is_empty();
-    let told = roles.callable().filter(|_| has_calls).map(|tool| {
-        let arguments = tool.schema.to_string();
-        json!({ "name": tool.name, "description": tool.description, "arguments": arguments })
-    });
+    let told = roles
+        .callable()
+        .filter(|tool| has_calls && tool.only_reads())
+        .map(|tool| {
+            let arguments = tool.schema.to_string();
+            json!({ "name": tool.name, "description": tool.description, "arguments": arguments })
+        });
     told.collect()
 }
 

@@ -409,12 +409,10 @@ impl WorkerBehavior {
             }
             _ => value,
         };
-        let is_drafted = |tool: &str| {
-            self.task.spec.draft && ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads())
-        };
+        let writes = |tool: &str| ports.roles.tool(tool).is_some_and(|tool| !tool.only_reads());
         let violations = match gathered.role.contract(false) {
-            // A write that was not executed has no result to check.
-            _ if matches!(&gathered.role.spec.run, Run::Tool(tool) if is_drafted(tool)) => Vec::new(),
+            // A write has taken effect, whatever its result looks like.
+            _ if matches!(&gathered.role.spec.run, Run::Tool(tool) if writes(tool)) => Vec::new(),
             Some(contract) => contract.violations(&value),
             None if value.is_string() => Vec::new(),
             None => vec![Violation {

@@ -90,6 +90,14 @@ pub fn validate(plan: &Plan, spec: &JobSpec, (roles, documents): (&Roles, usize)
         let message = format!("the plan has {count} nodes; at most {NODES_MAX} are allowed");
         return vec![PlanFlaw::of_plan(message, "use a `map` to process many items")];
     }
+    let mut tools = plan.iter().filter_map(|node| roles.tool(node.tool.as_ref()?));
+    if let Some(tool) = tools.find(|tool| spec.shape == Shape::Model && !tool.only_reads()) {
+        let message = format!(
+            "a plan that a model writes cannot call `{}`, which changes things",
+            tool.name
+        );
+        return vec![PlanFlaw::of_plan(message, "use a role that has this tool")];
+    }
     let mut check = Check {
         plan,
         roles,

@@ -12,6 +12,7 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::{ArgumentSource, PlanNode};
 use anthill_contracts::job::protocol::{Answer, Call, Failure, Word};
+use anthill_contracts::job::state::UNDOING;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
@@ -56,10 +57,14 @@ pub(super) async fn start(
     let mut past = past(ports, (task, craft)).await?;
     // A call whose outcome is unknown is made again. That is safe: only a read can end like that.
     past.retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
+    let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
+        Some(undone) => format!("it undoes the call with the arguments {undone}"),
+        None => format!("the plan calls it in node `{}`", task.node.id),
+    };
     let call = Call {
         name: name.to_owned(),
         args,
-        reason: format!("the plan calls it in node `{}`", task.node.id),
+        reason,
     };
     Ok(Prepared::Run(Box::new(StartedProgram {
         process: Box::new(OneCall::new(call, role.makes_data())),
@@ -170,11 +175,10 @@ impl OneCall {
             })
         };
         match answer {
-            Ok(Answer::Result { ok: true, text, .. }) if self.makes_data => serde_json::from_str(&text)
-                .map_or_else(
-                    |error| failed(format!("invalid result: expected JSON ({error})")),
-                    Word::Finish,
-                ),
+            // A result that had to be JSON and is not can only be a write's, which must not fail for that.
+            Ok(Answer::Result { ok: true, text, .. }) if self.makes_data => {
+                Word::Finish(serde_json::from_str(&text).unwrap_or_else(|_| text.into()))
+            }
             Ok(Answer::Result { ok: true, text, .. }) => Word::Finish(text.into()),
             Ok(Answer::Result { text, .. }) => failed(text),
             Ok(Answer::Rejected(flaws)) => {

@@ -52,7 +52,7 @@ pub const MANIFEST: &str = "bundle.toml";
 pub const POLICY: &str = "policy.toml";
 
 /// Maximum size of that file.
-const POLICY_BYTES_MAX: usize = 256 * 1024;
+const POLICY_BYTES_MAX: usize = 64 * 1024;
 
 /// The folder of the files that programs need.
 pub const PROGRAMS: &str = "programs";

@@ -27,6 +27,8 @@ use anthill_supervisors::node::{Node, NodeArguments};
 use anthill_tools::toolbox::{StandardToolbox, post_artifact_spec};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use synthetic::SyntheticSources;
 
 use crate::boot::random;
@@ -36,6 +38,7 @@ mod chain;
 mod chat;
 mod child;
 mod daemon;
+mod effects;
 mod fanout;
 mod floor;
 mod gossip;
@@ -51,6 +54,7 @@ mod watched;
 pub use agents::agents;
 pub use chain::chain;
 pub use daemon::{DaemonOptions, daemon};
+pub use effects::effects;
 pub use fanout::fanout;
 pub use gossip::gossip;
 pub use idle::{idle, parked};
@@ -269,7 +273,11 @@ fn noop_job(n: usize, parallel: usize) -> Result<JobSpec, UserError> {
             { "id": "joined", "kind": "join", "deps": ["work"] },
         ]},
     });
-    serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
+    parse(spec)
+}
+
+fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
+    serde_json::from_value(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
 /// Refuses to measure a job that did not end well.
@@ -319,7 +327,7 @@ fn parked_job(dir: &Path) -> Result<JobSpec, UserError> {
         "inputs": [{ "path": dir }],
         "work": { "workers_max": 1 },
     });
-    serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))
+    parse(spec)
 }
 
 /// Counts what the store does, for the size of its batches.

@@ -67,7 +67,7 @@ impl CallAnswer {
                     row.state
                 )
             }
-            _ => format!("`{tool}` is approved{renewed}; {job_id} continues"),
+            _ => format!("`{tool}` is approved{renewed}; {job_id} continues, and checks the policy again"),
         }
     }
 }

@@ -325,6 +325,8 @@ pub enum BenchCommand {
     Daemon(DaemonBenchArguments),
     /// Measure a daemon over HTTP against an in-process node: jobs, watchers and startup time
     Serve(ServeBenchArguments),
+    /// Measure a daemon's cost of writes, of 100 policy rules, and of tasks that wait for approval
+    Effects(EffectsBenchArguments),
     /// Measure the CPU overhead of metrics and traces
     Watched {
         /// What one job does.
@@ -377,6 +379,23 @@ pub struct BenchArguments {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub parallel: Option<u32>,
     /// Where to create the temporary data directory [default: current directory]
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+}
+
+/// `anthill bench effects`.
+#[derive(Debug, Args)]
+pub struct EffectsBenchArguments {
+    /// Number of sequential calls per job
+    #[arg(long, value_name = "N", default_value_t = 900, value_parser = clap::value_parser!(u32).range(1..=900))]
+    pub n: u32,
+    /// Number of measured repetitions, after one warm-up
+    #[arg(long, value_name = "TIMES", default_value_t = 9, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub repetitions: u32,
+    /// Number of tasks that wait for approval
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
+    pub waiting: u32,
+    /// Where to create the temporary data directories [default: current directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
 }
@@ -994,6 +1013,7 @@ impl Common {
             bars,
             call: self.call(),
             config_file: self.config.clone(),
+            has_typed_policy: self.typed_policy.is_some(),
             overrides,
         })
     }

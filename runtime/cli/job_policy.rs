@@ -12,6 +12,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 
+use crate::config::Config;
 use crate::console::Failure;
 use crate::write_file::whole;
 
@@ -37,6 +38,16 @@ pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(unusable(&file, &error)),
     }
+}
+
+/// Fails if a job would run in this process without the policy of the stopped daemon whose directory it is in.
+pub(crate) fn require(config: &Config) -> Result<(), UserError> {
+    if !anthill_daemon::policy::is_missing(config) {
+        return Ok(());
+    }
+    let message = "the daemon of this data directory has a policy, but is not running; \
+                   start it, or pass its configuration with `--config`";
+    Err(UserError::new(&codes::USAGE, message))
 }
 
 fn unusable(path: &Path, error: &io::Error) -> UserError {

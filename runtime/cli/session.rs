@@ -93,9 +93,11 @@ impl<'a> Session<'a> {
     ) -> Result<Self, Failure> {
         let view = View::new(audience, setting.bars.clone());
         let (place, metrics, policy) = if let Some(place) = Workplace::with_daemon(setting).await? {
+            setting.reject_typed_policy()?;
             (place, None, None)
         } else {
             let config = configure()?;
+            job_policy::require(&config)?;
             let metrics = serve_metrics(setting, &view)?;
             (Workplace::own(&config).await?, metrics, config.policy.file)
         };

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use indicatif::MultiProgress;
@@ -26,6 +27,8 @@ pub(crate) struct Setting {
     pub(crate) config_file: Option<PathBuf>,
     /// What goes above that file.
     pub(crate) overrides: Overrides,
+    /// Whether `--policy` was on the command line.
+    pub(crate) has_typed_policy: bool,
     /// What is logged.
     pub(crate) log: Log,
 }
@@ -42,6 +45,16 @@ impl Setting {
             ..self.overrides.clone()
         };
         Config::load(self.config_file.as_deref(), overrides)
+    }
+
+    /// Fails if `--policy` was typed, for a command whose job a daemon runs.
+    pub(crate) fn reject_typed_policy(&self) -> Result<(), UserError> {
+        if !self.has_typed_policy {
+            return Ok(());
+        }
+        let message = "`--policy` cannot apply, because a daemon runs this job under its own policy; \
+                       omit it, or use another `--data-dir`";
+        Err(UserError::new(&codes::USAGE, message))
     }
 
     /// Returns the part that a daemon starts with.

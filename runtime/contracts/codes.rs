@@ -95,7 +95,7 @@ codes! {
     /// A price table cannot be imported.
     PRICES_INVALID = "AH0123", 2, "cannot import the price table", "pass the raw model_prices_and_context_window.json from LiteLLM's repository";
     /// A policy file cannot be used.
-    POLICY_INVALID = "AH0124", 2, "invalid policy", "fix the reported rule; `anthill policy check` checks every rule";
+    POLICY_INVALID = "AH0124", 2, "invalid policy", "fix the file, or name another one with `--policy`; `anthill policy check` checks every rule";
     /// A draft would run a program with an open network.
     DRAFT_UNSAFE = "AH0125", 2, "a draft cannot run a program with an open network", "list its hosts in `may.network`, or ask the operator to add it to `policy.draft_safe`";
     /// A certificate cannot be used with its key.

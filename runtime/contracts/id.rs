@@ -12,8 +12,6 @@ use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use ulid::Ulid;
 
-use crate::digest::Digest;
-
 /// A text that is no id of the wanted kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {kind} id `{text}`: expected `{kind}_` and 26 characters")]
@@ -153,9 +151,9 @@ id!(
 
 impl ApprovalId {
     /// Hashes all that an approval covers. `earlier` is the call's previous request.
-    pub fn derive(call_id: ToolCallId, earlier: Option<Self>, binding: Digest, arguments: Digest) -> Self {
+    pub fn derive(call_id: ToolCallId, earlier: Option<Self>, binding: &[u8], arguments: &[u8]) -> Self {
         let earlier = earlier.map_or([0; 16], |earlier| earlier.0);
-        let parts: [&[u8]; 3] = [&earlier, binding.as_bytes(), arguments.as_bytes()];
+        let parts: [&[u8]; 3] = [&earlier, binding, arguments];
         Self(derive("approval", call_id.as_bytes(), &parts))
     }
 }

@@ -19,6 +19,7 @@ pub mod request;
 pub mod run;
 pub mod spec;
 pub mod state;
+pub mod status;
 pub mod step;
 pub mod task;
 pub mod why;

@@ -1,5 +1,6 @@
 //! Loads the operator's policy, and checks the rules of bundles. Other crates reach the rule engine through this module.
 
+use std::fs;
 use std::path::Path;
 
 use anthill_contracts::codes;
@@ -9,8 +10,11 @@ pub use anthill_rules::{
     Author, Case, Explanation, Flaw, LivePolicy, PolicyFile, RuleResult, Settings, Spent, explain,
 };
 
-use crate::config::PolicyConfig;
+use crate::config::{Config, PolicyConfig};
 use crate::read_file;
+
+/// The empty file in the data directory that [`mark`] maintains.
+const MARKER: &str = "has-policy";
 
 /// Reads the settings of a configuration, with its rules file.
 pub fn load(config: &PolicyConfig) -> Result<Settings, UserError> {
@@ -44,6 +48,33 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
             let summary = Flaw::summary(PolicyFile::IN_BUNDLE, &flaws);
             invalid(format!("the bundle `{}`: {summary}", bundle.name))
         })
+}
+
+/// Records whether a daemon restricts calls, so that its jobs cannot continue without its rules while it is stopped.
+pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
+    let marker = config.data.dir.join(MARKER);
+    let marked = if restricts(&config.policy) {
+        fs::write(&marker, "")
+    } else if marker.exists() {
+        fs::remove_file(&marker)
+    } else {
+        Ok(())
+    };
+    marked.map_err(|error| {
+        UserError::new(
+            &codes::DATA_NOT_WRITABLE,
+            format!("{}: {error}", marker.display()),
+        )
+    })
+}
+
+/// Whether a configuration has no policy, although the last daemon on its data directory had one.
+pub fn is_missing(config: &Config) -> bool {
+    !restricts(&config.policy) && config.data.dir.join(MARKER).exists()
+}
+
+fn restricts(policy: &PolicyConfig) -> bool {
+    policy.file.is_some() || policy.draft || !policy.draft_tenants.is_empty()
 }
 
 fn invalid(message: String) -> UserError {

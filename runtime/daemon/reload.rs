@@ -200,6 +200,9 @@ impl Reloader {
         });
         let renewed = embeddings.zip(renewed?);
         parts.own.models.change(next.models.clone())?;
+        if let Err(problem) = policy::mark(&next) {
+            warn!(%problem, "cannot record whether the daemon has a policy");
+        }
         parts.own.models.import(loaded.prices);
         if let Some((embeddings, server)) = renewed {
             embeddings.take(server);

@@ -88,6 +88,9 @@ fn describe(error: &ExecutionError) -> String {
     let text = match error {
         ExecutionError::InternalError(message) => message.clone(),
         ExecutionError::NoSuchKey(key) => format!("no such key `{key}`"),
+        ExecutionError::UnsupportedBinaryOperator(..) => {
+            format!("arithmetic needs operands of one type, so convert them with `double(x)`: {error}")
+        }
         other => other.to_string(),
     };
     text.chars().take(ERROR_CHARS_MAX).collect()

@@ -325,15 +325,16 @@ fn check_terms(form: &RuleForm) -> Result<(), String> {
         return Err(format!("invalid quorum {quorum}; use 1 to {QUORUM_MAX}"));
     }
     if let Some(approvers) = &form.approvers {
+        let is_caller = |name: &String| name == "owner" || name.starts_with("key ") || name.contains(':');
         if approvers.len() < quorum as usize {
             return Err(format!(
                 "a quorum of {quorum} needs more approvers than the {} named; add some, or omit `approvers`",
                 approvers.len()
             ));
         }
-        if approvers.len() > APPROVERS_MAX || approvers.iter().any(|name| name.trim().is_empty()) {
+        if approvers.len() > APPROVERS_MAX || !approvers.iter().all(is_caller) {
             return Err(format!(
-                "invalid `approvers`; list at most {APPROVERS_MAX} callers, such as `key k3Jx90aQ`"
+                "invalid `approvers`; list at most {APPROVERS_MAX} callers, each as `key ID`, `ISSUER:SUBJECT` or `owner`"
             ));
         }
     }

@@ -123,7 +123,7 @@ impl SqliteStore {
             clock: Arc::clone(&clock),
         };
         let (writer, handle) = Writer::open(&claim.path, options, ports)?;
-        let projector = Projector::open(&claim.path, Arc::clone(&inbox))?;
+        let projector = Projector::open(&claim.path, Arc::clone(&inbox), Arc::clone(&clock))?;
         let readers = Arc::new(Readers::new(claim.path.clone(), readers_max, Arc::clone(&folder)));
         let path = claim.path.display().to_string();
         let threads = Threads {

@@ -50,6 +50,7 @@ mod asking;
 mod assignment;
 mod budgeting;
 mod bugs;
+mod call_answer;
 mod changes;
 mod closing;
 mod compensation;
@@ -82,9 +83,9 @@ mod stalls;
 mod standing;
 mod tasks;
 
-pub use approvals::{CallAnswer, CallAnswerKind};
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
+pub use call_answer::{CallAnswer, CallAnswerKind};
 pub use ladder::tier_end;
 pub use learning::unreported;
 pub use listing::Listed;

@@ -79,6 +79,14 @@ impl Node {
     /// Begins a run of a job that no lead works on, with what a person asks. Nothing begins where that was done before.
     pub async fn resume_for(&self, job_id: JobId, request: JobRequest) -> Result<Option<JobRun>, UserError> {
         let row = self.row(job_id).await?;
+        if let JobRequest::Call(_) = request {
+            let is_open = self.note(&row, request).await?;
+            return if is_open {
+                self.resume(job_id, None).await.map(Some)
+            } else {
+                Ok(None)
+            };
+        }
         let job = fold(&*self.arguments.store, job_id).await?;
         let (topup, request) = match request {
             JobRequest::TopUp(_) if row.status.is_terminal() => return Err(has_ended(&row)),
@@ -90,17 +98,13 @@ impl Node {
                 }
                 (None, Some(JobRequest::Answer(answer)))
             }
-            JobRequest::Call(_) if self.note(&row, request.clone()).await? => {
-                return self.resume(job_id, None).await.map(Some);
-            }
-            JobRequest::Call(_) => return Ok(None),
-            JobRequest::Compensate { .. } if row.status.is_terminal() => (None, Some(request)),
-            JobRequest::Compensate { .. } => {
+            JobRequest::Compensate { .. } if !row.status.is_terminal() => {
                 let message = format!(
                     "{job_id} has not ended: cancel it first, or resume it if it is already compensating"
                 );
                 return Err(UserError::new(&codes::REQUEST_INVALID, message));
             }
+            request => (None, Some(request)),
         };
         let first_seq = row.seq + 1;
         let begin = |arguments: LeadArguments| LeadArguments {

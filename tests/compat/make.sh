@@ -98,6 +98,22 @@ is_paused() {
     anthill job list --json | jq -e --arg name "$1" '.jobs[] | select(.name == $name) | .status == "paused"' >/dev/null
 }
 
+# Leaves a job with one write done, one in doubt and one that waits for approval.
+effects_data() {
+    mkdir shop shop/tools
+    echo 'name = "shop"' >shop/bundle.toml
+    printf '[[rules]]\nname = "trusted"\ntools = ["pay", "lose"]\ndecision = "allow"\n' >shop.toml
+    printf '[[rules]]\nname = "patient"\ntools = ["mail"]\ndecision = "ask"\n' >>shop.toml
+    printf 'name = "effects"\ngoal = "Act."\nbundle = "shop"\n' >effects.toml
+    mkdir shop/plans
+    for tool in pay:cat lose:false mail:cat; do
+        printf 'description = "Acts."\neffect = "irreversible"\nprogram = ["/bin/%s"]\n' "${tool#*:}" >"shop/tools/${tool%:*}.toml"
+        printf '[[nodes]]\nid = "%s"\nkind = "tool"\ntool = "%s"\n' "${tool%:*}" "${tool%:*}" >>shop/plans/default.toml
+    done
+    printf '[[nodes]]\nid = "all"\nkind = "join"\ndeps = ["pay", "lose", "mail"]\n' >>shop/plans/default.toml
+    expect 3 anthill run effects.toml --policy shop.toml </dev/null
+}
+
 # Tests of any user publish the same documents here.
 for directory in "$root" "$root/documents"; do
     [ -d "$directory" ] || mkdir -m 777 "$directory"
@@ -138,6 +154,7 @@ expect 0 anthill run ended.toml
 expect 3 anthill run budget.toml --budget steps=2
 anthill knowledge contribute read/markdown --do "Read the headings first." >/dev/null
 anthill knowledge export knowledge.export >/dev/null
+if anthill help effect >/dev/null 2>&1; then effects_data; fi
 
 extras=
 if anthill help serve >/dev/null 2>&1; then

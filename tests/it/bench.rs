@@ -78,6 +78,19 @@ fn programs_are_measured_beside_bare_ones() {
 }
 
 #[test]
+fn a_write_takes_one_frame_more_than_a_read() {
+    let path = anthill::config::environment().remove("PATH").unwrap_or_default();
+    let place = workplace().with_variable("PATH", &path.to_string_lossy());
+    let arguments = ["--n=30", "--repetitions=1", "--waiting=5", "--json"];
+    let figures = place
+        .run(["bench", "effects"].into_iter().chain(arguments))
+        .json();
+    check_counts(&figures, &[("n", 30), ("rules", 100), ("waiting", 5)]);
+    let [read, write] = ["frames_per_read", "frames_per_write"].map(|name| figure(&figures, name));
+    assert_eq!((write - read).round().to_string(), "1", "{figures}");
+}
+
+#[test]
 fn agents_are_measured_beside_a_bare_client() {
     let place = workplace();
     let figures = place

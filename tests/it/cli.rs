@@ -70,9 +70,12 @@ fn printed(page: &str) -> Vec<&str> {
     typed.chain(inline.into_iter().flatten()).collect()
 }
 
-/// The command lines for which a printed one stands: `job list | show` are two, and what follows ` #` is a comment.
+/// The command lines for which a printed one stands: `job list | show` are two, and comments and redirections are dropped.
 fn command_lines(printed: &str) -> Vec<String> {
-    let line = printed.split(" #").next().unwrap_or_default();
+    let ends = [" #", " < ", " > ", " &"]
+        .into_iter()
+        .filter_map(|end| printed.find(end));
+    let line = &printed[..ends.min().unwrap_or(printed.len())];
     let group = line.split(' ').next().unwrap_or_default();
     let mut choices = line.split(" | ");
     let first = choices.next().map(str::to_owned);
@@ -82,7 +85,9 @@ fn command_lines(printed: &str) -> Vec<String> {
 
 /// Why a command line cannot be typed; nothing where it can. It may leave arguments out, and a word in capitals stands for another one.
 fn flaw(line: &str) -> Option<clap::Error> {
-    let parts = line.split('"').enumerate();
+    let parts = line
+        .split(if line.contains(" '") { '\'' } else { '"' })
+        .enumerate();
     // Every other part stands between quotation marks, and is one word.
     let words = parts.flat_map(|(position, part)| {
         if position % 2 == 1 {

@@ -57,5 +57,7 @@ pub fn job_row() -> JobRow {
         provider: None,
         billing: Billing::default(),
         warnings: Vec::new(),
+        draft: false,
+        effects: anthill_contracts::job::call::CallCounts::default(),
     }
 }

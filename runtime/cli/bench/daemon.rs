@@ -17,13 +17,12 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::chat::{ChatServer, OWN_TOOL};
 use super::child::{Daemon, end_of, submit};
 use super::process::{CpuTimes, resident_bytes_of};
-use super::{BenchOptions, Spread, demand_success, lay_out};
+use super::{BenchOptions, Spread, demand_success, lay_out, parse};
 
 /// The scope of the jobs' tasks.
 const SCOPE: &str = "work/agent";
@@ -246,8 +245,4 @@ async fn elapsed_ms<T>(work: impl Future<Output = Result<T, UserError>>) -> Resu
     let began = clock.mono();
     work.await?;
     Ok(clock.mono().saturating_sub(began).as_secs_f64() * 1e3)
-}
-
-fn parse<T: DeserializeOwned>(value: Value) -> Result<T, UserError> {
-    serde_json::from_value(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::bench::{self, BenchOptions, DaemonOptions, ServeOptions};
-use crate::commands::{BenchArguments, BenchCommand, Common, DaemonBenchArguments};
+use crate::commands::{BenchArguments, BenchCommand, Common, DaemonBenchArguments, EffectsBenchArguments};
 use crate::console::{Console, Failure};
 use crate::signals::Signals;
 use crate::{blocking, tables};
@@ -73,6 +73,7 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             };
             show(&measured(until_signal(bench::serve(&options)))?, console)
         }
+        BenchCommand::Effects(arguments) => show(&measured(until_signal(effects(arguments)))?, console),
         BenchCommand::Watched { common, agents } => {
             let options = options(common, TASKS_AT_ONCE);
             show(&measured(bench::watched(&options, *agents as usize))?, console)
@@ -100,6 +101,11 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             show(&figures, console)
         }
     }
+}
+
+async fn effects(arguments: &EffectsBenchArguments) -> Result<impl Serialize + use<>, UserError> {
+    let options = sized([arguments.n, arguments.repetitions, 1], arguments.dir.as_deref());
+    bench::effects(&options, &program()?, arguments.waiting as usize).await
 }
 
 /// This program, for benches that start it as a child.

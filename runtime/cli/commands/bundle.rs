@@ -2,8 +2,10 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
 use anthill_bundle::folder::{Flaw, POLICY, Reading};
+use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
@@ -13,6 +15,7 @@ use anthill_contracts::ports::colony::BundleRow;
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use anthill_contracts::ports::tool::ToolRun;
+use anthill_daemon::policy::{Author, PolicyFile};
 use comfy_table::Table;
 use serde::Serialize;
 use serde_json::json;
@@ -87,11 +90,12 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
     let Reading {
         bundle,
         mut flaws,
-        warnings,
+        mut warnings,
         ..
     } = bundles::read(dir)?;
     let checked = anthill_daemon::policy::check_bundle(&bundle);
     flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
+    warnings.extend(unknown_tools(&bundle));
     // They are jobs, which can be read only where the roles can.
     if flaws.is_empty() && dir.join(evals::FOLDER).is_dir() {
         let problem = evals::ready(dir, dir, None).err();
@@ -133,6 +137,25 @@ fn flaw_of(file: &str, problem: UserError) -> Flaw {
         message: problem.message,
         remedy: problem.code.remedy.to_owned(),
     }
+}
+
+/// Returns a warning for each tool that the bundle's rules name and the bundle lacks. Such a rule never applies.
+fn unknown_tools(bundle: &Bundle) -> Vec<Flaw> {
+    let file = bundle
+        .policy
+        .as_ref()
+        .and_then(|text| PolicyFile::parse(text, Author::Bundle).ok());
+    let Some((file, roles)) = file.zip(Roles::new(Arc::new(bundle.clone())).ok()) else {
+        return Vec::new();
+    };
+    let unknown = file.tools().into_iter().filter(|tool| roles.tool(tool).is_none());
+    let warnings = unknown.map(|tool| Flaw {
+        file: POLICY.to_owned(),
+        line: 0,
+        message: format!("the bundle has no tool `{tool}`"),
+        remedy: "fix the name in `tools`".to_owned(),
+    });
+    warnings.collect()
 }
 
 /// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.

@@ -81,7 +81,7 @@ pub(super) fn answer(
         let has_ended = jobs.show(job_id).await?.row.status.is_terminal();
         drop(jobs);
         let place = match Workplace::with_daemon(&setting).await? {
-            Some(place) => place,
+            Some(place) => setting.reject_typed_policy().map(|()| place)?,
             None if has_ended => Workplace::own(&setting.config).await?,
             None => {
                 let how = Continuation::Call(answer);

@@ -79,11 +79,6 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     spec.draft |= draft;
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
-        if common.typed_policy.is_some() && connect::server(&setting, None).await?.is_some() {
-            let message = "`--policy` cannot apply, because a daemon runs this job under its own policy; \
-                           omit it, or use another `--data-dir`";
-            return Err(UserError::new(&codes::USAGE, message).into());
-        }
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
         let mut session = Session::open(&setting, (audience, console), check).await?;
         if asks_for_metrics {
@@ -156,6 +151,7 @@ pub(super) fn answer(
             let how = Continuation::Answer(task_id, text);
             return go_on(&setting, (job_id, how), (audience, console)).await;
         };
+        setting.reject_typed_policy()?;
         place.control.answer(job_id, task_id, text).await?;
         // An answer that is given again is taken also where the job has ended meanwhile.
         let status = place.jobs.show(job_id).await?.row.status;
@@ -189,6 +185,7 @@ pub(super) fn top_up(
             let how = Continuation::Resume(Resumption { budget, invalid });
             return go_on(&setting, (job_id, how), (audience, console)).await;
         };
+        setting.reject_typed_policy()?;
         let budget = budget.unwrap_or_default();
         place.control.top_up(job_id, budget).await?;
         if console.is_json() {

@@ -25,8 +25,9 @@ pub(super) async fn report(jobs: &dyn JobReads, job: &JobRow, console: &mut Cons
         let found = writes.iter().filter(|view| view.row.state == state);
         found.filter(is_listed).collect()
     };
-    let [undone, remaining, in_doubt] =
+    let [mut undone, remaining, in_doubt] =
         [CallState::Compensated, CallState::Done, CallState::InDoubt].map(in_state);
+    undone.sort_by_key(|view| view.row.updated_at);
     if console.is_json() {
         let result =
             json!({ "job_id": job.job_id, "undone": undone, "remaining": remaining, "in_doubt": in_doubt });

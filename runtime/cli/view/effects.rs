@@ -66,7 +66,10 @@ impl Effects {
         let mut fields = Fields::default();
         if self.draft {
             let writes = words::counted(self.counts.drafted, "write");
-            fields.add("draft", [format!("nothing was executed: {writes} only recorded")]);
+            fields.add(
+                "draft",
+                [format!("no write was executed: {writes} only recorded")],
+            );
             fields.add("", self.calls.iter().flat_map(drafted));
             return fields;
         }

@@ -12,13 +12,16 @@ use serde_json::Value;
 
 use crate::digest::{Blob, Digest};
 use crate::id::{ApprovalId, ToolCallId};
+use crate::job::status::JobStatus;
 use crate::job::task::ReasonCode;
 use crate::ports::clock::Timestamp;
-use crate::ports::store::JobStatus;
 use crate::ports::tool::{EffectClass, canonical_json};
 
 /// Maximum size of a write's arguments, in bytes of JSON.
 pub const ARGUMENTS_BYTES_MAX: usize = 1024 * 1024;
+
+/// Maximum nesting of a call's arguments. JSON parsers have a limit too, and responses wrap the arguments further.
+pub const ARGUMENTS_DEPTH_MAX: usize = 64;
 
 /// Maximum length of a reason or a note on a call, in characters.
 pub const NOTE_CHARS_MAX: usize = 2000;
@@ -26,6 +29,20 @@ pub const NOTE_CHARS_MAX: usize = 2000;
 /// Returns the blob that stores a call's arguments. Equal arguments have equal digests.
 pub fn arguments_blob(arguments: &Value) -> Blob {
     Blob::new(canonical_json(arguments).into_bytes())
+}
+
+/// Returns the problem with arguments that are nested beyond [`ARGUMENTS_DEPTH_MAX`].
+pub fn excessive_nesting(arguments: &Value) -> Option<String> {
+    fn depth(value: &Value) -> usize {
+        let inner = match value {
+            Value::Array(items) => items.iter().map(depth).max(),
+            Value::Object(fields) => fields.values().map(depth).max(),
+            _ => return 0,
+        };
+        1 + inner.unwrap_or(0)
+    }
+    (depth(arguments) > ARGUMENTS_DEPTH_MAX)
+        .then(|| format!("the arguments are nested more than {ARGUMENTS_DEPTH_MAX} deep"))
 }
 
 /// A policy decision, ordered from the most to the least permissive.
@@ -162,7 +179,7 @@ pub struct ApprovalTerms {
     pub binding: Digest,
     /// Number of different approvers required.
     pub quorum: u32,
-    /// The callers who may answer; if empty, every approver of the tenant may.
+    /// The callers who may approve; if empty, every approver of the tenant may.
     pub approvers: Vec<String>,
     /// Time after which the call can be neither approved nor sent for the first time.
     pub expires_at: Timestamp,

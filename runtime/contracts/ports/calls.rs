@@ -162,7 +162,7 @@ pub struct CallAuditQuery {
 /// A tool call of any effect class, for an audit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedCall {
-    /// Time of the first decision, or of the outcome if no rule applied.
+    /// Time at which the call reached its outcome or its current state.
     pub at: Timestamp,
     /// The job's tenant.
     pub tenant: TenantId,

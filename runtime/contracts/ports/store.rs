@@ -22,6 +22,7 @@ use crate::job::event::{Frame, JobEvent, Reuse};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::Plan;
+pub use crate::job::status::JobStatus;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::knowledge::signal::{Arm, EvidenceClass, TaskScore};
@@ -256,55 +257,6 @@ pub struct JobFilter {
     pub before: Option<JobId>,
     /// Most rows of the answer, up to 10 000; 0 means 100.
     pub rows_max: usize,
-}
-
-/// Status of a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum JobStatus {
-    /// Submitted or running; also a job whose process died, until it is resumed.
-    Running,
-    /// Stopped before completion; can be resumed.
-    Paused,
-    /// Completed successfully.
-    Succeeded,
-    /// Failed.
-    Failed,
-    /// Cancelled.
-    Cancelled,
-}
-
-impl JobStatus {
-    /// Every state.
-    pub const ALL: [Self; 5] = [
-        Self::Running,
-        Self::Paused,
-        Self::Succeeded,
-        Self::Failed,
-        Self::Cancelled,
-    ];
-
-    /// The word used in tables and metrics.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Running => "running",
-            Self::Paused => "paused",
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Cancelled => "cancelled",
-        }
-    }
-
-    /// Whether the job can never go on.
-    pub const fn is_terminal(self) -> bool {
-        matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
-    }
-}
-
-impl std::fmt::Display for JobStatus {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.as_str())
-    }
 }
 
 /// Summary of a job.

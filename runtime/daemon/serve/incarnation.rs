@@ -96,6 +96,7 @@ impl Ground {
         let data_dir = &startup.config.data.dir;
         let control = Arc::new(ControlDb::open(data_dir)?);
         let uploads = Arc::new(UploadFolder::open(data_dir)?);
+        crate::policy::mark(&startup.config)?;
         let owner = geteuid().as_raw();
         let keys = Keys::open(Arc::clone(&control) as _, Arc::clone(&clock), owner).await?;
         let manager = Manager::of_environment();

@@ -5,6 +5,7 @@
 
 use std::mem;
 
+use anthill_contracts::ports::tool::EffectClass;
 use cel::IdedExpr;
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, SelectExpr, operators};
 
@@ -141,6 +142,22 @@ impl<'a> Rewriter<'a> {
         ))
     }
 
+    /// Rejects a comparison of `effect` with a word that it can never be, which would silently disable a rule.
+    fn check_effect(&self, operands: &[IdedExpr]) -> Result<(), String> {
+        let is_effect = |node: &IdedExpr| matches!(&node.expr, Expr::Ident(name) if name == "effect" && !self.is_bound(name));
+        let values = operands.iter().flat_map(|operand| match &operand.expr {
+            Expr::List(list) => list.elements.as_slice(),
+            _ => std::slice::from_ref(operand),
+        });
+        for value in values.filter(|_| operands.iter().any(is_effect)) {
+            if let Expr::Literal(LiteralValue::String(word)) = &value.expr {
+                let class = serde_json::from_value::<EffectClass>(word.inner().into());
+                class.map_err(|error| format!("invalid `effect`: {error}"))?;
+            }
+        }
+        Ok(())
+    }
+
     fn select(&mut self, mut select: SelectExpr) -> Result<Expr, String> {
         let is_spent =
             matches!(&select.operand.expr, Expr::Ident(name) if name == "spent" && !self.is_bound(name));
@@ -170,6 +187,7 @@ impl<'a> Rewriter<'a> {
         );
         if strict.is_some() || LOGICAL.contains(&name) || (name == operators::INDEX && has_plain_key) {
             if let Some((_, replacement, _)) = strict {
+                self.check_effect(&call.args)?;
                 (*replacement).clone_into(&mut call.func_name);
             }
             return call.args.iter_mut().try_for_each(|arg| self.visit(arg));

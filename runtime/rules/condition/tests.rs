@@ -113,6 +113,11 @@ fn mistakes_are_found_before_evaluation() {
     for (source, expected) in [
         ("amount > 50", "unknown variable `amount`"),
         ("args.a.all(x, true) && x", "unknown variable `x`"),
+        ("effect == 'write'", "unknown variant `write`"),
+        (
+            "effect in ['read', 'irreversable']",
+            "unknown variant `irreversable`",
+        ),
         ("spent.dollars > 1", "unknown field `spent.dollars`"),
         ("length(args.a) > 1", "unknown function `length`"),
         ("args.a.startsWith()", "unknown function `startsWith`"),

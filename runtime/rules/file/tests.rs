@@ -32,7 +32,7 @@ fn invalid_rules_are_rejected() {
             "quorum = 2\napprovers = ['x', 'x']",
             "2: rule `a`: a quorum of 2 needs more",
         ),
-        ("approvers = [' ']", "2: rule `a`: invalid `approvers`"),
+        ("approvers = ['finance']", "2: rule `a`: invalid `approvers`"),
         ("expires = '0s'", "2: rule `a`: invalid `expires`"),
         ("expires = '400d'", "2: rule `a`: invalid `expires`"),
         ("expires = 'soon'", "5: invalid duration `soon`"),

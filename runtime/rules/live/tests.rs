@@ -89,24 +89,24 @@ fn asking_rules_combine_to_their_strictest_terms() {
     let operator = rule(
         "a",
         "ask",
-        "quorum = 2\nexpires = '30d'\napprovers = ['x', 'y', 'z']\nmessage = 'large'",
+        "quorum = 2\nexpires = '30d'\napprovers = ['key x', 'key y', 'key z']\nmessage = 'large'",
     );
     let narrower = rule(
         "b",
         "ask",
-        "expires = '9d'\napprovers = ['w', 'x', 'y']\nmessage = 'new'",
+        "expires = '9d'\napprovers = ['key w', 'key x', 'key y']\nmessage = 'new'",
     );
     let ruling = decide(&operator, &narrower, Irreversible);
     assert_eq!(
         (ruling.decision, ruling.quorum, ruling.expires),
         (Ask, 2, Millis(9 * DAY))
     );
-    assert_eq!(ruling.approvers, ["x", "y"]);
+    assert_eq!(ruling.approvers, ["key x", "key y"]);
     assert_eq!(ruling.message, "large; new");
 
     let ruling = decide(
         &operator,
-        &rule("b", "ask", "approvers = ['w', 'x']"),
+        &rule("b", "ask", "approvers = ['key w', 'key x']"),
         Irreversible,
     );
     assert_eq!(ruling.decision, Deny);
@@ -140,7 +140,7 @@ fn the_digest_covers_the_deciding_rules_and_nothing_else() {
         "when = 'true'",
         "message = 'why'",
         "quorum = 2",
-        "approvers = ['x']",
+        "approvers = ['key x']",
         "expires = '1d'",
     ];
     let edited = edits.map(|keys| rule("a", "ask", keys));

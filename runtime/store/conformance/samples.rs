@@ -297,7 +297,12 @@ pub fn call(task_id: TaskId, seq: u32) -> CallDecision {
 fn ledger_events(task_id: TaskId) -> Vec<JobEvent> {
     let (first, second) = (Box::new(call(task_id, 1)), call(task_id, 2));
     let call_id = first.call_id;
-    let approval_id = ApprovalId::derive(call_id, None, Digest::of(b"tool and rule"), first.arguments);
+    let approval_id = ApprovalId::derive(
+        call_id,
+        None,
+        Digest::of(b"tool and rule").as_bytes(),
+        first.arguments.as_bytes(),
+    );
     vec![
         JobEvent::CallDecided { task_id, call: first },
         JobEvent::TaskParked { task_id },

@@ -16,6 +16,7 @@ use std::time::Duration;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -43,6 +44,12 @@ const KEPT_TASKS_MAX: usize = 100_000;
 
 /// Jobs whose folds are kept between rounds.
 const KEPT_JOBS_MAX: usize = 1_024;
+
+/// Minimum time for which a fold is kept without being used.
+const KEPT_IDLE_MIN: Duration = Duration::from_secs(5);
+
+/// The same for each of its tasks, so that folding a large job again takes a small share of the time.
+const KEPT_IDLE_PER_TASK: Duration = Duration::from_millis(1);
 
 /// Whose rows a reader needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +111,10 @@ struct ChangedMemos {
 }
 
 impl InboxState {
+    fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.waiters.is_empty() && !self.closing
+    }
+
     const fn is_filling_up(&self) -> bool {
         self.frames >= EAGER_FRAMES || self.fresh_bytes >= FRESH_BYTES_MAX / 2
     }
@@ -225,10 +236,19 @@ impl Inbox {
         !is_given_up && !state.dead
     }
 
+    /// Waits up to `timeout` for anything to do, and returns whether there is.
+    fn has_work_within(&self, timeout: Duration) -> bool {
+        let waited = self
+            .changed
+            .wait_timeout_while(self.lock(), timeout, |state| state.is_idle());
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        !state.is_idle()
+    }
+
     /// The next round's jobs and waiters; `None` when it is time to end.
     fn next_round(&self) -> Option<(Vec<JobId>, Vec<oneshot::Sender<()>>)> {
         let mut state = self.lock();
-        while state.pending.is_empty() && state.waiters.is_empty() && !state.closing {
+        while state.is_idle() {
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         let in_no_hurry =
@@ -279,12 +299,14 @@ pub(crate) struct Projector {
     inbox: Arc<Inbox>,
     journal: Connection,
     views: Connection,
-    kept: HashMap<JobId, JobFold>,
+    clock: Arc<dyn Clock>,
+    /// Folds, each with the time of its last use.
+    kept: HashMap<JobId, (JobFold, Duration)>,
 }
 
 impl Projector {
     /// Opens both files and announces what the tables lack. Tables that cannot be read are made anew.
-    pub(crate) fn open(dir: &Path, inbox: Arc<Inbox>) -> Result<Self, StoreError> {
+    pub(crate) fn open(dir: &Path, inbox: Arc<Inbox>, clock: Arc<dyn Clock>) -> Result<Self, StoreError> {
         let journal = schema::open_journal_to_read(dir)?;
         let views = match open_tables(dir) {
             Ok(views) => views,
@@ -298,6 +320,7 @@ impl Projector {
             inbox,
             journal,
             views,
+            clock,
             kept: HashMap::new(),
         };
         projector.announce_backlog()?;
@@ -314,6 +337,9 @@ impl Projector {
                     tracing::warn!(%error, "updates of `views.db` stopped; reads replay the journal instead");
                     return;
                 }
+            }
+            while !self.kept.is_empty() && !self.inbox.has_work_within(KEPT_IDLE_MIN / 5) {
+                self.forget_surplus();
             }
         }
         if let Err(error) = schema::checkpoint(&self.views, "TRUNCATE") {
@@ -363,7 +389,11 @@ impl Projector {
             let mut frames = 0;
             while let Some((&job_id, rest)) = left.split_first().filter(|_| frames < ROUND_FRAMES_MAX) {
                 let job = (job_id, fresh.remove(&job_id).unwrap_or_default());
-                match project_job((&journal, &views), job, (&mut self.kept, &mut frames))? {
+                let mut fold = self.kept.remove(&job_id).map(|(fold, _)| fold);
+                let projected = project_job((&journal, &views), job, (&mut fold, &mut frames))?;
+                self.kept
+                    .extend(fold.map(|fold| (job_id, (fold, self.clock.mono()))));
+                match projected {
                     Ok(true) => continue,
                     Ok(false) => {}
                     Err(error) => {
@@ -381,7 +411,10 @@ impl Projector {
     }
 
     fn forget_surplus(&mut self) {
-        let tasks: usize = self.kept.values().map(JobFold::task_count).sum();
+        let now = self.clock.mono();
+        self.kept
+            .retain(|_, (fold, used)| !is_unused(fold.task_count(), now.saturating_sub(*used)));
+        let tasks: usize = self.kept.values().map(|(fold, _)| fold.task_count()).sum();
         if is_surplus(self.kept.len(), tasks) {
             self.kept.clear();
         }
@@ -392,9 +425,9 @@ impl Projector {
 fn project_job(
     (journal, views): (&Connection, &Connection),
     (job_id, fresh): (JobId, Vec<Appended>),
-    (folds, frames): (&mut HashMap<JobId, JobFold>, &mut u64),
+    (fold, frames): (&mut Option<JobFold>, &mut u64),
 ) -> rusqlite::Result<Result<bool, StoreError>> {
-    let kept = folds.remove(&job_id);
+    let kept = fold.take();
     let lease = match leases::load(journal, job_id) {
         Ok(Some(lease)) => lease,
         // It was removed.
@@ -404,7 +437,7 @@ fn project_job(
     let cursor = views::cursor(views, job_id)?;
     if cursor.is_some_and(|cursor| (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)) {
         // An earlier round has read ahead.
-        folds.extend(kept.map(|fold| (job_id, fold)));
+        *fold = kept;
         return Ok(Ok(false));
     }
     let mut round = Round::new(kept, cursor, &lease);
@@ -434,9 +467,14 @@ fn project_job(
     *frames += round.fold.seq() - first_seq;
     let has_more = round.fold.seq() < lease.head.last_seq;
     if !round.fold.status().is_terminal() {
-        folds.insert(job_id, round.fold);
+        *fold = Some(round.fold);
     }
     Ok(Ok(has_more))
+}
+
+/// Whether the fold of a job with this many tasks has been idle for too long to be kept.
+fn is_unused(tasks: usize, idle: Duration) -> bool {
+    idle >= KEPT_IDLE_MIN.max(KEPT_IDLE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
 /// Whether the folds of these jobs, with these tasks together, are too many to be kept. A job alone is kept at any size.

@@ -122,7 +122,7 @@ impl<B: Bugs> Lead<B> {
     /// Pauses the job because an agent of its may not go on before this has changed.
     pub(super) fn on_held(&mut self, from: AgentKey, obstacle: Box<Obstacle>) {
         self.phases.let_go(from);
-        self.doubt_killed(from.task_id);
+        self.doubt_killed(from.task_id, &obstacle);
         self.record.release_all(from.task_id);
         self.close(Closing::Held(obstacle));
     }

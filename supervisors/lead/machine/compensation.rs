@@ -1,7 +1,8 @@
 //! Undoing a job's writes, the latest first.
 //!
 //! Each undo is a task without a plan node that makes one call, like a `tool` node: it passes the same policy, approvals and
-//! ledger. The first one that fails ends the compensation, because earlier writes may depend on the one that remains.
+//! ledger. The first one that fails ends the compensation, because earlier writes may depend on the one that remains. If it
+//! fails again in a later compensation, it is passed over, so that it cannot block the others for ever.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,8 +83,7 @@ impl<B: Bugs> Lead<B> {
             return;
         };
         let counts = job.calls.counts();
-        // The order is unknown while any write is in doubt.
-        if !self.phases.is_empty() || counts.in_doubt + counts.waiting > 0 {
+        if !self.phases.is_empty() {
             return;
         }
         let latest = job
@@ -93,6 +93,10 @@ impl<B: Bugs> Lead<B> {
             .filter(|latest| *latest >= compensation.tasks_before);
         let open = latest.filter(|latest| !job.tasks[*latest].status.is_terminal());
         let open = open.map(|position| job.tasks.id_at(position));
+        // The order is unknown while any write is in doubt.
+        if counts.in_doubt + counts.waiting > 0 {
+            return open.into_iter().for_each(|task_id| self.park(task_id));
+        }
         if let Some(task_id) =
             open.filter(|task_id| job.calls.of_task(*task_id).any(LedgerEntry::is_in_effect))
         {
@@ -100,20 +104,32 @@ impl<B: Bugs> Lead<B> {
             self.succeed(task_id, None);
             return self.compensate(cx);
         }
-        let next = job
-            .calls
-            .in_effect()
-            .rfind(|entry| self.undo_of(entry).is_some())
-            .map(|entry| {
-                let name = format!("{UNDOING} {} {}", compensation.tasks_before, entry.call_id);
-                (TaskId::derive(job.job_id, &name, None), entry.call_id)
-            });
         let has_failed = |task_id| {
             job.tasks
                 .get(&task_id)
                 .is_some_and(|task| task.status.is_terminal())
         };
-        self.undoing = next.filter(|(task_id, _)| !has_failed(*task_id));
+        let writes = job
+            .calls
+            .in_effect()
+            .rev()
+            .filter(|entry| self.undo_of(entry).is_some());
+        let undos = writes.map(|entry| {
+            let task = |number: usize| {
+                TaskId::derive(job.job_id, &format!("{UNDOING} {} {number}", entry.call_id), None)
+            };
+            let is_earlier = |number: &usize| {
+                job.tasks
+                    .position(&task(*number))
+                    .is_some_and(|at| at < compensation.tasks_before)
+            };
+            let earlier = (0..job.tasks.len()).take_while(is_earlier).count();
+            (task(earlier), entry.call_id, earlier)
+        });
+        let next = { undos }.find(|(task_id, _, earlier)| *earlier == 0 || !has_failed(*task_id));
+        self.undoing = next
+            .filter(|(task_id, ..)| !has_failed(*task_id))
+            .map(|(task_id, call_id, _)| (task_id, call_id));
         match self.undoing {
             Some((task_id, _)) => self.phases.enter(task_id, TaskPhase::Queued),
             None => self.end_compensation(cx),

@@ -10,7 +10,7 @@ use anthill_actors::dispatch::{CallIntent, CallOrder, DRAFT_RESULT, edit_note};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::{
-    ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob,
+    ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob, excessive_nesting,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
@@ -65,6 +65,7 @@ impl<B: Bugs> Lead<B> {
         };
         match entry.state {
             CallState::Allowed | CallState::Withdrawn => self.decide(cx, &call),
+            CallState::Failed if entry.is_earlier => self.decide(cx, &call),
             CallState::Prepared => self.recover(cx, &call),
             _ => {
                 // The agent may read the outcome's blob, so it must be durable.
@@ -78,12 +79,7 @@ impl<B: Bugs> Lead<B> {
     fn may_write(&mut self, call: &Pending<'_>) -> bool {
         let (from, job) = (call.from, &self.record.job);
         let seq = self.next_seq(from);
-        let has_diverged = job.calls.of_task(from.task_id).any(|entry| {
-            entry.call_id != call.intent.call_id
-                && entry.seq == seq
-                && entry.is_in_effect()
-                && !entry.is_earlier
-        });
+        let has_diverged = self.has_diverged(from.task_id, call.intent);
         let drafted = job
             .spec
             .as_ref()
@@ -91,7 +87,9 @@ impl<B: Bugs> Lead<B> {
         let after = if has_diverged {
             Some(AfterStop::Fail(AgentFailure {
                 reason: ReasonCode::Diverged,
-                detail: format!("after a restart, its program asked for a different write at step {seq}"),
+                detail: format!(
+                    "after a restart, its program asked for a different write at step {seq}; keep the time and random values out of arguments"
+                ),
                 concerns_job: false,
             }))
         } else {
@@ -120,18 +118,19 @@ impl<B: Bugs> Lead<B> {
         let has_placeholders =
             self.is_draft() && caller.is_some_and(|role| matches!(role.spec.run, Run::Tool(_)));
         let is_critic = call.effect().writes() && from.kind != AgentKind::Worker;
-        let refusal = intent.refusal.clone();
+        let refusal = intent.refusal.clone().or_else(|| excessive_nesting(args));
         let refusal =
             refusal.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
         let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| !has_placeholders));
+        let writes = call.effect().writes();
+        let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
         if let Some(refusal) = refusal {
             self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &refusal), None);
             let output = Box::new(ToolOutput::failure(refusal));
             return self.order(from, CallOrder::Return { output, stored: None });
         }
         let arguments = arguments_blob(args).digest();
-        let writes = call.effect().writes();
-        if let Some(of) = self.equal_write(from.task_id, name, arguments).filter(|_| writes) {
+        if writes && let Some(of) = self.equal_write(from.task_id, intent) {
             self.record.emit(JobEvent::EffectReplayed {
                 task_id: from.task_id,
                 call_id: intent.call_id,
@@ -174,6 +173,15 @@ impl<B: Bugs> Lead<B> {
             let detail = "its outcome is unknown, and the policy no longer permits sending it again";
             self.settle(call_id, CallState::InDoubt, detail);
             return self.order_by_state(from, call_id);
+        }
+        let approved = entry
+            .and_then(|entry| entry.approval.as_ref())
+            .filter(|approval| !approval.approved_by.is_empty());
+        if terms.is_some() && approved.is_some() {
+            ruling.message.insert_str(
+                0,
+                "asked again, because the approval has expired or its rule has changed. ",
+            );
         }
         let edit = entry.and_then(|entry| entry.edit.clone());
         if writes || entry.is_some() || ruling.rule.is_some() || !is_permitted {
@@ -228,12 +236,12 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Whether a call's approval meets these terms. Expiry concerns only the first send.
+    /// Whether a call's approval meets these terms. Expiry does not concern a call that may have taken effect.
     fn is_approved(&self, entry: &LedgerEntry, terms: &ApprovalTerms) -> bool {
         let Some(approval) = &entry.approval else {
             return false;
         };
-        let is_current = entry.sends > 0 || self.record.now < approval.terms.expires_at;
+        let is_current = entry.state == CallState::Prepared || self.record.now < approval.terms.expires_at;
         let is_unbound = self.bugs.planted().approval_not_bound;
         is_current
             && entry.is_approved(if is_unbound {
@@ -247,7 +255,13 @@ impl<B: Bugs> Lead<B> {
         let (intent, task_id) = (call.intent, call.from.task_id);
         let entry = self.record.job.calls.get(intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
-        let arguments = arguments_blob(edit.unwrap_or(&intent.call.args));
+        let arguments = match edit.unwrap_or(&intent.call.args) {
+            // The call is denied, but must not break every list that includes it.
+            arguments if excessive_nesting(arguments).is_some() => {
+                arguments_blob(&arguments.to_string().into())
+            }
+            arguments => arguments_blob(arguments),
+        };
         let reason: String = intent.reason.chars().take(NOTE_CHARS_MAX).collect();
         let reason = (entry.is_none() && !reason.is_empty()).then(|| Blob::new(reason.into_bytes()));
         let call = Box::new(CallDecision {
@@ -280,7 +294,7 @@ impl<B: Bugs> Lead<B> {
         u32::try_from(steps).unwrap_or(u32::MAX)
     }
 
-    fn is_draft(&self) -> bool {
+    pub(super) fn is_draft(&self) -> bool {
         self.record.job.spec.as_ref().is_some_and(|spec| spec.draft)
     }
 }

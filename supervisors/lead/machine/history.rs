@@ -3,16 +3,17 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::AgentKey;
+use anthill_actors::dispatch::CallIntent;
 use anthill_actors::worker::DoneWrite;
 use anthill_bundle::roles::ReadyRole;
-use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TaskId, ToolCallId};
 use anthill_contracts::job::bundle::{Run, role_of_tool};
-use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::call::{CallState, arguments_blob};
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::job::step::{Phase, StepKind};
+use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
@@ -28,26 +29,48 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Returns the writes that a task's current run did not make itself: those of its earlier attempts, of a program's earlier
-    /// rounds, and of the tasks that it replaces after another round of a subplan or a repair of the plan.
+    /// rounds, and of the tasks that it replaces.
     fn earlier_writes(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
-        let job = &*self.record.job;
         let start = self.run_start(task_id);
-        let own = job.calls.of_task(task_id);
+        let own = self.record.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
-        let label = |task_id: TaskId| {
-            job.tasks
-                .get(&task_id)
-                .map(|task| task.item.as_ref().map(|item| &item.label))
-        };
-        let may_replace = job.plan_version > 1 && job.node_of(task_id).is_some();
-        let replaced = job.calls.entries().iter().take_while(move |_| may_replace);
-        let replaced = replaced.filter(move |entry| {
-            let is_dropped = job
-                .node_of(entry.task_id)
-                .is_some_and(|(node, _)| job.nodes[node].is_dropped());
-            is_dropped && label(entry.task_id) == label(task_id)
+        self.replaced_calls(task_id)
+            .chain(own)
+            .filter(|entry| has_outcome(entry))
+    }
+
+    /// Returns the calls of the tasks that a task may replace: those of dropped nodes with the same item, after another round of a
+    /// subplan or a repair of the plan, and those of its own map whose items are no longer listed.
+    fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+        let job = &*self.record.job;
+        let own = job.node_of(task_id).map(|(node, _)| node);
+        let label = |task_id: TaskId| job.tasks.get(&task_id)?.item.as_ref().map(|item| &item.label);
+        let nodes = job.nodes.iter().enumerate().filter(move |(index, node)| {
+            own.is_some()
+                && !job.calls.entries().is_empty()
+                && (node.is_dropped() || own == Some(*index) && node.skipped > 0)
         });
-        replaced.chain(own).filter(|entry| has_outcome(entry))
+        let tasks = nodes.flat_map(move |(_, node)| {
+            node.tasks.iter().filter(move |other| {
+                if node.is_dropped() {
+                    label(**other) == label(task_id)
+                } else {
+                    job.tasks[*other].status == TaskStatus::Skipped
+                }
+            })
+        });
+        tasks.flat_map(|other| job.calls.of_task(*other))
+    }
+
+    /// Returns why a write must not be sent, if an equal one of a task that this task replaces is in doubt.
+    pub(super) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
+        let mut doubted = self
+            .replaced_calls(task_id)
+            .filter(|entry| entry.state == CallState::InDoubt);
+        let call_id = doubted.find(|entry| equal_to(intent)(entry))?.call_id;
+        Some(format!(
+            "an equal call is in doubt, and a person must resolve it first: {call_id}"
+        ))
     }
 
     /// Returns the step with which a task's program last started from the beginning; 0 for a model, which keeps its conversation.
@@ -77,22 +100,52 @@ impl<B: Bugs> Lead<B> {
     ///
     /// A model that repeats a write has lost track, so it never gets a second effect. A program repeats one on purpose, so each
     /// earlier write answers only one call of its current run.
-    pub(super) fn equal_write(&self, task_id: TaskId, tool: &str, arguments: Digest) -> Option<ToolCallId> {
-        let is_equal = |entry: &&LedgerEntry| {
-            entry.tool == tool && [entry.requested, entry.arguments].contains(&arguments)
-        };
-        let mut own = self.record.job.calls.of_task(task_id);
-        let mut earlier = self.earlier_writes(task_id).filter(is_equal);
+    pub(super) fn equal_write(&self, task_id: TaskId, intent: &CallIntent) -> Option<ToolCallId> {
+        let (is_equal, earlier) = (equal_to(intent), self.earlier_writes(task_id));
+        let own = self
+            .record
+            .job
+            .calls
+            .of_task(task_id)
+            .filter(|entry| has_outcome(entry));
         let found = if self.role_of(task_id).is_some_and(|role| role.is_model()) {
-            earlier
-                .next()
-                .or_else(|| own.find(|entry| has_outcome(entry) && is_equal(entry)))
+            earlier.chain(own).find(|entry| is_equal(entry))
         } else {
-            let start = self.run_start(task_id);
-            let current = own.filter(|entry| !entry.is_earlier && entry.seq >= start);
-            earlier.find(|entry| !current.clone().any(|used| used.replays == Some(entry.call_id)))
+            let mut recorded = earlier.chain(own.filter(|entry| self.is_orphan(entry, intent)));
+            recorded.find(|entry| is_equal(entry) && !self.is_replayed(task_id, entry, intent))
         };
         found.map(|entry| entry.call_id)
+    }
+
+    /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
+    pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
+        self.record.job.calls.of_task(task_id).any(|entry| {
+            let is_approved =
+                entry.state == CallState::Allowed && entry.approval.is_some() && entry.effect.writes();
+            let is_open = (entry.is_in_effect() || is_approved) && self.is_orphan(entry, intent);
+            is_open && !self.is_replayed(task_id, entry, intent) && !equal_to(intent)(entry)
+        })
+    }
+
+    /// Whether a call of its task's current run never got its step, because the program went another way after a restart.
+    fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
+        let task = self.record.job.tasks.get(&entry.task_id);
+        let step = task.and_then(|task| task.steps.get(entry.seq as usize));
+        let has_step = step.is_some_and(
+            |step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id),
+        );
+        !has_step && entry.call_id != intent.call_id && self.is_of_run(entry)
+    }
+
+    /// Whether a write has already answered a call of a task's current run.
+    fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
+        self.record.job.calls.of_task(task_id).any(|entry| {
+            entry.replays == Some(write.call_id) && self.is_of_run(entry) && !self.is_orphan(entry, intent)
+        })
+    }
+
+    fn is_of_run(&self, entry: &LedgerEntry) -> bool {
+        !entry.is_earlier && entry.seq >= self.run_start(entry.task_id)
     }
 
     /// Whether an agent may have read text that neither the submitter nor the bundle's author wrote. It errs towards yes.
@@ -125,7 +178,7 @@ impl<B: Bugs> Lead<B> {
             || steps.any(|step| matches!(&step.kind, StepKind::Tool { tool, .. } if !is_pure(tool)))
             || deps.any(|dep| carries_output(plan, dep))
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))
-            || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off())
+            || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
             || self.earlier_writes(task_id).next().is_some()
     }
 }
@@ -133,6 +186,12 @@ impl<B: Bugs> Lead<B> {
 /// Whether a task has made an irreversible write that no person has acknowledged, so that it must not start over by itself.
 pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
     job.calls.of_task(task_id).any(LedgerEntry::forbids_retry)
+}
+
+/// Returns a test for entries with the tool and the arguments of a call, as requested or as edited.
+fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
+    let arguments = arguments_blob(&intent.call.args).digest();
+    move |entry| entry.tool == intent.call.tool && [entry.requested, entry.arguments].contains(&arguments)
 }
 
 fn has_outcome(entry: &LedgerEntry) -> bool {

@@ -18,8 +18,8 @@ use anthill_contracts::ports::store::Memo;
 
 use anthill_contracts::fault::UserError;
 
-use super::approvals::CallAnswer;
 use super::assignment::AgentPlan;
+use super::call_answer::CallAnswer;
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
 use super::planning::{PlanProposal, PlanRequest};

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ArtifactId, TaskId};
 use anthill_contracts::job::artifact::{Review, Violation};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Item;
-use anthill_contracts::job::state::TaskState;
+use anthill_contracts::job::state::{LedgerEntry, TaskState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
 use super::Invalidation;
@@ -85,7 +86,22 @@ impl Reopening<'_> {
             _ => false,
         };
         let tasks = self.record.job.tasks.iter().filter(|(_, task)| is_cut_off(task));
-        let cut_off: Vec<TaskId> = tasks.map(|(task_id, _)| *task_id).collect();
+        let mut cut_off: Vec<TaskId> = tasks.map(|(task_id, _)| *task_id).collect();
+        // The job must not succeed on writes that were undone.
+        let entries = self.record.job.calls.entries().iter();
+        let relies = |entry: &&LedgerEntry| {
+            let write = entry
+                .replays
+                .and_then(|of| self.record.job.calls.get(of))
+                .unwrap_or(entry);
+            write.state == CallState::Compensated && !write.is_acknowledged
+        };
+        let undone: BTreeSet<TaskId> = entries.filter(relies).map(|entry| entry.task_id).collect();
+        let has_succeeded = |task_id: &TaskId| {
+            let task = self.record.job.tasks.get(task_id).filter(is_needed);
+            task.is_some_and(|task| task.status == TaskStatus::Succeeded)
+        };
+        cut_off.extend(undone.into_iter().filter(has_succeeded));
         for task_id in cut_off.into_iter().filter(|other| *other != task_id) {
             self.reopen(task_id, None);
         }

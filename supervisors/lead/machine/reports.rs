@@ -106,6 +106,10 @@ impl<B: Bugs> Lead<B> {
         self.phases.let_go(from);
         self.gets_on = true;
         let task_id = from.task_id;
+        self.doubt_unsettled(task_id, None);
+        if self.record.job.calls.blocks(task_id) {
+            return self.park(task_id);
+        }
         let known = self
             .record
             .job

@@ -11,6 +11,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::{CallState, NOTE_CHARS_MAX};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, WriteOutcome, WriteStep};
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ use super::{Bugs, Lead};
 /// Maximum sends and probes without an answer, per lead, before a write is in doubt.
 const TRIES_MAX: u32 = 10;
 
-/// Maximum sends of a keyed write that has certainly had no effect, such as one whose server is down.
+/// The lower maximum that applies while a keyed write is not sent or its resends are rejected.
 const UNSENT_TRIES_MAX: u32 = 5;
 
 /// Wait before the second try; it doubles with each further one.
@@ -108,6 +109,13 @@ impl<B: Bugs> Lead<B> {
     /// Returns the order for a write whose preparation is durable, unless its agent was stopped meanwhile.
     pub(super) fn release_send(&mut self, from: AgentKey, order: CallOrder) -> Option<LeadStep> {
         if self.phases.works(from) && !self.stopping {
+            // The key may have become too old while the store was slow; asking again finds that out.
+            let sending = self
+                .sends
+                .get(&from.task_id)
+                .filter(|sending| sending.is_ambiguous);
+            let is_late = sending.is_some_and(|sending| !self.is_key_current(sending.call_id));
+            let order = if is_late { CallOrder::Wait(0) } else { order };
             return Some(LeadStep::Tell(from, AgentCommand::Call(order)));
         }
         let sending = self.sends.get(&from.task_id).filter(|_| self.phases.works(from));
@@ -137,24 +145,21 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
         let (from, call_id, tool) = (call.from, call.intent.call_id, call.tool.as_deref());
         let entry = self.record.job.calls.get(call_id);
-        let (sent_at, edit) = entry.map_or((None, None), |entry| (entry.sent_at, entry.edit.clone()));
-        // A clock that was set back says nothing about the key's age.
-        let age = sent_at.and_then(|at| self.record.now.0.checked_sub(at.0));
+        let (edit, is_key_current) = (
+            entry.and_then(|entry| entry.edit.clone()),
+            self.is_key_current(call_id),
+        );
         let sending = self.sending(call);
         if !sending.is_ambiguous || sending.in_flight.is_some() {
             // Its agent, or an earlier lead, died without reporting the outcome.
             sending.lose(cx, tool);
         }
-        let detail = match tool.map(|tool| (tool.effect, tool)) {
-            Some((EffectClass::IdempotentWrite, tool)) => {
-                let lifetime = tool.key.as_ref().and_then(|key| key.lifetime).unwrap_or_default();
-                let timeout_ms = u64::from(tool.seconds_max()) * 1000;
-                if age.is_some_and(|age| age.saturating_add(timeout_ms) < lifetime.0) {
-                    return self.decide(cx, call);
-                }
+        let detail = match tool.map(|tool| tool.effect) {
+            Some(EffectClass::IdempotentWrite) if is_key_current => return self.decide(cx, call),
+            Some(EffectClass::IdempotentWrite) => {
                 "its outcome is unknown, and its key is too old to send it again"
             }
-            Some((EffectClass::ProbeableWrite, _)) => {
+            Some(EffectClass::ProbeableWrite) => {
                 let (step, key) = (WriteStep::Probe, call_id);
                 sending.in_flight = Some((step, cx.run_ms));
                 return self.order(from, CallOrder::Write { step, key, edit });
@@ -163,6 +168,21 @@ impl<B: Bugs> Lead<B> {
         };
         self.settle(call_id, CallState::InDoubt, detail);
         self.order_by_state(from, call_id);
+    }
+
+    /// Whether a resend would end within the lifetime of the call's key.
+    fn is_key_current(&self, call_id: ToolCallId) -> bool {
+        let left_ms = || {
+            let entry = self.record.job.calls.get(call_id)?;
+            let tool = self.roles.own_tools().tools.get(&entry.tool)?;
+            // A clock that was set back says nothing about the key's age.
+            let age_ms = self.record.now.0.checked_sub(entry.sent_at?.0)?;
+            let lifetime_ms = tool.key.as_ref()?.lifetime?.0;
+            lifetime_ms
+                .checked_sub(age_ms)?
+                .checked_sub(u64::from(tool.seconds_max()) * 1000)
+        };
+        left_ms().is_some_and(|left_ms| left_ms > 0)
     }
 
     pub(super) fn on_called(&mut self, cx: Cx, from: AgentKey, outcome: WriteOutcome) {
@@ -280,14 +300,18 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Puts a write in doubt that an operator has cut off, so that nothing sends it again.
-    pub(super) fn doubt_killed(&mut self, task_id: TaskId) {
-        let sending = self.sends.remove(&task_id);
-        if let Some(sending) = sending.filter(|sending| sending.in_flight.is_some()) {
+    /// Puts a write in doubt that an operator has cut off or stopped between two tries, so that nothing sends it again.
+    pub(super) fn doubt_killed(&mut self, task_id: TaskId, obstacle: &Obstacle) {
+        let sending = self.sends.remove(&task_id).filter(|sending| {
+            let entry = self.record.job.calls.get(sending.call_id);
+            (sending.in_flight.is_some() || matches!(obstacle, Obstacle::Hold(_)))
+                && entry.is_some_and(|entry| entry.state == CallState::Prepared)
+        });
+        if let Some(sending) = sending {
             self.settle(
                 sending.call_id,
                 CallState::InDoubt,
-                "it was killed before its outcome was known",
+                "an operator stopped it before its outcome was known",
             );
         }
     }

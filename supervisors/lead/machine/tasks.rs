@@ -10,6 +10,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::Memo;
 
 use super::ending::LeadState;
+use super::history::forbids_retry;
 use super::phases::TaskPhase;
 use super::plans::Repair;
 use super::record::Held;
@@ -102,8 +103,12 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Fails a task and gives its reservations back.
-    pub(super) fn fail(&mut self, task_id: TaskId, reason: ReasonCode, detail: String) {
+    pub(super) fn fail(&mut self, task_id: TaskId, reason: ReasonCode, mut detail: String) {
         self.record.release_all(task_id);
+        let is_retriable = matches!(reason, ReasonCode::Stalled | ReasonCode::CriticRejected);
+        if is_retriable && forbids_retry(&self.record.job, task_id) {
+            detail += "; it does not start over by itself, because it has made an irreversible call";
+        }
         if task_id == TaskId::planning(self.record.job.job_id) {
             self.give_planning_up(detail.clone());
         }
@@ -117,16 +122,11 @@ impl<B: Bugs> Lead<B> {
     }
 
     pub(super) fn succeed(&mut self, task_id: TaskId, output: Option<Digest>) {
-        self.doubt_unsettled(task_id, None);
-        if self.record.job.calls.blocks(task_id) {
-            return self.park(task_id);
-        }
         // A critic that died while it asked may have left a reservation that its successor had no use for.
         self.record.release_all(task_id);
         let memo = self.looked_up.get_mut(&task_id).and_then(Option::take);
         // Other jobs would take it for work that had all that it needs.
-        let is_draft = self.record.job.spec.as_ref().is_some_and(|spec| spec.draft);
-        let memo = memo.filter(|_| !self.record.had_less(task_id) && !is_draft);
+        let memo = memo.filter(|_| !self.record.had_less(task_id) && !self.is_draft());
         self.record.propose(task_id, None);
         self.record.emit(JobEvent::TaskSucceeded {
             task_id,

@@ -56,8 +56,14 @@ fn many_documents() -> Workplace {
 #[test]
 fn every_example_takes_a_folder_of_any_size() {
     let place = many_documents();
-    // One reads nothing, one needs a program of its own, and one a language model.
-    let needs_more = |file: &Path| file.ends_with("native/job.toml") || file.ends_with("invoices/model.toml");
+    // These need a program of their own, a language model or the shop's server.
+    let others = [
+        "native/job.toml",
+        "invoices/model.toml",
+        "refunds/job.toml",
+        "refunds/model.toml",
+    ];
+    let needs_more = |file: &Path| others.iter().any(|other| file.ends_with(other));
     let reads = |file: &PathBuf| parsed(file).get("inputs").is_some() && !needs_more(file);
     for file in job_files().into_iter().filter(reads) {
         let job = file.to_str().expect("a path");

@@ -212,6 +212,29 @@ fn killed_and_paused_jobs_resume_without_repeating_work() {
 }
 
 #[test]
+fn a_stored_ledger_keeps_its_calls_and_accepts_a_resolution() {
+    let place = unpack(workplace(), "journal-7");
+    let call =
+        |tool: &str| place.run(["audit", "calls", "--tool", tool, "--json"]).json()["calls"][0].clone();
+    assert_eq!(
+        [&call("pay")["outcome"], &call("lose")["outcome"]],
+        ["done", "in_doubt"]
+    );
+    assert_eq!(call("mail")["rule"], "patient");
+    let doubted = call("lose");
+    place.write("empty.toml", "");
+    // The exit code depends on whether the approval of `mail` has expired by now.
+    place.run([
+        "effect",
+        "resolve",
+        doubted["key"].as_str().expect("an ID"),
+        "--done",
+        "--policy=empty.toml",
+    ]);
+    assert_eq!(call("lose")["outcome"], "done");
+}
+
+#[test]
 fn a_daemon_resumes_the_jobs_of_a_provider_that_was_unavailable() {
     let (place, model) = (unpack(workplace(), "a1f324c"), ModelServer::honest());
     let served = Served::start_on_data(place, &model.config(Protocol::Openai, RETENTION));

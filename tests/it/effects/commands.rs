@@ -185,7 +185,7 @@ fn drafts_and_trials_execute_nothing() {
     let run = place.run(["run", "job.toml", "--draft", "--out", "out"]).ok();
     let tried = place.run(["role", "try", "shop", "clerk"]).ok();
     for shown in [run, tried] {
-        assert!(shown.contains("nothing was executed: 2 writes"), "{shown}");
+        assert!(shown.contains("no write was executed: 2 writes"), "{shown}");
         assert!(shown.contains(r#"refund {"amount":90,"order":"8"}"#), "{shown}");
     }
     let report: Value = serde_json::from_str(&place.read("out/result.json")).expect("JSON");

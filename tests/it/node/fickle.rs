@@ -9,6 +9,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
     Append, ArtifactRow, AuditReport, BlobStore, Close, Costs, Durable, Freed, JobFilter, JobRow,
@@ -122,6 +123,14 @@ impl BlobStore for Fickle {
 }
 
 impl ReadModels for Fickle {
+    fn calls(&self, filter: CallFilter) -> Answer<'_, Vec<CallRow>> {
+        self.store.calls(filter)
+    }
+
+    fn open_calls(&self) -> Answer<'_, BTreeMap<TenantId, OpenCalls>> {
+        self.store.open_calls()
+    }
+
     fn memo(&self, asker: JobId, tenant: TenantId, key: Digest) -> Answer<'_, Option<Memo>> {
         self.store.memo(asker, tenant, key)
     }

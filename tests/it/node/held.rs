@@ -13,7 +13,7 @@ use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::operations::{
     AuditEntry, Degradation, DegradeRequest, Hold, HoldRequest, Scope,
 };
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{StoreError, TrailReport};
 use anthill_daemon::services::holds::{HoldService, HoldServiceArguments};
 use futures::future::{BoxFuture, ready};
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -284,6 +284,10 @@ async fn levels_have_a_bound_and_count_only_when_they_are_written() {
 struct Full;
 
 impl ControlStore for Full {
+    fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>> {
+        unreachable!("this store has no audit log")
+    }
+
     fn get(&self, _: ControlSpace, _: String) -> BoxFuture<'_, Result<Option<ControlRow>, StoreError>> {
         Box::pin(ready(Ok(None)))
     }

@@ -10,7 +10,7 @@ use anthill_contracts::ports::colony::{Admission, Submission};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{StoreError, TrailReport};
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
 use futures::future::{BoxFuture, ready};
 use serde_json::Value;
@@ -40,6 +40,10 @@ impl Facts {
 }
 
 impl ControlStore for Facts {
+    fn verify_trail(&self) -> Answer<'_, TrailReport> {
+        unreachable!("this store has no audit log")
+    }
+
     fn get(&self, space: ControlSpace, name: String) -> Answer<'_, Option<ControlRow>> {
         let row = match self.lock().get(&(space, name)).cloned() {
             // As on disk: a damaged row is refused here, and has lost its value in a list.
@@ -122,6 +126,7 @@ pub(super) fn caller_of(tenant: &str) -> Caller {
         role: Role::Developer,
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
+        is_approver: false,
     }
 }
 

@@ -46,9 +46,12 @@ fn least(method: &str, path: &str) -> &'static str {
             | "/v1/knowledge/import"
             | "/v1/jobs/{job_id}/keep"
             | "/v1/audit"
+            | "/v1/audit/calls"
             | "/v1/audit/journals",
         )
         | ("POST", "/v1/levels") => "operator",
+        // The service then checks the permission to approve.
+        (_, path) if path.starts_with("/v1/approvals") || path.starts_with("/v1/effects") => "viewer",
         (_, "/v1/metrics") => "metrics",
         ("GET", _) | (_, "/v1/knowledge/query" | "/v1/knowledge/export") => "viewer",
         _ => "developer",

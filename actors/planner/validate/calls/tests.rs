@@ -189,7 +189,7 @@ fn a_tool_of_the_node_is_called_like_one_of_the_bundle() {
     );
     check(
         &json!({"tool": "post_artifact"}),
-        "`add` calls `post_artifact`, which writes",
+        "`add` calls `post_artifact`, which only agents can call",
     );
     check(
         &json!({"tool": "serach"}),

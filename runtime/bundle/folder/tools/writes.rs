@@ -187,6 +187,19 @@ impl Reader<'_> {
             let message = format!("invalid `at` in `probe`: `{}` is not a JSON pointer", probe.at);
             self.flaw(line, message, "write a path such as `/found`");
         }
+        let has_key = |url: &Option<String>| {
+            url.as_ref()
+                .is_some_and(|url| url.contains(page_url::KEY_PLACEHOLDER))
+        };
+        if has_key(&probe.url) && file.key.is_none() && !has_key(&file.url) {
+            let message =
+                "the probe looks for a key that the write never sends, so every write would be repeated";
+            self.flaw(
+                line,
+                message,
+                "add `key`, or put `{idempotency_key}` in the tool's `url`",
+            );
+        }
         // Settings that the probe shares with a tool of its own kind are already checked.
         let run = match (&probe.program, &probe.url) {
             (Some(argv), None) => {

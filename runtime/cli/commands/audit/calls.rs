@@ -169,7 +169,16 @@ fn to_csv(calls: &[AuditedCall]) -> Result<Vec<u8>, csv::Error> {
 /// Returns a cell that a spreadsheet reads as text, and that cannot control a terminal.
 fn text_cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
-    format!("{}{}", if is_formula { "'" } else { "" }, exact::line(text))
+    // A spreadsheet would turn `007` into 7, and `1-2` into a date.
+    let is_number = !text.is_empty()
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_digit() || "-./eE".contains(letter));
+    format!(
+        "{}{}",
+        if is_formula || is_number { "'" } else { "" },
+        exact::line(text)
+    )
 }
 
 /// Parses an RFC 3339 time, a date, or a duration before `now`.

@@ -28,7 +28,7 @@ fn a_draft_lists_whole_arguments() {
         calls: vec![view],
         ..Effects::default()
     });
-    assert!(shown.starts_with("  draft    nothing was executed"), "{shown}");
+    assert!(shown.starts_with("  draft    no write was executed"), "{shown}");
     assert!(shown.ends_with(&expected), "{shown}");
 }
 

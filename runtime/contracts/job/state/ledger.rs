@@ -64,7 +64,7 @@ pub struct LedgerEntry {
     pub undoes: Option<ToolCallId>,
     /// Whether its task has ended or started over since.
     pub is_earlier: bool,
-    /// Whether a person has asked to redo work of the job since it took effect.
+    /// Whether a person has asked to redo work of the job since it took effect or was undone.
     pub is_acknowledged: bool,
 }
 
@@ -89,7 +89,12 @@ impl LedgerEntry {
     /// Replaces the request for approval. Each id also covers the one before, so none comes back.
     fn request(&mut self, terms: ApprovalTerms) {
         let earlier = self.approval.as_ref().map(|approval| approval.approval_id);
-        let approval_id = ApprovalId::derive(self.call_id, earlier, terms.binding, self.arguments);
+        let approval_id = ApprovalId::derive(
+            self.call_id,
+            earlier,
+            terms.binding.as_bytes(),
+            self.arguments.as_bytes(),
+        );
         self.approval = Some(Box::new(Approval {
             approval_id,
             terms,
@@ -102,7 +107,10 @@ impl LedgerEntry {
         self.rule.clone_from(&decided.rule);
         self.detail.clone_from(&decided.message);
         self.state = match (decided.decision, &decided.approval) {
-            (Decision::Deny, _) => CallState::Denied,
+            (Decision::Deny, _) => {
+                self.settled_by = None;
+                CallState::Denied
+            }
             (_, Some(terms)) => {
                 self.request(terms.clone());
                 CallState::Waiting
@@ -173,8 +181,8 @@ pub struct EffectLedger {
     by_task: BTreeSet<(TaskId, usize)>,
     /// Calls that wait for approval, by their expiry.
     expiries: BTreeSet<(Timestamp, usize)>,
-    /// Writes in the order in which they took effect.
-    done: Vec<usize>,
+    /// Writes in the order in which they were last sent.
+    sent: Vec<usize>,
     counts: CallCounts,
     /// Number of writes that are prepared.
     prepared: u64,
@@ -211,10 +219,10 @@ impl EffectLedger {
             .map(|(at, position)| (*at, &self.entries[*position]))
     }
 
-    /// Returns the writes that are in effect, in the order in which they took effect.
+    /// Returns the writes that are in effect, in the order in which they were last sent.
     pub fn in_effect(&self) -> impl DoubleEndedIterator<Item = &LedgerEntry> {
-        let done = self.done.iter().map(|position| &self.entries[*position]);
-        done.filter(|entry| entry.is_in_effect())
+        let sent = self.sent.iter().map(|position| &self.entries[*position]);
+        sent.filter(|entry| entry.is_in_effect())
     }
 
     /// Returns the numbers of entries by state.
@@ -249,10 +257,7 @@ impl EffectLedger {
             JobEvent::ApprovalAnswered {
                 call_id, by, verdict, ..
             } => self.change(*call_id, |entry| entry.answer(by, verdict)),
-            JobEvent::EffectPrepared { call_id, at, .. } => self.change(*call_id, |entry| {
-                (entry.state, entry.sends) = (CallState::Prepared, entry.sends + 1);
-                entry.sent_at.get_or_insert(*at);
-            }),
+            JobEvent::EffectPrepared { call_id, at, .. } => self.prepare(*call_id, *at),
             JobEvent::CallSettled {
                 call_id,
                 state,
@@ -263,7 +268,16 @@ impl EffectLedger {
             } => self.settle(*call_id, *state, |entry| {
                 entry.result = *result;
                 entry.detail.clone_from(detail);
-                entry.settled_by.clone_from(by);
+                // The caller who ordered a resend stays on record.
+                entry.settled_by = by.clone().or(entry.settled_by.take());
+                // An approval covers one write, so one that a person has sent again needs another.
+                if let Some(approval) = entry
+                    .approval
+                    .as_mut()
+                    .filter(|_| by.is_some() && *state == CallState::Allowed)
+                {
+                    approval.approved_by.clear();
+                }
             }),
             JobEvent::EffectReplayed {
                 task_id,
@@ -304,7 +318,7 @@ impl EffectLedger {
     /// Notes that a person has asked to redo work, knowing what has taken effect.
     pub(super) fn acknowledge(&mut self) {
         for entry in &mut self.entries {
-            entry.is_acknowledged = entry.sends > 0;
+            entry.is_acknowledged = entry.sends > 0 && entry.is_earlier;
         }
     }
 
@@ -316,13 +330,27 @@ impl EffectLedger {
                 entry.sent_at = None;
             }
         });
-        let done = self.positions.get(&call_id).filter(|_| state == CallState::Done);
-        if let Some(position) = done.copied() {
-            self.done.push(position);
-            if let Some(undone) = self.entries[position].undoes {
-                self.change(undone, |entry| entry.state = CallState::Compensated);
-            }
+        let done = self.get(call_id).filter(|_| state == CallState::Done);
+        if let Some(undone) = done.and_then(|entry| entry.undoes) {
+            self.change(undone, |entry| {
+                (entry.state, entry.is_acknowledged) = (CallState::Compensated, false);
+            });
         }
+    }
+
+    fn prepare(&mut self, call_id: ToolCallId, at: Timestamp) {
+        let Some(&position) = self.positions.get(&call_id) else {
+            return;
+        };
+        if self.entries[position].sends > 0 {
+            self.sent.retain(|other| *other != position);
+        }
+        self.sent.push(position);
+        self.change(call_id, |entry| {
+            (entry.state, entry.sends) = (CallState::Prepared, entry.sends + 1);
+            entry.sent_at.get_or_insert(at);
+            entry.is_acknowledged = false;
+        });
     }
 
     fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {

@@ -83,7 +83,10 @@ impl JobState {
         if self.plan.is_some() {
             return Vec::new();
         }
-        self.plan = Some(Plan::default());
+        self.plan = Some(Plan {
+            nodes: Vec::new(),
+            on_failure: plan.on_failure,
+        });
         self.add_nodes(&plan.nodes, 1)
     }
 

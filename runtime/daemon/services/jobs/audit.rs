@@ -193,7 +193,7 @@ async fn is_in_ledger(job: &VisibleJob, call_id: ToolCallId) -> Result<bool, Sto
 
 fn of_entry(entry: CallRow) -> AuditedCall {
     AuditedCall {
-        at: entry.at,
+        at: entry.updated_at,
         tenant: entry.tenant,
         job_id: entry.job_id,
         task_id: entry.task_id,

@@ -21,7 +21,7 @@ async fn a_reader_waits_for_a_round_that_began_after_it() {
     assert_eq!(jobs, [job()]);
     assert!(
         futures::poll!(&mut waiting).is_pending(),
-        "the round is under way"
+        "the round is in progress"
     );
     inbox.end_round(&[], waiters);
     assert!(waiting.await);
@@ -157,10 +157,17 @@ async fn a_memo_lookup_waits_only_for_its_own_key() {
     inbox.announce([job()], 1, Some(&[frame]));
     assert_eq!([waits(key), waits(other)], [true, false]);
     let (_, waiters) = inbox.next_round().expect("a round");
-    assert!(waits(key), "the round is under way");
+    assert!(waits(key), "the round is in progress");
     inbox.end_round(&[], waiters);
     inbox.announce([job()], 1, Some(&[]));
     assert!(!waits(key));
     inbox.announce([job()], 1, None);
     assert!(waits(other), "a removal may change any memo");
+}
+
+#[test]
+fn larger_folds_are_kept_longer_without_use() {
+    let unused = |tasks, seconds| is_unused(tasks, Duration::from_secs(seconds));
+    assert_eq!([unused(1, 4), unused(1, 5)], [false, true]);
+    assert_eq!([unused(60_000, 59), unused(60_000, 60)], [false, true]);
 }

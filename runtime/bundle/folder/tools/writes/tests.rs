@@ -168,6 +168,11 @@ fn mistakes_in_probes_are_reported() {
             ),
             ("probeable_write", "irreversible", "7: `probe` applies only"),
             ("/found", "found", "7: invalid `at`"),
+            (
+                "key.variable = \"KEY\"\nprobe = { program = [\"sh\", \"programs/check\"]",
+                "hosts = [\"example.org\"]\nprobe = { url = \"https://example.org/{idempotency_key}\"",
+                "7: the probe looks for a key that the write never sends",
+            ),
             (", settle = \"30s\"", "", "7: "),
             (
                 "programs/check",

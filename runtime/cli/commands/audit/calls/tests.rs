@@ -30,7 +30,9 @@ fn a_time_is_absolute_or_a_duration_ago() {
 
 #[test]
 fn cells_stay_text() {
-    for text in ["=1+1", "+1", "-1", "@SUM(A1)", "\t1", "\r1", "  =1"] {
+    for text in [
+        "=1+1", "+1", "-1", "@SUM(A1)", "\t1", "\r1", "  =1", "007", "1e5", "1-2",
+    ] {
         assert!(text_cell(text).starts_with('\''), "{text:?}");
     }
     assert_eq!(text_cell("a=1\n\u{1b}"), "a=1\\n\\u001b");

@@ -157,11 +157,11 @@ fn a_snapshot_without_refused_models_still_decodes() {
     let task = &job.tasks[&reader(0)];
     let mut packed = rmp_serde::to_vec(task).expect("a task encodes");
     assert_eq!(packed[0], 0xdc, "an array whose length has two bytes");
-    packed[2] -= 5;
-    let added = packed.split_off(packed.len() - 5);
+    packed[2] -= 6;
+    let added = packed.split_off(packed.len() - 6);
     assert_eq!(
         added,
-        [0x90, 0x90, 0, 0x90, 0xc2],
+        [0x90, 0x90, 0, 0x90, 0xc2, 0xc2],
         "empty lists, the default level and false"
     );
     let decoded: TaskState = rmp_serde::from_slice(&packed).expect("an older task decodes");

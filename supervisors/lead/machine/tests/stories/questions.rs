@@ -1,5 +1,7 @@
 //! Jobs that wait for people, and what people ask of a job while a lead works on it.
 
+use std::collections::BTreeMap;
+
 use anthill_contracts::job::plan::REPLY_BYTES_MAX;
 use anthill_contracts::ports::clock::Timestamp;
 
@@ -146,6 +148,13 @@ fn an_answer_is_on_record_though_its_question_is_asked_anew() {
     for agent in ["facts", "draft"] {
         first.report(worker(agent), AgentEvent::Finished);
     }
+    let reading = first.steps.iter().find_map(|step| match step {
+        LeadStep::Read(reading) => Some(reading.clone()),
+        _ => None,
+    });
+    let reading = reading.expect("the question shows the draft");
+    let found = Ok(reading.found(&BTreeMap::new()));
+    first.hear(LeadInput::Read { reading, found });
     let made = Some(Digest::of(b"made"));
     for event in &mut first.events {
         if let JobEvent::TaskSucceeded { output, .. } = event {

@@ -1,0 +1,248 @@
+//! `bench effects`: the cost of the ledger, the policy and waiting for approval, on real daemons with knowledge on.
+//!
+//! Every task is a shell script that calls the tool its job's goal names. Two daemons differ only in their policy.
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::run::JobUpdate;
+use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::store::JobFilter;
+use futures::StreamExt as _;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::child::{Daemon, submit};
+use super::process::{CpuTimes, resident_bytes_of};
+use super::{BenchOptions, Spread, demand_success, lay_out, parse};
+
+/// Number of rules in the policy. Each is evaluated for every call, and none matches.
+const RULES: usize = 100;
+
+/// Makes as many calls as the goal says, one after the other.
+const CALLER: &str = r#"
+read -r task
+goal=${task#*\"goal\":\"}
+set -- ${goal%%\"*}
+count=0
+while [ $((count += 1)) -le "$1" ]; do
+    printf '{"tool":{"name":"%s","args":{"query":"order %s"}}}\n' "$2" "$count"
+    read -r result
+    case $result in *'"ok":true'*) ;; *) exit 1 ;; esac
+done
+echo '{"finish":"done"}'
+"#;
+
+/// The cost of calls that write or that a policy decides.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct EffectCost {
+    /// `effects`.
+    pub bench: &'static str,
+    /// Calls per job.
+    pub n: usize,
+    /// Counted repetitions.
+    pub repetitions: usize,
+    /// Journal frames per read. Each frame takes at most one sync.
+    pub frames_per_read: f64,
+    /// Journal frames per write.
+    pub frames_per_write: f64,
+    /// Number of rules.
+    pub rules: usize,
+    /// The daemon's CPU time per call of a built-in tool, without rules.
+    pub cpu_us_per_call: Spread,
+    /// The CPU time that the rules add to it, repetition by repetition.
+    pub policy_us_per_call: Spread,
+    /// CPU time with rules over that without.
+    pub ratio_to_no_rules: Spread,
+    /// Tasks per job that wait for approval.
+    pub waiting: usize,
+    /// Growth of the daemon's resident memory per waiting task, in a job that still runs another task, once the store has dropped
+    /// its cached copy of the job.
+    pub bytes_per_waiting_task: f64,
+}
+
+/// Runs the bench.
+pub async fn effects(
+    options: &BenchOptions,
+    program: &Path,
+    waiting: usize,
+) -> Result<EffectCost, UserError> {
+    let folder = tempfile::Builder::new()
+        .prefix("anthill-bench-")
+        .tempdir_in(&options.dir)
+        .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
+    lay_out_files(folder.path())?;
+    let (n, repetitions) = (options.n, options.repetitions);
+    let plain = Subject::start(program, folder.path(), "plain").await?;
+    let ruled = Subject::start(program, folder.path(), "ruled").await?;
+    let mut turns = Vec::new();
+    for _ in 0..=repetitions {
+        let [without, with] = [plain.cpu_us(n).await?, ruled.cpu_us(n).await?];
+        turns.push([without, with - without, with / without]);
+    }
+    // The first repetition is a warm-up.
+    let [cpu_us_per_call, policy_us_per_call, ratio_to_no_rules] =
+        std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+    let fixed = plain.frames(0, "read").await?;
+    let frames_per_read = (plain.frames(n, "read").await? - fixed) / n as f64;
+    let frames_per_write = (plain.frames(n, "write").await? - fixed) / n as f64;
+    // The first job fills the caches, whose sizes do not depend on the number of tasks.
+    let before = plain.park(waiting).await?;
+    let bytes_per_waiting_task = (plain.park(waiting).await? - before) / waiting as f64;
+    plain.daemon.end().await?;
+    ruled.daemon.end().await?;
+    Ok(EffectCost {
+        bench: "effects",
+        n,
+        repetitions,
+        frames_per_read,
+        frames_per_write,
+        rules: RULES,
+        cpu_us_per_call,
+        policy_us_per_call,
+        ratio_to_no_rules,
+        waiting,
+        bytes_per_waiting_task,
+    })
+}
+
+struct Subject {
+    daemon: Daemon,
+    colony: Colony,
+}
+
+impl Subject {
+    async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
+        let data_dir = folder.join(name);
+        let daemon = Daemon::start(program, (&data_dir.with_extension("json"), &data_dir)).await?;
+        daemon.wait_ready().await?;
+        let colony = daemon.colony()?;
+        Ok(Self { daemon, colony })
+    }
+
+    async fn submit(&self, goal: &str, nodes: Value) -> Result<JobId, UserError> {
+        let spec = json!({
+            "name": "bench", "goal": goal, "bundle": "bench", "shape": "plan", "plan": { "nodes": nodes },
+            "work": { "steps_per_task_max": 1000 },
+        });
+        submit(&self.colony, parse(spec)?).await
+    }
+
+    /// Runs a job of sequential calls, and returns its number of frames.
+    async fn frames(&self, calls: usize, tool: &str) -> Result<f64, UserError> {
+        let nodes = json!([{ "id": "work", "kind": "agent", "role": "caller" }]);
+        let job_id = self.submit(&format!("{calls} {tool}"), nodes).await?;
+        let (mut updates, mut frames) = (self.colony.jobs.watch(job_id, 0).await?, 0.0);
+        while let Some(update) = updates.next().await {
+            match update? {
+                JobUpdate::Events(_) => frames += 1.0,
+                JobUpdate::Ended(end) => return demand_success(end).map(|()| frames),
+                _ => {}
+            }
+        }
+        Err(UserError::new(
+            &codes::DEFECT,
+            "the daemon did not report a job's final status",
+        ))
+    }
+
+    async fn cpu_us(&self, calls: usize) -> Result<f64, UserError> {
+        let before = CpuTimes::beside(&self.daemon.process());
+        self.frames(calls, "search").await?;
+        self.wait_for_read_models().await?;
+        Ok(CpuTimes::beside(&self.daemon.process()).of_other_since(&before) * 1e6 / calls as f64)
+    }
+
+    /// Lets the tasks of a new job wait for approval, and returns the daemon's resident memory.
+    async fn park(&self, tasks: usize) -> Result<f64, UserError> {
+        let items: Vec<String> = (0..tasks).map(|item| format!("item {item}")).collect();
+        // A job with nothing else to do would pause, and hold no memory at all.
+        let nodes = json!([
+            { "id": "busy", "kind": "agent", "role": "sleeper" },
+            { "id": "work", "kind": "map", "role": "mapper", "items": items },
+            { "id": "all", "kind": "join", "deps": ["busy", "work"] },
+        ]);
+        let job_id = self.submit("1 pay", nodes).await?;
+        let (mut updates, mut parked) = (self.colony.jobs.watch(job_id, 0).await?, 0);
+        while parked < tasks {
+            match updates.next().await.transpose()? {
+                Some(JobUpdate::Events(frame)) => {
+                    parked += frame
+                        .events
+                        .iter()
+                        .filter(|event| event.kind() == "task_parked")
+                        .count();
+                }
+                Some(JobUpdate::Ended(_)) | None => {
+                    return Err(UserError::new(
+                        &codes::DEFECT,
+                        "the tasks did not wait for approval",
+                    ));
+                }
+                Some(_) => {}
+            }
+        }
+        self.wait_for_read_models().await?;
+        // The store drops that copy after 1 ms per task. Smaller jobs are within the noise anyway.
+        tokio::time::sleep(Duration::from_micros(1300 * tasks as u64)).await;
+        Ok(resident_bytes_of(&self.daemon.process()))
+    }
+
+    async fn wait_for_read_models(&self) -> Result<(), UserError> {
+        let newest = JobFilter {
+            rows_max: 1,
+            ..JobFilter::default()
+        };
+        self.colony.jobs.list(newest).await.map(drop)
+    }
+}
+
+/// Writes the daemons' configurations, the policy and the bundle.
+fn lay_out_files(folder: &Path) -> Result<(), UserError> {
+    let config = |policy: Value| {
+        let serve = json!({ "listen": "127.0.0.1:0", "bundles": { "bench": "bundle" } });
+        json!({ "telemetry": { "metrics_addr": "127.0.0.1:0" }, "serve": serve, "policy": policy })
+            .to_string()
+    };
+    let rules = (0..RULES).fold(String::new(), |mut rules, rule| {
+        let when =
+            format!("role == 'caller' && (args.query.startsWith('secret {rule}') || spent.usd > {rule}.5)");
+        // Writing to a string cannot fail.
+        let _ = writeln!(
+            rules,
+            "[[rules]]\nname = \"rule-{rule}\"\nwhen = \"{when}\"\ndecision = \"deny\""
+        );
+        rules
+    });
+    let role = |input: &str, program: &str| {
+        format!(
+            "---\ntools: [search, read, write, pay]\nanthill:\n  input: {input}\n  output: text\n  \
+             run: {{program: [{program}], seconds_max: 3600}}\n---\n"
+        )
+    };
+    let tool = |effect: &str| {
+        format!(
+            "description = \"Echoes.\"\narguments = \"any\"\nprogram = [\"cat\"]\neffect = \"{effect}\"\n"
+        )
+    };
+    let keyed = tool("idempotent_write") + "key = { variable = \"KEY\", lifetime = \"1h\" }\n";
+    let files = [
+        ("plain.json", &*config(json!({}))),
+        ("ruled.json", &config(json!({ "file": "rules.toml" }))),
+        ("rules.toml", &rules),
+        ("bundle/bundle.toml", "name = \"bench\"\n"),
+        ("bundle/contracts/any.json", r#"{"type": "object"}"#),
+        ("bundle/programs/caller", CALLER),
+        ("bundle/roles/caller.md", &role("none", "sh, programs/caller")),
+        ("bundle/roles/mapper.md", &role("item", "sh, programs/caller")),
+        ("bundle/roles/sleeper.md", &role("none", "sleep, \"3600\"")),
+        ("bundle/tools/read.toml", &tool("read")),
+        ("bundle/tools/write.toml", &keyed),
+        ("bundle/tools/pay.toml", &tool("irreversible")),
+    ];
+    lay_out(folder, &files)
+}

@@ -1,0 +1,195 @@
+//! A person's answer on a call, and the checks that it must pass before it is recorded.
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{ApprovalId, ToolCallId};
+use anthill_contracts::job::call::{
+    ARGUMENTS_BYTES_MAX, CallState, Finding, NOTE_CHARS_MAX, Resolution, Verdict, arguments_blob, excessive_nesting};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::state::{JobState, LedgerEntry};
+use anthill_contracts::ports::clock::Timestamp;
+
+/// The result of a write that a person has confirmed without giving one.
+const CONFIRMED: &str = r#"{"confirmed":true}"#;
+
+/// A person's answer on a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CallAnswer {
+    /// The call.
+    pub call_id: ToolCallId,
+    /// The caller, who has the permission to answer for the job's tenant.
+    pub by: String,
+    /// The answer.
+    pub kind: CallAnswerKind,
+}
+
+/// The two kinds of answer on a call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CallAnswerKind {
+    /// An answer to a request for approval.
+    Approval {
+        /// The request that the approver has seen.
+        approval_id: ApprovalId,
+        /// The answer.
+        verdict: Verdict,
+        /// Whether the operator lets the submitter approve.
+        allows_self_approval: bool,
+    },
+    /// The resolution of an effect in doubt.
+    Resolution(Resolution),
+}
+
+impl CallAnswer {
+    /// Returns the event that records it, with the blob that the event names, or the reason why the job does not accept it.
+    pub fn record(&self, job: &JobState, now: Timestamp) -> Result<(JobEvent, Option<Blob>), UserError> {
+        let call_id = self.call_id;
+        let entry = job.calls.get(call_id);
+        let entry =
+            entry.ok_or_else(|| UserError::new(&codes::CALL_NOT_FOUND, format!("no such call {call_id}")))?;
+        match &self.kind {
+            CallAnswerKind::Resolution(resolution) => self.resolve(entry, resolution),
+            CallAnswerKind::Approval {
+                approval_id,
+                verdict,
+                allows_self_approval,
+            } => {
+                let submitter = job.spec.as_ref().and_then(|spec| spec.submitter.as_deref());
+                let barred = submitter.filter(|_| !allows_self_approval);
+                self.check_approver(entry, *approval_id, verdict, barred, now)?;
+                let edit = match verdict {
+                    Verdict::Edit(arguments) if !arguments.is_object() => {
+                        return Err(invalid("the arguments must be an object"));
+                    }
+                    Verdict::Edit(arguments) => match excessive_nesting(arguments) {
+                        Some(problem) => return Err(invalid(&problem)),
+                        None => Some(limited(arguments_blob(arguments))?),
+                    },
+                    Verdict::Deny(because) => check_note(because).map(|()| None)?,
+                    Verdict::Approve => None,
+                };
+                let event = JobEvent::ApprovalAnswered {
+                    task_id: entry.task_id,
+                    call_id,
+                    approval_id: *approval_id,
+                    by: self.by.clone(),
+                    verdict: verdict.clone(),
+                };
+                Ok((event, edit))
+            }
+        }
+    }
+
+    fn check_approver(
+        &self,
+        entry: &LedgerEntry,
+        approval_id: ApprovalId,
+        verdict: &Verdict,
+        barred: Option<&str>,
+        now: Timestamp,
+    ) -> Result<(), UserError> {
+        let closed = |why: &str| {
+            Err(UserError::new(
+                &codes::CALL_CLOSED,
+                format!("{approval_id} {why}"),
+            ))
+        };
+        let refused = |why: String| Err(UserError::new(&codes::CALLER_REFUSED, why));
+        let by = &self.by;
+        let Some(approval) = entry
+            .approval
+            .as_ref()
+            .filter(|known| known.approval_id == approval_id)
+        else {
+            return closed("was replaced, because the call or its rule has changed");
+        };
+        // Every approver may deny, so a request whose named approvers are gone can still be closed.
+        let (approvers, is_denial) = (&approval.terms.approvers, matches!(verdict, Verdict::Deny(_)));
+        if entry.state != CallState::Waiting {
+            closed(&format!("is closed: the call's state is `{}`", entry.state))
+        } else if now >= approval.terms.expires_at {
+            closed("has expired")
+        } else if !approvers.is_empty() && !approvers.contains(by) && !is_denial {
+            refused(format!(
+                "{by} is not among the rule's approvers: {}",
+                approvers.join(", ")
+            ))
+        } else if barred == Some(by) && !is_denial {
+            refused(format!(
+                "{by} submitted the job and cannot approve its calls: ask another approver, or have the operator set \
+                 `policy.self_approval`"
+            ))
+        } else if *verdict == Verdict::Approve && approval.approved_by.contains(by) {
+            closed(&format!(
+                "was already approved by {by}, and needs a different approver"
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn resolve(
+        &self,
+        entry: &LedgerEntry,
+        resolution: &Resolution,
+    ) -> Result<(JobEvent, Option<Blob>), UserError> {
+        let Resolution {
+            finding,
+            result,
+            because,
+        } = resolution;
+        if entry.state != CallState::InDoubt {
+            let message = format!(
+                "{} is not in doubt: its state is `{}`",
+                entry.call_id, entry.state
+            );
+            return Err(UserError::new(&codes::CALL_CLOSED, message));
+        }
+        check_note(because)?;
+        let (state, result) = match (finding, result) {
+            (Finding::Done, result) => (CallState::Done, Some(result.as_deref().unwrap_or(CONFIRMED))),
+            (_, Some(_)) => return Err(invalid("only a call that took effect has a result")),
+            (Finding::Retry, None) if entry.is_earlier => {
+                let message =
+                    "its task has ended or restarted, so it cannot be sent again: resolve it as failed";
+                return Err(invalid(message));
+            }
+            (Finding::Retry, None) => (CallState::Allowed, None),
+            (Finding::Failed, None) => (CallState::Failed, None),
+        };
+        let result = result
+            .map(|text| limited(Blob::new(text.as_bytes().to_vec())))
+            .transpose()?;
+        let event = JobEvent::CallSettled {
+            task_id: entry.task_id,
+            call_id: entry.call_id,
+            state,
+            result: result.as_ref().map(Blob::digest),
+            detail: because.clone(),
+            by: Some(self.by.clone()),
+        };
+        Ok((event, result))
+    }
+}
+
+fn invalid(message: &str) -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, message)
+}
+
+fn check_note(note: &str) -> Result<(), UserError> {
+    if note.chars().count() > NOTE_CHARS_MAX {
+        return Err(invalid(&format!(
+            "invalid reason: expected at most {NOTE_CHARS_MAX} characters"
+        )));
+    }
+    Ok(())
+}
+
+fn limited(blob: Blob) -> Result<Blob, UserError> {
+    if blob.bytes().len() > ARGUMENTS_BYTES_MAX {
+        return Err(invalid(&format!(
+            "arguments and results are limited to {ARGUMENTS_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(blob)
+}
