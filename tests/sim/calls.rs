@@ -111,6 +111,7 @@ fn told(output: &ToolOutput) -> protocol::Answer {
         ok: output.ok,
         text: output.text.clone(),
         unknown: output.is_unknown,
+        note: output.note.clone(),
     }
 }
 

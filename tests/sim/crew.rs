@@ -453,6 +453,7 @@ impl Sim {
             AgentCommand::Refused(step_id, dimension) => LoopInput::Refused(step_id, dimension),
             AgentCommand::MayAsk(step_id) => return self.ask_model(no, step_id),
             AgentCommand::Claimed(..) => unreachable!("no simulated agent claims work"),
+            AgentCommand::Call(_) => unreachable!("only the agents of `effects` submit calls"),
             AgentCommand::Durable(step_id) => {
                 if let Some((_, answer)) = taken.filter(|(taken, _)| *taken == step_id) {
                     self.hear(Promise::Recorded(step_id, answer))?;

@@ -5,6 +5,7 @@
 //! it again. `SIM_SEEDS` asks for so many histories instead of as many as fit the time, `SIM_FROM` for other ones.
 //! Machines are used as they are; what stands here is the world around them, and an oracle that knows the invariants.
 //! Whole fleets, whose nodes exchange what they have learned, have a scheduler of their own in `fleet`.
+//! Jobs that write, with their ledger, approvals and policy, are simulated in `effects`.
 
 mod agent;
 mod attempts;
@@ -15,6 +16,7 @@ mod calls;
 mod checks;
 mod crew;
 mod dice;
+mod effects;
 mod faults;
 mod finished;
 mod fleet;

@@ -17,7 +17,7 @@ use anthill_store::encode_events;
 use anthill_store::journal::Verdict;
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
 use anthill_supervisors::lead::machine::{
-    AgentPlan, Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed, PersonAnswer,
+    AgentPlan, Cx, JobRequest, Lead, LeadBugs, LeadInput, LeadStep, Listed, PersonAnswer,
 };
 
 use crate::checks::{Breach, Promise, ensure};
@@ -303,7 +303,7 @@ impl Sim {
             bundle: Vec::new(),
             topup,
             invalid,
-            answer,
+            request: answer.map(JobRequest::Answer),
         };
         self.feed(no, begin)
     }
@@ -467,6 +467,7 @@ impl Sim {
             LeadStep::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(no, wait_ms, LeadInput::BackoffOver { task_id });
             }
+            LeadStep::ArmExpiry { wait_ms } => self.input_after(no, wait_ms, LeadInput::ExpiryDue),
             LeadStep::Reply(outcome) => return self.on_reply(no, &outcome),
             LeadStep::StopWaiting(_) => {}
             LeadStep::StopAgents => {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
@@ -243,7 +244,7 @@ impl Sim {
     }
 
     /// A lead replies to the oldest answer that it was told.
-    pub(crate) fn on_reply(&mut self, lead: LeadNo, outcome: &Result<(), String>) -> Result<(), Breach> {
+    pub(crate) fn on_reply(&mut self, lead: LeadNo, outcome: &Result<(), UserError>) -> Result<(), Breach> {
         let shell = self.leads.get_mut(&lead);
         let answer = shell.and_then(|shell| shell.told.pop_front());
         let answer = answer.ok_or_else(|| Breach::new(INVARIANT, "a lead replies to nothing"))?;

@@ -77,29 +77,40 @@ pub(crate) enum Channel {
 }
 
 /// What will happen, by time.
-#[derive(Debug, Default)]
-pub(crate) struct Schedule {
+#[derive(Debug)]
+pub(crate) struct Schedule<E = Event> {
     now_ms: u64,
     scheduled: u64,
-    events: BTreeMap<(u64, u64), Event>,
+    events: BTreeMap<(u64, u64), E>,
     last: BTreeMap<Channel, u64>,
 }
 
-impl Schedule {
+impl<E> Default for Schedule<E> {
+    fn default() -> Self {
+        Self {
+            now_ms: 0,
+            scheduled: 0,
+            events: BTreeMap::new(),
+            last: BTreeMap::new(),
+        }
+    }
+}
+
+impl<E> Schedule<E> {
     /// The time.
     pub(crate) const fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
     /// Lets something happen after a delay.
-    pub(crate) fn after(&mut self, delay_ms: u64, event: Event) {
+    pub(crate) fn after(&mut self, delay_ms: u64, event: E) {
         self.scheduled += 1;
         self.events
             .insert((self.now_ms + delay_ms, self.scheduled), event);
     }
 
     /// Lets something happen after a delay, and after everything before it in its channel.
-    pub(crate) fn send(&mut self, channel: Channel, delay_ms: u64, event: Event) {
+    pub(crate) fn send(&mut self, channel: Channel, delay_ms: u64, event: E) {
         let last = self.last.entry(channel).or_default();
         *last = (self.now_ms + delay_ms).max(*last);
         let delay_ms = *last - self.now_ms;
@@ -107,14 +118,14 @@ impl Schedule {
     }
 
     /// The next event; the time moves on to it.
-    pub(crate) fn next(&mut self) -> Option<(u64, Event)> {
+    pub(crate) fn next(&mut self) -> Option<(u64, E)> {
         let ((at_ms, number), event) = self.events.pop_first()?;
         self.now_ms = at_ms;
         Some((number, event))
     }
 
     /// Puts an event off. Whoever is frozen finds all of it in its order.
-    pub(crate) fn put_off(&mut self, until_ms: u64, number: u64, event: Event) {
+    pub(crate) fn put_off(&mut self, until_ms: u64, number: u64, event: E) {
         self.events.insert((until_ms, number), event);
     }
 }
