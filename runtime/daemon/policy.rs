@@ -53,14 +53,14 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
 /// Records whether a daemon restricts calls, so that its jobs cannot continue without its rules while it is stopped.
 pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
     let marker = config.data.dir.join(MARKER);
-    let marked = if restricts(&config.policy) {
+    let written = if restricts(&config.policy) {
         fs::write(&marker, "")
     } else if marker.exists() {
         fs::remove_file(&marker)
     } else {
         Ok(())
     };
-    marked.map_err(|error| {
+    written.map_err(|error| {
         UserError::new(
             &codes::DATA_NOT_WRITABLE,
             format!("{}: {error}", marker.display()),

@@ -1,7 +1,6 @@
 //! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel, compensate; and watching one.
 
 use anthill_actors::planner;
-use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::spec::JobSpec;

@@ -162,7 +162,7 @@ pub struct CallAuditQuery {
 /// A tool call of any effect class, for an audit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditedCall {
-    /// Time at which the call reached its outcome or its current state.
+    /// Time of the first decision, or of the latest change if that decision precedes `since`. If no rule applied, time of the outcome.
     pub at: Timestamp,
     /// The job's tenant.
     pub tenant: TenantId,

@@ -5,7 +5,9 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, ToolCallId};
 use anthill_contracts::job::call::{
-    ARGUMENTS_BYTES_MAX, CallState, Finding, NOTE_CHARS_MAX, Resolution, Verdict, arguments_blob, excessive_nesting};
+    ARGUMENTS_BYTES_MAX, CallState, Finding, NOTE_CHARS_MAX, Resolution, Verdict, arguments_blob,
+    excessive_nesting,
+};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::ports::clock::Timestamp;

@@ -3,6 +3,7 @@
 use anthill_actors::agent::{AgentFailure, AgentKey};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
+use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::DeferredEnd;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
@@ -88,6 +89,17 @@ impl<B: Bugs> Lead<B> {
         }
         let asks = || Some((ReasonCode::Unanswered, questions::in_words(&self.record.job)?));
         if let Some((reason, detail)) = approvals::pause_for_calls(&self.record.job).or_else(asks) {
+            // A task whose node was not launched may still hold a reservation of an earlier lead.
+            let holders: Vec<TaskId> = self
+                .record
+                .job
+                .ledger
+                .outstanding()
+                .map(|(task_id, ..)| task_id)
+                .collect();
+            for task_id in holders {
+                self.record.release_all(task_id);
+            }
             self.pause(reason, detail);
             self.finish_closing(cx);
         }

@@ -65,6 +65,8 @@ impl<B: Bugs> Lead<B> {
         };
         match entry.state {
             CallState::Allowed | CallState::Withdrawn => self.decide(cx, &call),
+            // The write that it replayed may have been undone since.
+            CallState::Replayed if entry.is_earlier => self.on_new_call(cx, &call),
             CallState::Failed if entry.is_earlier => self.decide(cx, &call),
             CallState::Prepared => self.recover(cx, &call),
             _ => {

@@ -124,7 +124,8 @@ fn records_with_extra_fields_are_refused() {
         let control = ControlDb::open(&place.path(".anthill")).expect("it opens");
         let rows = runtime.block_on(control.list(space, String::new(), 1));
         let row = rows.expect("the rows are read").remove(0);
-        let value = extended(row.value.clone());
+        // This release already knows one more field of a key.
+        let value = extended(extended(row.value.clone()));
         assert_eq!(
             runtime.block_on(control.swap(space, ControlRow { value, ..row })),
             Ok(true)

@@ -1,5 +1,6 @@
 //! The ledger across attempts, plans and operators' commands: what a shop's server receives, and in which order.
 
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, Protocol, Response, ToolAsk};
 use anthill_kit::wait::{WAIT_MAX, wait_for};
@@ -226,7 +227,12 @@ fn a_failed_plan_is_compensated_in_reverse_order_under_the_policy() {
     let rule = "[[rules]]\nname = \"undoing\"\nwhen = \"undo && spent.writes == 2 && args.amount % 2 == 0\"\ndecision = \"ask\"\n";
     place.write("shop/policy.toml", rule);
     place.run(["run", "job.toml"]).refused(3, "AH0510");
+    let since = format!("--since={}", SystemClock::new().now());
     let approved = place.run(["approval", "approve", &waiting(place)]);
+    let audit = place
+        .run(["audit", "calls", "--tool=release", &since, "--json"])
+        .json();
+    assert_eq!(audit["calls"][0]["approved_by"], json!(["owner"]), "{audit}");
     assert!(approved.stderr().contains("too much"), "{approved:?}");
     assert_eq!(
         received(&shop.server),

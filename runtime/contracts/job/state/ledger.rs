@@ -252,7 +252,12 @@ impl EffectLedger {
                 if !self.positions.contains_key(&call.call_id) {
                     self.add(new_entry(*task_id, call));
                 }
-                self.change(call.call_id, |entry| entry.decide(call));
+                self.change(call.call_id, |entry| {
+                    if entry.replays.is_some() {
+                        *entry = new_entry(*task_id, call);
+                    }
+                    entry.decide(call);
+                });
             }
             JobEvent::ApprovalAnswered {
                 call_id, by, verdict, ..
@@ -360,6 +365,7 @@ impl EffectLedger {
             task_id,
             seq,
             state: CallState::Replayed,
+            edit: None,
             approval: None,
             sends: 0,
             sent_at: None,

@@ -14,6 +14,7 @@ use anthill_contracts::job::step::StepKind;
 use anthill_contracts::ports::calls::{
     AuditedCall, CallAudit, CallAuditQuery, CallCursor, CallFilter, CallRow,
 };
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::store::{JobFilter, JobRow, StepRow, StoreError};
 
@@ -85,7 +86,7 @@ pub(super) async fn page(wall: &Wall, query: CallAuditQuery) -> Result<CallAudit
         let mut next = resumed.or(Some(Cursor::start_of(job.job_id)));
         let first = rows.len();
         while let Some(cursor) = next.filter(|_| work < PAGE_WORK_MAX) {
-            let batch = match read(wall, job, cursor).await {
+            let batch = match read(wall, job, cursor, query.since).await {
                 Err(problem) if problem.code == &codes::JOB_NOT_FOUND => Batch::of_removed_job(),
                 batch => batch?,
             };
@@ -146,7 +147,12 @@ fn selects(query: &CallAuditQuery, call: &AuditedCall) -> bool {
 }
 
 /// Reads the next ledger entries and steps of a job.
-async fn read(wall: &Wall, row: &JobRow, cursor: Cursor) -> Result<Batch, UserError> {
+async fn read(
+    wall: &Wall,
+    row: &JobRow,
+    cursor: Cursor,
+    since: Option<Timestamp>,
+) -> Result<Batch, UserError> {
     let job = wall.pass(row.job_id).await?;
     // The steps come first: an entry is written before its step, so a running job's step is never taken for one without.
     let steps = job
@@ -173,7 +179,9 @@ async fn read(wall: &Wall, row: &JobRow, cursor: Cursor) -> Result<Batch, UserEr
             ..cursor
         }),
     };
-    batch.calls.extend(entries.into_iter().map(of_entry));
+    batch
+        .calls
+        .extend(entries.into_iter().map(|entry| of_entry(entry, since)));
     for call in steps.into_iter().filter_map(|step| of_step(row, step)) {
         let has_entry =
             known.contains(&call.key) || (!is_whole_ledger && is_in_ledger(&job, call.key).await?);
@@ -191,9 +199,11 @@ async fn is_in_ledger(job: &VisibleJob, call_id: ToolCallId) -> Result<bool, Sto
     Ok(!job.calls(filter).await?.is_empty())
 }
 
-fn of_entry(entry: CallRow) -> AuditedCall {
+fn of_entry(entry: CallRow, since: Option<Timestamp>) -> AuditedCall {
+    // A call that was requested before the period may have been approved and sent within it.
+    let is_earlier = since.is_some_and(|since| entry.at < since);
     AuditedCall {
-        at: entry.updated_at,
+        at: if is_earlier { entry.updated_at } else { entry.at },
         tenant: entry.tenant,
         job_id: entry.job_id,
         task_id: entry.task_id,
