@@ -424,7 +424,7 @@ impl Sim {
         self.say(no, AgentEvent::StepTaken { step, bodies, next });
     }
 
-    pub(crate) fn on_order(&mut self, no: AgentNo, order: AgentCommand) -> Result<(), Breach> {
+    pub(crate) fn on_order(&mut self, no: AgentNo, order: &AgentCommand) -> Result<(), Breach> {
         let Some(agent) = self.agents.get(&no) else {
             return Ok(());
         };
@@ -436,7 +436,7 @@ impl Sim {
             self.crash_agent(no);
             return Ok(());
         }
-        let input = match order {
+        let input = match *order {
             AgentCommand::Granted(step_id) => {
                 if !self.is_local_read(task_id, step_id) {
                     self.hear(Promise::Granted(step_id))?;

@@ -379,7 +379,7 @@ impl Sim {
                 Ok(())
             }
             Event::Input { lead, input } => self.on_input(lead, *input),
-            Event::Order { agent, order } => self.on_order(agent, order),
+            Event::Order { agent, order } => self.on_order(agent, &order),
             Event::Replied { agent, step_id } => self.on_replied(agent, step_id),
             Event::Arrival { agent, arrival } => self.on_arrival(agent, arrival),
             Event::ToolEnded { agent, step_id, ok } => self.on_tool_ended(agent, step_id, ok),

@@ -264,7 +264,7 @@ impl World {
             AgentCommand::Call(CallOrder::Wait(wait_ms)) => self.schedule.after(wait_ms, Event::Wake(no)),
             AgentCommand::Call(CallOrder::Stop) => self.say(no, AgentEvent::Stopped),
             AgentCommand::Call(CallOrder::Write { step, key, edit }) => {
-                self.write(no, step, key, edit.as_deref())
+                self.write(no, step, key, edit.as_deref());
             }
             AgentCommand::Call(CallOrder::Return { output, stored }) => {
                 stored

@@ -136,7 +136,7 @@ impl Oracle {
                 self.undone.remove(task_id);
             }
             JobEvent::ArtifactReviewed { review, .. } if review.is_by_person() => {
-                self.invalidated_ms = now_ms
+                self.invalidated_ms = now_ms;
             }
             _ => {}
         }
@@ -223,7 +223,7 @@ impl World {
                 state, by: Some(_), ..
             } => self.occasions.note(&format!("resolved as {state}")),
             JobEvent::CompensationStarted { by: Some(_), .. } => {
-                self.occasions.note("compensation on request")
+                self.occasions.note("compensation on request");
             }
             JobEvent::CompensationStarted { .. } => self.occasions.note("compensation on failure"),
             JobEvent::CallDecided { call, .. } if call.approval.is_some() => {

@@ -93,7 +93,7 @@ fn draw_plan(dice: &mut Dice) -> Plan {
     let mut nodes: Vec<PlanNode> = Vec::new();
     for index in 0..dice.between(1, 4) {
         let kind = dice.pick(&[NodeKind::Agent, NodeKind::Agent, NodeKind::Map, NodeKind::Tool]);
-        let mut node = PlanNode::new(&format!("n{index}"), kind);
+        let mut node = PlanNode::new(format!("n{index}"), kind);
         if kind == NodeKind::Tool {
             let tool = dice.pick(&WRITES);
             (node.role, node.tool) = (Some(role_of_tool(tool)), Some(tool.to_owned()));

@@ -232,7 +232,7 @@ impl World {
             LeadStep::StartAgent(plan) => self.start_agent(&plan)?,
             LeadStep::Tell(key, order) => self.tell(key, order, delay_ms)?,
             LeadStep::ArmBackoff { task_id, wait_ms } => {
-                self.input_after(wait_ms, LeadInput::BackoffOver { task_id })
+                self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
             LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
             LeadStep::Reply(outcome) => self.occasions.note_if(outcome.is_err(), "answer refused"),

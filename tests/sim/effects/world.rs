@@ -146,7 +146,7 @@ impl World {
         match event {
             Event::Sync(lead) | Event::Input(lead, _) if !self.is_leading(lead) => {}
             Event::Sync(_) | Event::Input(..) if self.strikes(self.scenario.node_crash) => {
-                self.crash_node()?
+                self.crash_node()?;
             }
             Event::Sync(_) => self.sync()?,
             Event::Input(_, input) => self.feed(*input)?,
