@@ -3,6 +3,7 @@
 mod facts;
 mod functions;
 mod rewrite;
+mod shortcut;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -58,20 +59,24 @@ impl Condition {
 
     /// Returns whether the condition holds, or the reason why it cannot be evaluated.
     pub(crate) fn holds(&self, variables: &Variables<'_>, fuel: &mut Fuel) -> Result<bool, String> {
-        let names = Names {
-            variables,
-            patterns: &self.patterns,
-        };
         let evaluate = AssertUnwindSafe(|| {
-            let mut context = Context::with_env(functions::environment());
-            context.set_variable_resolver(&names);
-            let value = Value::resolve_val(&self.expression, &context).map_err(|error| describe(&error))?;
-            let holds = value.downcast_ref::<CelBool>().map(|holds| *holds.inner());
-            holds.ok_or_else(|| format!("expected a bool, found {}", value.get_type().name()))
+            shortcut::holds(&self.expression, variables).map_or_else(|| self.interpret(variables), Ok)
         });
         fuel.burn(|| {
             catch_unwind(evaluate).unwrap_or_else(|_| Err("the CEL interpreter panicked".to_owned()))
         })
+    }
+
+    fn interpret(&self, variables: &Variables<'_>) -> Result<bool, String> {
+        let names = Names {
+            variables,
+            patterns: &self.patterns,
+        };
+        let mut context = Context::with_env(functions::environment());
+        context.set_variable_resolver(&names);
+        let value = Value::resolve_val(&self.expression, &context).map_err(|error| describe(&error))?;
+        let holds = value.downcast_ref::<CelBool>().map(|holds| *holds.inner());
+        holds.ok_or_else(|| format!("expected a bool, found {}", value.get_type().name()))
     }
 }
 

@@ -190,7 +190,7 @@ fn charge(steps: usize) -> Result<(), ExecutionError> {
 }
 
 /// Charges for reading or copying a value. It stops as soon as the fuel runs out.
-fn weigh(value: &dyn Val) -> Result<(), ExecutionError> {
+pub(super) fn weigh(value: &dyn Val) -> Result<(), ExecutionError> {
     let text = value.downcast_ref::<CelString>().map(|text| text.inner().len());
     let bytes = text.or_else(|| value.downcast_ref::<CelBytes>().map(|bytes| bytes.inner().len()));
     charge(1 + bytes.unwrap_or(0) / BYTES_PER_STEP)?;

@@ -1,5 +1,6 @@
 //! Conditions mean what their author expects, fail on wrong types, and have a bounded cost.
 
+use std::collections::BTreeSet;
 use std::thread;
 
 use cel::parser::Parser;
@@ -194,6 +195,37 @@ fn a_panic_of_the_interpreter_is_an_error() {
     };
     let result = condition.holds(&Variables::of(&Case::default().facts()), &mut Fuel::full());
     assert_eq!(result, Err("the CEL interpreter panicked".to_owned()));
+}
+
+#[test]
+fn the_shortcut_answers_plain_conditions_as_the_interpreter_does() {
+    let case = Case {
+        args: json!({ "n": 2, "x": 2.5, "s": "abc", "t": "80", "b": true, "z": null, "l": [2, "abc"], "m": { "n": 1 } }),
+        ..Case::default()
+    };
+    let facts = case.facts();
+    let variables = Variables::of(&facts);
+    let operands = "args.n args.x args.s args.t args.b args.z args.l args.l[0] args.l[7] args.m args.m.n args.gone draft spent.usd 2 'ab' null";
+    let pairs = operands
+        .split(' ')
+        .flat_map(|left| operands.split(' ').map(move |right| (left, right)));
+    let mut answered = BTreeSet::new();
+    let forms =
+        "A==B A!=B A<B A>=B A&&B A||B !A||B (A)in(B) (A).startsWith(B) (A).endsWith(B) (A).contains(B)";
+    for (left, right) in pairs {
+        for form in forms.split(' ') {
+            let source = form.replace('A', left).replace('B', right);
+            let condition = compile(&source).expect(&source);
+            let expected = Fuel::full().burn(|| condition.interpret(&variables));
+            let quick = Fuel::full()
+                .burn(|| shortcut::holds(&condition.expression, &variables).ok_or_else(String::new));
+            if quick.is_ok() {
+                assert_eq!(quick, expected, "{source}");
+                answered.insert(form);
+            }
+        }
+    }
+    assert_eq!(answered, forms.split(' ').collect());
 }
 
 /// Well-typed boolean expressions, mostly without parentheses, so that precedence matters.
