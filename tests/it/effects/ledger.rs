@@ -422,3 +422,31 @@ fn an_undo_that_fails_twice_is_passed_over() {
     }
     assert_eq!(states(&shop.place), ["compensated", "done", "done"]);
 }
+
+#[test]
+fn bundle_check_warns_of_a_rule_for_an_unknown_tool() {
+    let shop = Shop::new(&agent_node("clerk"));
+    let rule = "[[rules]]\nname = \"none\"\ntools = [\"mail\", \"mial\"]\ndecision = \"deny\"\n";
+    shop.place.write("shop/policy.toml", rule);
+    let checked = shop.place.run(["bundle", "check", "shop"]).ok();
+    assert!(
+        checked.contains("no tool `mial`") && !checked.contains("`mail`"),
+        "{checked}"
+    );
+}
+
+#[test]
+fn a_plan_that_a_model_writes_cannot_call_a_write_tool() {
+    let plan =
+        json!({ "nodes": [{ "id": "act", "kind": "tool", "tool": "release", "given": { "amount": 1 } }] });
+    let model = ModelServer::start(move |call| call.says(plan.to_string()));
+    let shop = Shop::new(&agent_node("agent"));
+    model.configure(&shop.place, Protocol::Openai, "");
+    shop.place
+        .write("job.toml", shop.place.read("job.toml") + "shape = \"model\"\n");
+    shop.place
+        .run(["run", "job.toml", "--config=anthill.toml", "--model=fake/m"]);
+    let revision = model.calls()[1].body().to_string();
+    assert!(revision.contains("cannot call `release`"), "{revision}");
+    assert!(shop.server.calls().is_empty());
+}
