@@ -62,14 +62,29 @@ impl<B: Bugs> Lead<B> {
         tasks.flat_map(|other| job.calls.of_task(*other))
     }
 
-    /// Returns why a write must not be sent, if an equal one of a task that this task replaces is in doubt.
+    /// Returns why a write can be neither sent nor replayed: an equal one of a task that this task replaces is in doubt, or the
+    /// undo of an equal one is.
     pub(super) fn inherited_doubt(&self, task_id: TaskId, intent: &CallIntent) -> Option<String> {
-        let mut doubted = self
+        let calls = &self.record.job.calls;
+        if calls.counts().in_doubt == 0 {
+            return None;
+        }
+        let equal = self
             .replaced_calls(task_id)
-            .filter(|entry| entry.state == CallState::InDoubt);
-        let call_id = doubted.find(|entry| equal_to(intent)(entry))?.call_id;
+            .filter(|entry| equal_to(intent)(entry));
+        let recorded = self.equal_write(task_id, intent).into_iter();
+        let undos = recorded.flat_map(|of| {
+            calls
+                .entries()
+                .iter()
+                .filter(move |entry| entry.undoes == Some(of))
+        });
+        let call_id = equal
+            .chain(undos)
+            .find(|entry| entry.state == CallState::InDoubt)?
+            .call_id;
         Some(format!(
-            "an equal call is in doubt, and a person must resolve it first: {call_id}"
+            "an equal call or its undo is in doubt, and a person must resolve it first: {call_id}"
         ))
     }
 
