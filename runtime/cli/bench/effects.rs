@@ -90,7 +90,7 @@ pub async fn effects(
     let fixed = plain.frames(0, "read").await?;
     let frames_per_read = (plain.frames(n, "read").await? - fixed) / n as f64;
     let frames_per_write = (plain.frames(n, "write").await? - fixed) / n as f64;
-    // The first job fills the caches, whose sizes do not depend on the number of tasks.
+    // The first job is a warm-up. SQLite's page caches may still grow during the second.
     let before = plain.park(waiting).await?;
     let bytes_per_waiting_task = (plain.park(waiting).await? - before) / waiting as f64;
     plain.daemon.end().await?;
