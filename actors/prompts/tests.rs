@@ -9,7 +9,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::artifact::body_of;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::coverage::Coverage;
-use anthill_contracts::job::document::{DocumentSlice, Passage, Place};
+use anthill_contracts::job::document::{DocumentSlice, Passage, Place, Structure};
 use anthill_contracts::job::plan::Item;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
@@ -32,6 +32,7 @@ fn passage(index: u64, text: &str, heading: Option<&str>) -> Passage {
         end: index * 100 + 90,
         text: text.to_owned(),
         heading: heading.map(str::to_owned),
+        structure: Structure::default(),
     }
 }
 

@@ -5,6 +5,7 @@ pub mod calls;
 pub mod clock;
 pub mod colony;
 pub mod control;
+pub mod extractor;
 pub mod fleet;
 pub mod guards;
 pub mod identity;

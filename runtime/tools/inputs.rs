@@ -11,7 +11,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
+use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped, Structure};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
 use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
 use anthill_text::quotation::Quotation;
@@ -386,6 +386,7 @@ fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Pass
             end,
             text: text.to_owned(),
             heading: rendering.heading.as_deref().map(str::to_owned),
+            structure: Structure::default(),
         }
     };
     rendering.pieces().into_iter().map(passage).collect()

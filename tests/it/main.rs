@@ -10,6 +10,7 @@ mod effects;
 mod evals;
 mod first_run;
 mod guards;
+mod inputs;
 mod learning;
 mod main_job;
 mod manual;

@@ -1,12 +1,14 @@
 //! A daemon as its callers meet it: the real program, over its socket and over HTTP.
 
 mod audit;
-pub(crate) mod budgets;
+pub(crate) mod backup;
+mod budgets;
 mod bundles;
 pub(crate) mod collection;
 pub(crate) mod commands;
 mod elsewhere;
 pub(crate) mod fleet;
+mod folders;
 mod holds;
 mod intake;
 mod keys;

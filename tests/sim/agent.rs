@@ -13,7 +13,7 @@ use anthill_actors::step_loop::{
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{ModelName, ReceiptId, StepId};
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::ports::model::{Counted, ModelReply, ModelRequest, StopReason, Usage};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
@@ -117,6 +117,7 @@ pub(crate) fn draw_output(call: &ToolCall, (ok, nonce): (bool, u64), dice: &mut 
         end: place,
         text: String::new(),
         heading: None,
+        structure: Structure::default(),
     };
     match call.tool.as_str() {
         LOOK => ToolOutput {

@@ -1,6 +1,6 @@
 //! When an agent has found enough.
 
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, Structure};
 
 use super::*;
 
@@ -11,6 +11,7 @@ fn found(text: &str, passages: &[u64]) -> ToolOutput {
         end: start + 9,
         text: "a passage".to_owned(),
         heading: None,
+        structure: Structure::default(),
     };
     ToolOutput {
         ok: true,

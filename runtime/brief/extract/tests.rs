@@ -1,7 +1,7 @@
 //! The extractive provider answers every kind of matter, the same way each time.
 
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::model::{
     Draft, Message, ModelRequest, OpinionAnswer, StopReason, usual_tokens,
@@ -60,6 +60,7 @@ fn passages(texts: &[(&str, &str)]) -> Vec<Passage> {
                 end: start + text.len() as u64,
                 text: (*text).to_owned(),
                 heading: Some((*heading).to_owned()),
+                structure: Structure::default(),
             };
             start = passage.end + 2;
             passage

@@ -1,7 +1,7 @@
 //! Made-up documents, so that a bench measures agents and not a disk full of files.
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage};
+use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Structure};
 use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
 
 /// A number of documents of one sentence each.
@@ -36,6 +36,7 @@ impl Sources for SyntheticSources {
             end,
             text,
             heading: None,
+            structure: Structure::default(),
         }])
     }
 

@@ -1,7 +1,7 @@
 //! Documents as agents see them: stretches of text with their places, and files that were not read.
 //!
-//! All offsets are bytes into the source file as stored on disk, so anybody can check what is quoted with `start`, `end`
-//! and nothing else.
+//! Offsets are bytes of the source file as stored on disk, or of the extracted text of a PDF, Office or mail file. Anybody
+//! can therefore check a quotation with `start` and `end`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,6 +22,28 @@ pub struct Passage {
     pub text: String,
     /// The nearest preceding heading, if any.
     pub heading: Option<String>,
+    /// The passage's role in its document.
+    #[serde(default, skip_serializing_if = "Structure::is_plain")]
+    pub structure: Structure,
+}
+
+/// The role of a passage in its document.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Structure {
+    /// The headings that enclose the nearest one, outermost first.
+    pub outline: Vec<String>,
+    /// Whether the passage is a block of code.
+    pub is_code: bool,
+    /// For a table row, the table's header. In both, cells are separated by ` | `.
+    pub header: Option<String>,
+}
+
+impl Structure {
+    /// Whether the passage is prose below at most one heading.
+    pub fn is_plain(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A range of bytes in a source file.
@@ -256,6 +278,18 @@ pub enum SkipReason {
     AnswerRefused,
     /// The response was truncated at the output token limit.
     AnswerCut,
+    /// The pages are images without text.
+    Scanned,
+    /// The file needs a password.
+    Encrypted,
+    /// The file is damaged, or its parser failed.
+    Damaged,
+    /// The unpacked content or the extracted text exceeds its limit.
+    UnpacksTooLarge,
+    /// Text extraction exceeded its time limit.
+    ExtractionTimedOut,
+    /// The file has an old Office format that is not read.
+    OldFormat,
 }
 
 impl SkipReason {
@@ -279,6 +313,12 @@ impl SkipReason {
             Self::TooLongForModel => "too long for the model",
             Self::AnswerRefused => "the model refused to respond",
             Self::AnswerCut => "the response was cut off at its token limit",
+            Self::Scanned => "scanned, without text; run OCR on it",
+            Self::Encrypted => "encrypted; save a copy without a password",
+            Self::Damaged => "damaged or unsupported; export it again",
+            Self::UnpacksTooLarge => "too large when unpacked; split it",
+            Self::ExtractionTimedOut => "text extraction timed out; split it or export it again",
+            Self::OldFormat => "an old Office format; save it as DOCX or PPTX",
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{
-    DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped,
+    DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped, Structure,
 };
 use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
 use anthill_text::encoding;
@@ -98,6 +98,7 @@ impl Sources for MemorySources {
             end: slice.end,
             text,
             heading: None,
+            structure: Structure::default(),
         }])
     }
 

@@ -1,5 +1,7 @@
 //! Each strategy finds what it is for, and none of them claims anything of a text that answers nothing.
 
+use anthill_contracts::job::document::Structure;
+
 use super::*;
 
 const QUESTION: &str = "What caused the outage of the gateway?";
@@ -41,6 +43,7 @@ fn passage(heading: &str, text: &str) -> Passage {
         end: 0,
         text: text.to_owned(),
         heading: Some(heading.to_owned()),
+        structure: Structure::default(),
     }
 }
 

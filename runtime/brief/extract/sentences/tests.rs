@@ -1,6 +1,6 @@
 //! Sentences end where they end, and what is no sentence is left out.
 
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, Structure};
 
 use super::{CHARS_MAX, SENTENCES_MAX, as_claim, of_passages, shape, split};
 use crate::extract::words::Language;
@@ -108,6 +108,7 @@ fn a_request_gives_sentences_up_to_the_bound() {
         end: 0,
         text: sentence.repeat(SENTENCES_MAX / 2 + 1),
         heading: None,
+        structure: Structure::default(),
     };
     let found = of_passages(&[passage.clone(), passage], Language::english());
     assert_eq!(found.len(), SENTENCES_MAX);

@@ -1,6 +1,6 @@
 //! What a job hears of a tool that is in trouble.
 
-use anthill_contracts::job::document::Passage;
+use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::tool::{EffectClass, ToolRun};
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         end: 4,
         text: "ants".to_owned(),
         heading: None,
+        structure: Structure::default(),
     };
     let found = ToolOutput {
         ok: true,

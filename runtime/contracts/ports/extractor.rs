@@ -1,0 +1,59 @@
+//! Text extraction from files that are not plain text: PDF, Office and mail.
+
+use serde::{Deserialize, Serialize};
+
+use crate::job::document::SkipReason;
+
+/// Extracts the text of documents. The methods block, and the same file always gives the same text.
+pub trait Extractor: Send + Sync {
+    /// Whether a file with this path and content needs extraction.
+    fn recognizes(&self, path: &str, bytes: &[u8]) -> bool;
+
+    /// Extracts the text of a recognized file, or returns why it cannot be read.
+    fn extract(&self, path: &str, bytes: &[u8]) -> Result<Extracted, SkipReason>;
+}
+
+/// The text of a document, and where its parts are in the original.
+///
+/// Blocks are separated by one empty line, and a block's first line gives its form:
+/// - `#` to `######` and a space start a heading.
+/// - `| ` starts a table. Each line is a row, `| one | two |`, and the first row is the header.
+/// - Anything else is a paragraph.
+///
+/// Nothing else is markup. A paragraph that starts with `#` or `|` is indented by one space, and `|` in a cell becomes `¦`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Extracted {
+    /// The text.
+    pub text: String,
+    /// Locations in ascending order. Each covers the text up to the next one.
+    pub locations: Vec<Location>,
+}
+
+/// The start of a part of the original within the extracted text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    /// Offset in the extracted text, in bytes.
+    pub start: u64,
+    /// The part.
+    pub part: Part,
+}
+
+/// A part of a document that a reader can find in the original.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Part {
+    /// A page, from 1.
+    Page(u32),
+    /// A slide, from 1.
+    Slide(u32),
+    /// Rows of a sheet. The first line is the given row, and each further line is the next row.
+    Rows {
+        /// Name of the sheet.
+        sheet: String,
+        /// Row of the first line, from 1.
+        row: u32,
+        /// Column of each line's first cell, from 1.
+        column: u32,
+    },
+    /// Any other part, such as `message 2` or `terms.pdf, page 3`. An empty name ends the previous part.
+    Named(String),
+}

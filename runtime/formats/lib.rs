@@ -1,0 +1,1 @@
+//! Text extraction from PDF, Office and mail files.

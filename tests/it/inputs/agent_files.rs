@@ -1,0 +1,1 @@
+//! Agent files of coding assistants.

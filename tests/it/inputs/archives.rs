@@ -1,0 +1,1 @@
+//! Archives and values as people write them.

@@ -1,0 +1,1 @@
+//! PDF, Office and mail files in jobs.

@@ -1,0 +1,1 @@
+//! Ordinary programs in the sandbox.

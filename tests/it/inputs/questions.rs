@@ -1,0 +1,1 @@
+//! The offline brief on documentation.

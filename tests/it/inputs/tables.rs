@@ -1,0 +1,1 @@
+//! Table rows with their headers.

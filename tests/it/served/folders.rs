@@ -1,0 +1,1 @@
+//! Folders and bundles that are limited to tenants.
