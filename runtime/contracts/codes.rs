@@ -109,7 +109,7 @@ codes! {
     /// The disk is full.
     DISK_FULL = "AH0203", 4, "the disk is full", "free some space and try again; resume a job with `anthill job resume JOB`";
     /// The store is damaged.
-    DATA_CORRUPT = "AH0204", 4, "the store is damaged", "restore the data directory from a backup; `anthill audit verify` reports the first error";
+    DATA_CORRUPT = "AH0204", 4, "the store is damaged", "restore a backup with `anthill restore FILE`; `anthill explain AH0204` lists other options";
     /// The store stopped after a failed write.
     STORE_STOPPED = "AH0205", 4, "the store stopped after a failed write", "check the disk, then `anthill job resume JOB`";
     /// The data was written by a newer program.
@@ -121,9 +121,13 @@ codes! {
     /// The store's queue is full.
     STORE_BUSY = "AH0209", 4, "the store's queue is full", "try again";
     /// A stored body is missing.
-    BLOB_NOT_FOUND = "AH0210", 4, "a stored blob is missing", "`anthill audit verify` reports what refers to it";
+    BLOB_NOT_FOUND = "AH0210", 4, "a stored blob is missing", "`anthill audit verify` reports what refers to it; `anthill restore FILE` restores a backup";
     /// The journal is gone.
-    JOURNAL_GONE = "AH0211", 4, "the journal is missing", "recover it from the running daemon before that stops (see `anthill explain AH0211`); if no daemon is running, restore a backup or move the data directory away";
+    JOURNAL_GONE = "AH0211", 4, "the journal is missing", "recover it from the running daemon before that stops (see `anthill explain AH0211`); if no daemon is running, restore a backup with `anthill restore FILE`, or move the data directory away";
+    /// A file is not a complete, undamaged backup.
+    BACKUP_INVALID = "AH0212", 2, "invalid backup file", "use a complete file that `anthill backup FILE` wrote; no data was changed";
+    /// A backup or a restore would replace something without being asked to.
+    REPLACE_REQUIRED = "AH0213", 2, "the target already exists", "use another path, or pass `--replace`";
     /// An unknown model or provider.
     MODEL_UNKNOWN = "AH0301", 5, "unknown model or provider", "use one of the names in the message, or add it to the configuration";
     /// A provider's key is missing.
@@ -195,7 +199,7 @@ codes! {
     /// The knowledge cannot be kept.
     KNOWLEDGE_NOT_KEPT = "AH0602", 4, "cannot write to the knowledge store", "check the disk that holds the data directory";
     /// The knowledge is damaged.
-    KNOWLEDGE_DAMAGED = "AH0603", 4, "the knowledge store is damaged", "restore `knowledge.db` from a backup, or import a snapshot with `anthill knowledge import FILE`";
+    KNOWLEDGE_DAMAGED = "AH0603", 4, "the knowledge store is damaged", "restore a backup with `anthill restore FILE`, or import a snapshot with `anthill knowledge import FILE`";
     /// A signal was refused.
     SIGNAL_REFUSED = "AH0604", 2, "the signal was rejected", "fix the reported problem";
     /// No such signal.
@@ -243,7 +247,7 @@ codes! {
     /// No such node.
     NODE_NOT_FOUND = "AH0803", 6, "no such node", "list them with `anthill node list`";
     /// The files of a fleet cannot be used.
-    FLEET_INVALID = "AH0804", 4, "invalid fleet credentials in the data directory", "restore the `fleet` directory, or remove it and join again";
+    FLEET_INVALID = "AH0804", 4, "invalid fleet credentials in the data directory", "fix the reported problem, or restore a backup with `anthill restore FILE`; keep the `fleet` directory, which may hold the only copy of a key";
     /// No node of a fleet answers at an address.
     FLEET_AWAY = "AH0805", 7, "no fleet node responds at this address", "check the address, and that `anthill serve` is running there";
 }
