@@ -194,6 +194,8 @@ codes! {
     COMPENSATION_INCOMPLETE = "AH0512", 1, "some writes were not undone", "see them with `anthill effect list --job JOB`";
     /// Tests of a policy have failed.
     POLICY_TEST_FAILED = "AH0513", 1, "policy tests failed", "fix the rules or the tests; `anthill policy explain` shows how a call is decided";
+    /// The writer failed; the result is partial.
+    JOB_UNWRITTEN = "AH0514", 3, "the writer failed; the result lists the verified findings", "use the result as it is, or retry only the writer with `anthill job resume JOB`";
     /// The knowledge does not answer.
     KNOWLEDGE_AWAY = "AH0601", 70, "the knowledge service is unavailable", "try again; the log has the cause";
     /// The knowledge cannot be kept.

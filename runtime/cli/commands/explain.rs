@@ -159,6 +159,9 @@ fn meaning(reason: ReasonCode) -> String {
         ReasonCode::DocumentsUnread => {
             "Some documents could not be read, so the result is based on the rest; `anthill job resume JOB` retries only those documents."
         }
+        ReasonCode::WriterFailed => {
+            "The writer failed, so the result lists the verified findings; `anthill job resume JOB` retries the writer."
+        }
         ReasonCode::InputUnreadable => {
             "Permission to read an input file was denied; change its permissions and resume the job."
         }

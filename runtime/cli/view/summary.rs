@@ -141,7 +141,7 @@ impl ResultSummary {
 /// The word for how a job stands. One that has its result and misses documents in it has not merely stopped on its way.
 pub const fn standing(status: JobStatus, reason: Option<ReasonCode>) -> &'static str {
     match (status, reason) {
-        (JobStatus::Paused, Some(ReasonCode::DocumentsUnread)) => "partial",
+        (JobStatus::Paused, Some(reason)) if reason.ends_partial() => "partial",
         _ => status.as_str(),
     }
 }

@@ -95,7 +95,7 @@ pub struct JobState {
     pub beginning: Option<Beginning>,
     /// Documents that are not what they were when the job listed them.
     pub set_aside: BTreeSet<String>,
-    /// Whether the job paused because documents could not be read, and these have not been tried again yet.
+    /// Whether the job paused with a partial result, and the failed tasks have not been retried yet.
     pub retry_due: bool,
     /// The task that posts each artifact, by its position.
     owners: BTreeMap<ArtifactId, usize>,
@@ -712,7 +712,7 @@ impl JobState {
         if status.is_terminal() {
             self.compensation = None;
         }
-        self.retry_due |= status == JobStatus::Paused && reason == Some(ReasonCode::DocumentsUnread);
+        self.retry_due |= status == JobStatus::Paused && reason.is_some_and(ReasonCode::ends_partial);
         (self.status, self.reason, self.output) = (status, reason, output);
         (self.until, self.obstacle, self.provider) = match event {
             JobEvent::JobPaused {

@@ -171,9 +171,16 @@ reason_codes! {
     EffectInDoubt = "effect_in_doubt",
     /// A task would have to start over after an irreversible write, which only a person may ask for.
     IrreversibleEffect = "irreversible_effect",
+    /// The task that writes the result failed; the result consists of the verified findings.
+    WriterFailed = "writer_failed",
 }
 
 impl ReasonCode {
+    /// Whether a job paused for this reason has run to its end with a partial result. Resuming it retries what failed.
+    pub const fn ends_partial(self) -> bool {
+        matches!(self, Self::DocumentsUnread | Self::WriterFailed)
+    }
+
     /// Whether a failure for this reason says something of the work, and not only of what it met.
     pub const fn judges_work(self) -> bool {
         matches!(

@@ -335,6 +335,7 @@ impl JobRow {
             (JobStatus::Succeeded, _) => None,
             (JobStatus::Paused, Some(ReasonCode::BudgetExhausted(_))) => Some(&codes::JOB_PARTIAL),
             (JobStatus::Paused, Some(ReasonCode::DocumentsUnread)) => Some(&codes::JOB_UNREAD),
+            (JobStatus::Paused, Some(ReasonCode::WriterFailed)) => Some(&codes::JOB_UNWRITTEN),
             (JobStatus::Paused, Some(ReasonCode::Unanswered)) => Some(&codes::JOB_ASKS),
             (JobStatus::Paused, Some(ReasonCode::AwaitingApproval)) => Some(&codes::JOB_NEEDS_APPROVAL),
             (JobStatus::Paused, Some(ReasonCode::EffectInDoubt)) => Some(&codes::JOB_IN_DOUBT),

@@ -261,7 +261,7 @@ fn lacks(caller: &Caller, permission: &str) -> UserError {
 /// Whether the daemon goes on with a job by itself that was written to while it was paused. What a command carries out is left
 /// to it, and so are documents that could not be read to the person who mends them.
 fn goes_on_by_itself(row: &JobRow) -> bool {
-    row.submitter.is_some() && row.reason != Some(ReasonCode::DocumentsUnread)
+    row.submitter.is_some() && !row.reason.is_some_and(ReasonCode::ends_partial)
 }
 
 /// Keeps the room of a run until it ends.
