@@ -9,6 +9,7 @@ use std::path::Path;
 
 use anthill_contracts::codes::{self, Code};
 use anthill_contracts::fault::UserError;
+use anthill_text::toml_file;
 use serde::de::DeserializeOwned;
 
 /// How a file is written.
@@ -86,7 +87,7 @@ fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
         let place = Place::of_offset(text, error.span().map_or(0, |span| span.start));
         Misread::at(place, (&codes::SPEC_SYNTAX, error.message().to_owned()))
     };
-    let reader = toml::Deserializer::parse(text).map_err(|error| syntax(&error))?;
+    let reader = toml_file::deserializer(text).map_err(|error| syntax(&error))?;
     serde_path_to_error::deserialize(reader).map_err(|error| {
         let key = error.path().to_string();
         let inner = error.into_inner();

@@ -38,6 +38,7 @@ use anthill_contracts::ports::model::{
 };
 use anthill_contracts::ports::tool::{ToolCall, json_bytes};
 use anthill_contracts::text_file;
+use anthill_text::toml_file;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -384,7 +385,7 @@ fn read(path: &Path) -> Result<Script, ScriptError> {
     let parsed = if ending == Some("json") {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     } else {
-        toml::from_str(&text).map_err(|error| toml_detail(&error, &text))
+        toml_file::parse(&text).map_err(|error| toml_detail(&error, &text))
     };
     parsed.map_err(|detail| ScriptError::Invalid {
         path: owned(),

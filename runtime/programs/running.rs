@@ -343,6 +343,7 @@ impl Running {
                 .or_else(|| self.too_large_a_file(status)),
             is_cut: self.is_cut,
             complaint: self.told_complaint(),
+            hint: None,
         })
     }
 

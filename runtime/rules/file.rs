@@ -8,6 +8,7 @@ use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::call::Decision;
 use anthill_contracts::ports::policy::PolicyRuling;
+use anthill_text::toml_file;
 use serde::Deserialize;
 use serde_json::json;
 use toml::Spanned;
@@ -158,7 +159,7 @@ impl PolicyFile {
             patterns_left: author.patterns_max(),
             flaws: Vec::new(),
         };
-        match toml::from_str(text) {
+        match toml_file::parse(text) {
             Ok(form) => {
                 let file = reader.file(form, Digest::of(text.as_bytes()));
                 if reader.flaws.is_empty() {

@@ -15,4 +15,5 @@ pub mod quotation;
 pub mod redact;
 pub mod script;
 pub mod sentence;
+pub mod toml_file;
 pub mod word;

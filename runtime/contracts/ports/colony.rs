@@ -261,7 +261,7 @@ pub struct Upload {
 
 /// Takes documents in, for jobs of the caller's tenant alone.
 pub trait Uploads: Send + Sync {
-    /// Takes in a tar archive of files and folders; links and devices in it are refused. Answers when all of it is durable.
+    /// Stores the files of a tar, tar.gz or zip archive. Returns when all of them are durable.
     fn take(&self, archive: BoxStream<'static, std::io::Result<Vec<u8>>>) -> Answer<'_, Upload>;
 }
 
@@ -297,7 +297,7 @@ pub trait BundleControl: Send + Sync {
     /// The bundle on which a new job runs that has this name for it.
     fn show(&self, name: String) -> Answer<'_, Bundle>;
 
-    /// Takes in a tar archive of a bundle's folder. One with programs, or with secrets of the daemon's machine, is refused.
+    /// Stores an archive of a bundle's folder. One with programs, or with secrets of the daemon's machine, is rejected.
     /// The first version under a name is in use at once, a later one when it is promoted. Answers when that is durable.
     fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow>;
 

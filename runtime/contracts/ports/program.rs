@@ -223,6 +223,11 @@ pub trait Process: Send {
 
     /// The end of what it has written to its error output so far.
     fn complaint(&mut self) -> String;
+
+    /// Returns advice for a failure that the running program reported, if its confinement may be the cause.
+    fn hint(&self, _failure: &str) -> Option<String> {
+        None
+    }
 }
 
 /// What a program is told.
@@ -258,6 +263,8 @@ pub struct Exit {
     pub is_cut: bool,
     /// The end of what it wrote to its error output.
     pub complaint: String,
+    /// Advice that names the setting to change, if its confinement may have caused the failure.
+    pub hint: Option<String>,
 }
 
 impl Exit {
@@ -265,10 +272,6 @@ impl Exit {
     pub fn words(&self) -> String {
         let how = match (&self.excess, self.code, self.signal) {
             (Some(excess), _, _) => format!("a forced kill for using {excess}"),
-            // That of a shell which has found a command and may not run it.
-            (None, Some(126), _) => {
-                "exit code 126 (running a file that it created requires `may.attributes`)".to_owned()
-            }
             (None, Some(code), _) => format!("exit code {code}"),
             (None, None, Some(signal)) => format!("signal {signal}"),
             (None, None, None) => "its stdout closed while it was still running".to_owned(),
@@ -277,6 +280,11 @@ impl Exit {
             format!("{how}, while a child process kept its stdout open")
         } else {
             how
+        };
+        // The hint precedes the error output, whose end is cut off in long messages.
+        let how = match &self.hint {
+            Some(hint) => format!("{how} ({hint})"),
+            None => how,
         };
         match essence(&self.complaint) {
             complaint if complaint.is_empty() => how,
