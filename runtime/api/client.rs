@@ -114,6 +114,7 @@ impl Client {
             uploads: Arc::new(Archives(exchange.clone())),
             bundles: Arc::new(Bundles(exchange.clone())),
             keys: Arc::new(Keys(exchange)),
+            private_paths: Arc::default(),
         }
     }
 }

@@ -178,6 +178,7 @@ fn colony(job: Arc<OneJob>) -> Colony {
         upkeep: Arc::clone(&nothing) as _,
         fleet: Arc::clone(&nothing) as _,
         keys: nothing,
+        private_paths: Arc::default(),
     }
 }
 

@@ -72,6 +72,19 @@ pub struct Colony {
     pub upkeep: Arc<dyn Upkeep>,
     /// The other daemons that share what they learn.
     pub fleet: Arc<dyn FleetControl>,
+    /// The paths that a server replaces in its responses to this caller.
+    pub private_paths: Arc<[PrivatePath]>,
+}
+
+/// A file or directory on the daemon's machine, and the name that a caller sees in its place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PrivatePath {
+    /// The absolute path, without a trailing slash.
+    pub path: String,
+    /// Its replacement, such as the name under which the operator has listed it.
+    pub name: String,
+    /// Whether users' own text may plausibly mention the path. It is then left unchanged in such text.
+    pub is_common: bool,
 }
 
 /// The only way to a colony in this process.

@@ -68,6 +68,7 @@ impl ColonyGate for LocalGate {
             tenants: self.tenants.reads(caller),
             upkeep: self.upkeep.of(caller),
             fleet: self.fleet.of(caller),
+            private_paths: Arc::default(),
         })
     }
 }
