@@ -69,6 +69,7 @@ fn hold(scope: Scope) -> Hold {
         by: "key ops".to_owned(),
         because: String::new(),
         since: Timestamp(1),
+        warning: None,
     }
 }
 

@@ -232,7 +232,7 @@ fn read_files(files: &Files, known: &Known) -> Reading {
 }
 
 /// The tools that every bundle has.
-fn node_tools() -> &'static [ToolSpec] {
+pub(crate) fn node_tools() -> &'static [ToolSpec] {
     static SPECS: OnceLock<Vec<ToolSpec>> = OnceLock::new();
     SPECS.get_or_init(|| {
         let tools = StandardToolbox::new().specs().into_iter();

@@ -41,6 +41,7 @@ pub(crate) async fn regulate(serve: LiveConfig, shares: Arc<Shares>, clock: Arc<
                 by: "the `serve.degrade` rule".to_owned(),
                 because: "the tenant's queue time or call error rate is too high".to_owned(),
                 since: clock.now(),
+                warning: None,
             });
         }
     }

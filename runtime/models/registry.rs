@@ -9,7 +9,7 @@
 
 mod metered;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::id::ModelName;
@@ -180,6 +180,12 @@ impl Registry {
             .endpoint(name)
             .and_then(|url| Way::find(name, &config, &url, &self.keys));
         Some(found.map(|way| way.route))
+    }
+
+    /// Returns the names of all providers.
+    pub fn provider_names(&self) -> BTreeSet<String> {
+        let local = [BUILTIN, SCRIPTED].map(str::to_owned);
+        self.known().remotes.keys().cloned().chain(local).collect()
     }
 
     /// The providers to which requests fail: since when, and how that shows.

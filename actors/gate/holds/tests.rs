@@ -31,6 +31,7 @@ fn hold(scope: &str, of: Option<&str>) -> Hold {
         by: "key ops".to_owned(),
         because: "too loud".to_owned(),
         since: Timestamp(1),
+        warning: None,
     }
 }
 

@@ -12,6 +12,7 @@ fn degradation(scope: &str, tenant: Option<&str>, level: Level) -> Degradation {
         by: "key ops".to_owned(),
         because: String::new(),
         since: Timestamp(1),
+        warning: None,
     }
 }
 

@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::commands::{Common, prefix};
 use crate::console::{Console, Failure};
 use crate::setting::Setting;
-use crate::{blocking, connect, tables, words};
+use crate::{blocking, connect, notices, tables, words};
 
 /// Most characters of a reason in a table.
 const BECAUSE_SHOWN: usize = 60;
@@ -222,8 +222,15 @@ pub(super) fn in_words(level: Level) -> String {
     format!("{}: {}", u8::from(level), level.meaning())
 }
 
+fn warn(warning: Option<&str>) {
+    if let Some(warning) = warning {
+        notices::notice(&format!("warning: {warning}"));
+    }
+}
+
 /// Says how work goes on.
 fn tell_level(degradation: &Degradation, console: &mut Console) -> Result<u8, Failure> {
+    warn(degradation.warning.as_deref());
     if console.is_json() {
         console.document(degradation)?;
         return Ok(0);
@@ -239,6 +246,7 @@ fn tell(
     (hold, tenant): (&Hold, Option<TenantId>),
     console: &mut Console,
 ) -> Result<u8, Failure> {
+    warn(hold.warning.as_deref());
     if console.is_json() {
         console.document(hold)?;
         return Ok(0);

@@ -119,6 +119,9 @@ pub struct Hold {
     pub because: String,
     /// Time at which it was placed.
     pub since: Timestamp,
+    /// Set only in the response to the request, if its scope names nothing known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A request to place a hold.
@@ -155,6 +158,9 @@ pub struct Degradation {
     pub because: String,
     /// Time at which it was set.
     pub since: Timestamp,
+    /// Set only in the response to the request, if its scope names nothing known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A request to set or clear a degradation level.
@@ -369,7 +375,7 @@ pub struct CollectionRequest {
 /// The data that garbage collection removed, or would remove.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Collection {
-    /// Finished jobs, with their journals.
+    /// Jobs, with their journals.
     pub jobs: u64,
     /// Of these, jobs removed before their retention ended because their tenants use too much disk space.
     #[serde(default)]
@@ -381,7 +387,7 @@ pub struct Collection {
     /// Directories of bundle files unpacked for programs and unused since the last collection.
     #[serde(default)]
     pub program_folders: u64,
-    /// Receipts whose jobs no longer exist.
+    /// Receipts that have expired or whose jobs no longer exist.
     #[serde(default)]
     pub receipts: u64,
     /// Total size in bytes.

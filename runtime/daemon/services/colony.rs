@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::services::holds::HoldService;
+use crate::services::holds::{HoldService, KnownNames};
 use crate::services::jobs::JobService;
 use crate::services::knowledge::KnowledgeService;
 use crate::services::tenants::TenantService;
@@ -56,15 +56,23 @@ impl ColonyGate for LocalGate {
             let jobs = jobs.clone();
             Box::pin(async move { jobs.runs_on(&tenant, &bundle).await })
         });
+        let (jobs, bundles) = (self.jobs.reads(caller), self.bundles.control(caller, runs_on));
+        let names = KnownNames {
+            jobs: Arc::clone(&jobs),
+            bundles: Arc::clone(&bundles),
+            keys: self.keys.clone(),
+            serve: self.serve.clone(),
+            models: Arc::clone(&self.upkeep.models),
+        };
         Ok(Colony {
-            jobs: self.jobs.reads(caller),
+            jobs,
             control: self.jobs.control(caller),
             knowledge: self.knowledge.reads(caller),
             teaching: self.knowledge.control(self.teaching.clone(), caller),
             uploads: intake::uploads(Arc::clone(&self.uploads), self.serve.clone(), caller),
-            bundles: self.bundles.control(caller, runs_on),
+            bundles,
             keys: self.keys.control(caller),
-            holds: self.holds.control(caller),
+            holds: self.holds.control(caller, names),
             tenants: self.tenants.reads(caller),
             upkeep: self.upkeep.of(caller),
             fleet: self.fleet.of(caller),

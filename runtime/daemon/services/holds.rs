@@ -29,6 +29,9 @@ use tracing::{info, warn};
 use super::jobs::JobService;
 
 mod levels;
+mod names;
+
+pub(crate) use names::KnownNames;
 
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 1000;
@@ -108,10 +111,11 @@ impl HoldService {
     }
 
     /// Holds and levels as a caller may change them.
-    pub fn control(&self, caller: &Caller) -> Arc<dyn HoldControl> {
+    pub(crate) fn control(&self, caller: &Caller, names: KnownNames) -> Arc<dyn HoldControl> {
         Arc::new(HoldDesk {
             service: self.clone(),
             caller: caller.clone(),
+            names,
         })
     }
 }
@@ -149,6 +153,7 @@ impl Shared {
                     by: caller.name.clone(),
                     because,
                     since: self.clock.now(),
+                    warning: None,
                 };
                 self.begin((&hold, entry.clone()), known).await?;
                 hold
@@ -276,6 +281,7 @@ fn hold_by_name(row: &ControlRow) -> Option<Hold> {
         by: "a damaged record".to_owned(),
         because: String::new(),
         since: Timestamp::default(),
+        warning: None,
     })
 }
 
@@ -319,6 +325,7 @@ fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &Scope) -> boo
 struct HoldDesk {
     service: HoldService,
     caller: Caller,
+    names: KnownNames,
 }
 
 impl HoldDesk {
@@ -389,7 +396,9 @@ impl HoldControl for HoldDesk {
                 // Jobs may have met it before it was taken back.
                 self.service.jobs.go_on_with_held();
             }
-            held
+            let hold = held?;
+            let warning = self.names.warning(&hold.scope, self.caller.tenant.as_ref()).await;
+            Ok(Hold { warning, ..hold })
         })
     }
 
@@ -432,7 +441,9 @@ impl HoldControl for HoldDesk {
             self.check(&request.scope, &request.because).await?;
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
             let degrading = async move { Ok((shared.degrade(request, &caller).await?, ready(()))) };
-            self.service.jobs.carry_out(degrading).await
+            let set = self.service.jobs.carry_out(degrading).await?;
+            let warning = self.names.warning(&set.scope, self.caller.tenant.as_ref()).await;
+            Ok(Degradation { warning, ..set })
         })
     }
 }

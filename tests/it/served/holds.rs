@@ -300,3 +300,40 @@ fn without_a_daemon_there_is_nothing_to_hold_back() {
     assert!(told.contains("no daemon is running on"), "{told}");
     place.run(["pause", "planet:earth"]).refused(2, "AH0114");
 }
+
+#[test]
+fn an_unknown_name_is_paused_with_a_warning_that_gives_the_nearest_one() {
+    let served = Served::start("[serve.bundles]\nwords = \"words\"\n");
+    served.place.write("words/bundle.toml", "name = \"words\"\n");
+    let role = "---\nname: teller\nanthill:\n  input: none\n  output: text\n---\nSay a word.\n";
+    served.place.write("words/roles/teller.md", role);
+    let shop = served.key("shop", "operator", "shop");
+    served.key("web", "viewer", "web");
+    let warning = |command: &[&str]| {
+        let finished = served.place.run(command);
+        assert!(!finished.ok().is_empty());
+        finished.stderr()
+    };
+    for (typed, meant) in [
+        ("tenant:wbe", "tenant:web"),
+        ("provider:antropic", "provider:anthropic"),
+        ("bundle:wrods", "bundle:words"),
+        ("role:teler", "role:teller"),
+        ("tool:read_files", "tool:read_file"),
+    ] {
+        let warned = warning(&["pause", typed]);
+        assert!(warned.contains(&format!("did you mean `{meant}`")), "{warned}");
+        assert_eq!(warning(&["pause", meant]), "");
+    }
+    assert!(warning(&["degrade", "1", "tenant:wbe"]).contains("`tenant:web`"));
+    let listed = served.place.run(["pause", "--json"]).json();
+    assert_eq!(listed["holds"].as_array().map(Vec::len), Some(10));
+    assert!(!listed.to_string().contains("warning"), "{listed}");
+    let guess = json!({ "scope": "tenant:wbe" });
+    let refused = served.call(("POST", "/v1/holds"), Some(&shop), Some(&guess));
+    assert!(
+        refused.status == 400 && !refused.text().contains("web"),
+        "{}",
+        refused.text()
+    );
+}

@@ -437,6 +437,7 @@ impl World {
             by: "ann".to_owned(),
             because: String::new(),
             since: Timestamp(self.now_ms()),
+            warning: None,
         };
         for (no, agent) in std::mem::take(&mut self.agents) {
             self.occasions

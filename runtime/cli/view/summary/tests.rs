@@ -80,6 +80,7 @@ fn only_a_job_that_can_go_on_is_offered_to_be_resumed() {
         by: "ops".to_owned(),
         because: String::new(),
         since: Timestamp(1),
+        warning: None,
     };
     let paused = JobRow {
         obstacle: Some(Box::new(Obstacle::Hold(hold))),

@@ -29,6 +29,7 @@ impl Shared {
             by: caller.name.clone(),
             because: request.because,
             since: self.clock.now(),
+            warning: None,
         };
         self.keep(&degradation, caller).await?;
         self.levels.set(degradation.clone());

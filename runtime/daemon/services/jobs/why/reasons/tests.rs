@@ -122,6 +122,7 @@ fn hold(tenant: Option<TenantId>) -> Hold {
         by: "ops".to_owned(),
         because: "it reads too much".to_owned(),
         since: Timestamp(7),
+        warning: None,
     }
 }
 

@@ -1,0 +1,128 @@
+//! Warnings for scopes that name nothing known, such as `tenant:wbe`.
+//!
+//! Such a hold is still placed, because work may be paused before it first appears.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_bundle::written::nearest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::colony::{BundleControl, JobReads};
+use anthill_contracts::ports::operations::Scope;
+use anthill_contracts::ports::store::JobFilter;
+use anthill_models::Registry;
+
+use crate::bundles;
+use crate::config::LiveConfig;
+use crate::services::keys::Keys;
+
+/// Number of recent jobs whose tenants and bundles count as known.
+const JOBS_MAX: usize = 1000;
+
+/// Sources of the names that one caller may know.
+pub(crate) struct KnownNames {
+    /// The caller's jobs.
+    pub(crate) jobs: Arc<dyn JobReads>,
+    /// The caller's bundles.
+    pub(crate) bundles: Arc<dyn BundleControl>,
+    /// API keys, for their tenants.
+    pub(crate) keys: Keys,
+    /// The configuration, for its tenants.
+    pub(crate) serve: LiveConfig,
+    /// The providers.
+    pub(crate) models: Arc<Registry>,
+}
+
+impl KnownNames {
+    /// Returns a warning if the scope names nothing that a caller of this tenant knows. A failed lookup gives none.
+    pub(super) async fn warning(&self, scope: &Scope, own: Option<&TenantId>) -> Option<String> {
+        let (kind, name, known) = match scope {
+            Scope::All | Scope::Effects | Scope::Job(_) => return None,
+            Scope::Tenant(_) if own.is_some() => return None,
+            Scope::Tenant(tenant) => ("tenant", tenant.as_str(), self.tenants(tenant).await.ok()?),
+            Scope::Provider(name) => ("provider", name.as_str(), self.models.provider_names()),
+            Scope::Bundle(name) => {
+                let known = self.bundles().await.ok()?.into_iter().map(|bundle| bundle.name);
+                ("bundle", name.as_str(), known.collect())
+            }
+            Scope::Role(name) => {
+                let known = self.bundles().await.ok()?.into_iter();
+                let known = known.flat_map(|bundle| bundle.roles.into_keys());
+                ("role", name.as_str(), known.collect())
+            }
+            Scope::Tool(name) => {
+                let known = self.bundles().await.ok()?.into_iter();
+                let builtin = bundles::node_tools().iter().map(|tool| tool.name.clone());
+                let known = known.flat_map(|bundle| bundle.tools.into_keys()).chain(builtin);
+                ("tool", name.as_str(), known.collect())
+            }
+        };
+        if known.contains(name) {
+            return None;
+        }
+        let candidates = || known.iter().map(String::as_str);
+        // Similarity scores miss swapped letters in short names.
+        let swapped = || candidates().find(|other| strsim::damerau_levenshtein(name, other) == 1);
+        let hint = swapped().or_else(|| nearest(name, candidates()));
+        let hint = hint.map_or_else(String::new, |near| format!("; did you mean `{kind}:{near}`?"));
+        Some(format!(
+            "no {kind} `{name}` is known, so this may have no effect{hint}"
+        ))
+    }
+
+    async fn tenants(&self, asked: &TenantId) -> Result<BTreeSet<String>, UserError> {
+        let mut known = self.keys.tenants().borrow().clone();
+        known.insert(TenantId::default());
+        known.extend(self.serve.now().tenants.keys().cloned());
+        for (tenant, rows_max) in [(Some(asked.clone()), 1), (None, JOBS_MAX)] {
+            if known.contains(asked) {
+                break;
+            }
+            let filter = JobFilter {
+                tenant,
+                rows_max,
+                ..JobFilter::default()
+            };
+            known.extend(
+                self.jobs
+                    .list(filter)
+                    .await?
+                    .into_iter()
+                    .map(|job| job.row.tenant),
+            );
+        }
+        Ok(known.iter().map(ToString::to_string).collect())
+    }
+
+    /// Returns the built-in bundle, those that the caller can name, and the latest version of those of recent jobs.
+    async fn bundles(&self) -> Result<Vec<Bundle>, UserError> {
+        let mut found = vec![anthill_brief::bundle()];
+        for row in self.bundles.list().await? {
+            if row.is_in_use {
+                found.extend(self.bundles.show(row.name).await);
+            }
+        }
+        let filter = JobFilter {
+            rows_max: JOBS_MAX,
+            ..JobFilter::default()
+        };
+        let mut seen = BTreeSet::new();
+        for job in self.jobs.list(filter).await? {
+            if job.row.bundle.is_some() && seen.insert((job.row.tenant, job.row.bundle)) {
+                found.extend(self.bundle_of(job.row.job_id).await);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn bundle_of(&self, job_id: JobId) -> Option<Bundle> {
+        let first = self.jobs.frames(job_id, 1, 1).await.ok()?;
+        let BundleRef::Kept { address, .. } = first.iter().find_map(Frame::spec)?.bundle.as_ref()? else {
+            return None;
+        };
+        bundles::bundle_of(&self.jobs.body(job_id, *address).await.ok()?).ok()
+    }
+}
