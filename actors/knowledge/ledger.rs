@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::ReceiptId;
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{FactRow, KnowledgeBatch, KnowledgeError, ReceiptRow};
 
 /// What is done when a batch is durable, or has failed.
@@ -18,7 +17,6 @@ pub(super) struct Ledger {
     facts: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     issued: Vec<ReceiptRow>,
     concluded: Vec<(ReceiptId, Vec<u8>)>,
-    forget_before: Option<Timestamp>,
     waiters: Vec<Waiter>,
     under_way: bool,
 }
@@ -39,11 +37,6 @@ impl Ledger {
         self.concluded.push((receipt_id, conclusion));
     }
 
-    /// Forgets receipts from before a time.
-    pub(super) const fn forget_before(&mut self, before: Timestamp) {
-        self.forget_before = Some(before);
-    }
-
     /// Waits for everything that has been entered so far.
     pub(super) fn wait(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
@@ -54,7 +47,6 @@ impl Ledger {
         let is_empty = self.facts.is_empty()
             && self.issued.is_empty()
             && self.concluded.is_empty()
-            && self.forget_before.is_none()
             && self.waiters.is_empty();
         if self.under_way || is_empty {
             return None;
@@ -68,7 +60,6 @@ impl Ledger {
                 .collect(),
             issued: std::mem::take(&mut self.issued),
             concluded: std::mem::take(&mut self.concluded),
-            forget_before: self.forget_before.take(),
             forgotten: Vec::new(),
         };
         Some((batch, std::mem::take(&mut self.waiters)))

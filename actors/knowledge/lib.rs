@@ -55,7 +55,7 @@ pub use arguments::KnowledgeArguments;
 pub use exchange::ExchangeArguments;
 pub use handle::KnowledgeHandle;
 pub use kept::{claim_node_number, node_number};
-pub use receipts::collect_receipts;
+pub use receipts::{ReceiptExpiry, collect_receipts};
 pub use verbs::{Exposed, KnowledgeReport, RevokeReport, exposed};
 
 /// How often it looks after what time changes.
@@ -63,9 +63,6 @@ const TICK: Duration = Duration::from_secs(10);
 
 /// Part of the time that looks at everything for the metrics may take: one in this many.
 const LOOKS_SHARE: u128 = 100;
-
-/// Ticks between two clearings of old receipts.
-const TICKS_PER_FORGETTING: u64 = 360;
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
@@ -790,10 +787,6 @@ impl KnowledgeState {
         let ticked = self.base.tick(now);
         self.keep(&ticked.facts);
         self.drop_overdue();
-        if self.ticks.is_multiple_of(TICKS_PER_FORGETTING) {
-            let before = Timestamp(now.saturating_sub(self.arguments.params.receipts_kept_ms));
-            self.ledger.forget_before(before);
-        }
         if self.ticks >= self.next_look {
             let clock = Arc::clone(&self.arguments.clock);
             let began = clock.mono();

@@ -1,36 +1,48 @@
-//! Removes the receipts whose jobs are gone.
+//! Deletes receipts that have expired or whose jobs are gone.
 //!
-//! A receipt goes with its job, so a tenant's limits of age and bytes hold for its receipts as well. Whose job is gone is asked anew in
-//! each round. To remove receipts in the same step as their job was rejected: the two lie in different files, and a crash between
-//! the writes would leave them.
+//! Receipts and jobs are in different files, so a crash could separate two writes. Each round therefore checks all receipts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::JobId;
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeError, KnowledgeStore, ReceiptRow};
 
 use super::kept::receipt_of;
 use super::pages::Pages;
 
-/// Removes the receipts of jobs that are gone, or only counts them. Answers how many they are, and their bytes. One that does not
-/// decode goes by its age alone.
+/// Decides which receipts of existing jobs have expired.
+#[derive(Debug, Clone, Default)]
+pub struct ReceiptExpiry {
+    /// Receipts issued before this time have expired.
+    pub before: Timestamp,
+    /// Jobs whose receipts never expire.
+    pub exempt: BTreeSet<JobId>,
+}
+
+/// Deletes the receipts that have expired or whose jobs are gone, or only counts them. Returns their number and bytes. A damaged
+/// receipt names no job, so only its age counts.
 pub async fn collect_receipts<F: Future<Output = bool>>(
     store: &dyn KnowledgeStore,
+    expiry: &ReceiptExpiry,
     is_gone: impl Fn(JobId) -> F,
     dry_run: bool,
 ) -> Result<(u64, u64), KnowledgeError> {
     let (mut pages, mut receipts, mut bytes) = (Pages::of(store), 0, 0);
     while let Some(page) = pages.next().await? {
-        let mut of_jobs: BTreeMap<JobId, Vec<&ReceiptRow>> = BTreeMap::new();
+        let mut of_jobs: BTreeMap<Option<JobId>, Vec<&ReceiptRow>> = BTreeMap::new();
         for row in &page {
-            if let Ok(receipt) = receipt_of(row) {
-                of_jobs.entry(receipt.job_id).or_default().push(row);
-            }
+            let receipt =
+                receipt_of(row).inspect_err(|error| tracing::warn!(%error, "cannot read a receipt"));
+            let job_id = receipt.ok().map(|receipt| receipt.job_id);
+            of_jobs.entry(job_id).or_default().push(row);
         }
         let mut batch = KnowledgeBatch::default();
-        for (job_id, rows) in of_jobs {
-            if !is_gone(job_id).await {
-                continue;
+        for (job_id, mut rows) in of_jobs {
+            match job_id {
+                Some(job_id) if is_gone(job_id).await => {}
+                Some(job_id) if expiry.exempt.contains(&job_id) => continue,
+                _ => rows.retain(|row| row.at < expiry.before),
             }
             for row in rows {
                 batch.forgotten.push(row.receipt_id);

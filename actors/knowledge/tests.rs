@@ -567,30 +567,6 @@ async fn a_node_keeps_the_number_that_it_was_given_before_it_began() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn receipts_are_forgotten_after_the_time_that_is_set() {
-    const HOUR_MS: u64 = 60 * 60 * 1000;
-    let (store, clock) = (Arc::new(MemoryKnowledge::default()), SystemClock::new());
-    let aged = |hours: u8| ReceiptRow {
-        receipt_id: ReceiptId::from_bytes([hours; 16]),
-        at: Timestamp(clock.now().0 - u64::from(hours) * HOUR_MS),
-        receipt: Vec::new(),
-        conclusion: None,
-    };
-    let (young, old) = (aged(47), aged(49));
-    let batch = KnowledgeBatch {
-        issued: vec![young.clone(), old],
-        ..KnowledgeBatch::default()
-    };
-    store.commit(batch).await.expect("it is kept");
-    let mut arguments = KnowledgeArguments::new(Arc::clone(&store) as _, Arc::new(clock), 42);
-    arguments.params.receipts_kept_ms = 48 * HOUR_MS;
-    let handle = KnowledgeHandle::unbound(&arguments);
-    let _running = handle.spawn(arguments).await.expect("it starts");
-    tokio::time::sleep(2 * TICK).await;
-    assert_eq!(store.receipts_since(Timestamp(0), 9).await, Ok(vec![young]));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
     let (recorded, store) = (Recorded::begin(), Arc::new(MemoryKnowledge::default()));
     let voted = Fact::ScopeCell {

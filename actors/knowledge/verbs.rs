@@ -95,7 +95,13 @@ pub async fn exposed(
     let mut exposed = Vec::new();
     while let Some(rows) = pages.next().await? {
         for row in &rows {
-            let receipt: Receipt = kept::receipt_of(row)?;
+            let receipt = match kept::receipt_of(row) {
+                Err(error @ KnowledgeError::Damaged { .. }) => {
+                    tracing::warn!(%error, "a damaged receipt is missing from the list of affected runs");
+                    continue;
+                }
+                decoded => decoded?,
+            };
             let shown: Vec<SignalId> = receipt
                 .exposures
                 .iter()

@@ -37,7 +37,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ModelName};
+use anthill_contracts::id::{JobId, ModelName, TenantId};
 use anthill_contracts::job::posted::Cursor;
 use anthill_contracts::ports::store::JobStatus;
 use clap::error::ErrorKind;
@@ -520,6 +520,9 @@ pub enum JobCommand {
         /// List only jobs in this state
         #[arg(long, value_name = "STATE")]
         state: Option<StateFilter>,
+        /// List only this tenant's jobs
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<TenantId>,
         /// Maximum number of jobs to list
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         limit: u32,

@@ -11,8 +11,6 @@ pub struct Params {
     pub slow_half_life_ms: u64,
     /// Half-life of the fast counters, by which breaks are found: a 64th of the slow one, but at least 24 events.
     pub fast_half_life_ms: u64,
-    /// For how long a node keeps what a run was shown, in milliseconds.
-    pub receipts_kept_ms: u64,
     /// Standard deviation of a signal's gain before anything is known; between 0.1 and 0.4 it hardly matters.
     pub prior_sd: f64,
     /// Variance of one outcome around its expectation, where the outcomes themselves do not tell.
@@ -74,7 +72,6 @@ impl Default for Params {
         Self {
             slow_half_life_ms: 7 * DAY_MS,
             fast_half_life_ms: 7 * DAY_MS / 64,
-            receipts_kept_ms: 30 * DAY_MS,
             prior_sd: 0.2,
             noise_var: 0.25,
             draw_runs_weight: 2.0,

@@ -52,9 +52,6 @@ impl Rows {
         for receipt_id in &batch.forgotten {
             self.receipts.remove(receipt_id);
         }
-        if let Some(before) = batch.forget_before {
-            self.receipts.retain(|_, row| row.at >= before);
-        }
     }
 
     fn facts(&self) -> Vec<FactRow> {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anthill_contracts::id::{ReceiptId, SignalId, TaskId};
 use anthill_contracts::knowledge::signal::Receipt;
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::Knowledge as _;
 use anthill_store::MemoryKnowledge;
 
@@ -57,7 +56,7 @@ async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() 
             runs.iter().map(|run| run.job_id).collect::<Vec<_>>()
         };
         let is_gone = |job_id| ready(job_id == JobId::new(1, 0));
-        let expected = collect_receipts(&store, is_gone, true)
+        let expected = collect_receipts(&store, &ReceiptExpiry::default(), is_gone, true)
             .await
             .expect("they are read");
         assert_eq!(
@@ -65,7 +64,36 @@ async fn the_receipts_of_a_job_that_is_gone_go_and_all_others_are_still_found() 
             (1250, 2500),
             "{per_ms} a millisecond"
         );
-        assert_eq!(collect_receipts(&store, is_gone, false).await, Ok(expected));
+        assert_eq!(
+            collect_receipts(&store, &ReceiptExpiry::default(), is_gone, false).await,
+            Ok(expected)
+        );
         assert_eq!(jobs().await, vec![JobId::new(1, 1); 1250]);
     }
+}
+
+#[tokio::test]
+async fn old_receipts_expire_unless_their_job_is_exempt_and_damaged_ones_stop_nothing() {
+    let (store, signal) = filled(1).await;
+    let damaged = |at: u8| ReceiptRow {
+        receipt_id: ReceiptId::from_bytes([at; 16]),
+        at: Timestamp(at.into()),
+        receipt: Vec::new(),
+        conclusion: None,
+    };
+    let batch = KnowledgeBatch {
+        issued: vec![damaged(99), damaged(100)],
+        ..KnowledgeBatch::default()
+    };
+    store.commit(batch).await.expect("it is stored");
+    let exempt = JobId::new(1, 0);
+    let expiry = ReceiptExpiry {
+        before: Timestamp(100),
+        exempt: BTreeSet::from([exempt]),
+    };
+    let collected = collect_receipts(&store, &expiry, |_| ready(false), false).await;
+    assert_eq!(collected.map(|(receipts, _)| receipts), Ok(50 + 1));
+    let runs = exposed(&store, &[signal]).await.expect("they are read");
+    let of_exempt = runs.iter().filter(|run| run.job_id == exempt).count();
+    assert_eq!((of_exempt, runs.len()), (1250, 2450));
 }

@@ -12,7 +12,7 @@ use anthill_contracts::ports::store::{JobFilter, JobStatus, TaskRow};
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::commands::{Common, JobCommand, StateFilter, gc, hold, prefix, run, transcript, why};
+use crate::commands::{Common, JobCommand, gc, hold, prefix, run, transcript, why};
 use crate::console::{Console, Failure};
 use crate::view::effects::Effects;
 use crate::view::questions::OpenQuestion;
@@ -59,7 +59,15 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         match command {
-            JobCommand::List { state, limit } => list(&*jobs, (state, limit), console).await,
+            JobCommand::List { state, tenant, limit } => {
+                let filter = JobFilter {
+                    tenant,
+                    state: state.map(Into::into),
+                    before: None,
+                    rows_max: limit as usize,
+                };
+                list(&*jobs, filter, console).await
+            }
             JobCommand::Show { job } => {
                 let job_id = prefix::job(&*jobs, &job).await?;
                 let call = common.call_for(job_id, &connect::record_dir(&setting));
@@ -133,16 +141,7 @@ pub(super) fn value_of(job: &JobView) -> Value {
     value
 }
 
-async fn list(
-    jobs: &dyn JobReads,
-    (state, limit): (Option<StateFilter>, u32),
-    console: &mut Console,
-) -> Result<u8, Failure> {
-    let filter = JobFilter {
-        state: state.map(Into::into),
-        rows_max: limit as usize,
-        ..JobFilter::default()
-    };
+async fn list(jobs: &dyn JobReads, filter: JobFilter, console: &mut Console) -> Result<u8, Failure> {
     let jobs = jobs.list(filter).await?;
     if console.is_json() {
         let values: Vec<Value> = jobs.iter().map(value_of).collect();

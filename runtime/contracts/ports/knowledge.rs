@@ -56,9 +56,7 @@ pub struct KnowledgeBatch {
     pub issued: Vec<ReceiptRow>,
     /// Receipts that were concluded.
     pub concluded: Vec<(ReceiptId, Vec<u8>)>,
-    /// Receipts issued before this are dropped.
-    pub forget_before: Option<Timestamp>,
-    /// Receipts that are dropped whatever their age; one that is not there is passed over.
+    /// Receipts to delete; missing ones are ignored.
     pub forgotten: Vec<ReceiptId>,
 }
 
@@ -69,7 +67,7 @@ pub struct ReceiptRow {
     pub receipt_id: ReceiptId,
     /// When it was issued.
     pub at: Timestamp,
-    /// The receipt, encoded.
+    /// The receipt, encoded. In a list it is empty if the row is damaged, so that one row does not hide the others.
     pub receipt: Vec<u8>,
     /// Its outcome, encoded; `None` while the run goes on.
     pub conclusion: Option<Vec<u8>>,

@@ -69,6 +69,8 @@ impl TenantConfig {
 pub struct KeepConfig {
     /// Retention period of ended jobs, including their journals and results. Since 0.1.
     pub jobs: Millis,
+    /// Retention period of jobs that paused with a partial result. If unset, they stay until resumed or cancelled. Since 0.1.
+    pub partial: Option<Millis>,
     /// Retention period of uploads, counted from their last use by a job. Since 0.1.
     pub uploads: Millis,
     /// Retention period of the audit log that `anthill audit list` shows. Since 0.1.
@@ -80,6 +82,7 @@ impl Default for KeepConfig {
         const DAY: u64 = 24 * 60 * 60 * 1000;
         Self {
             jobs: Millis(90 * DAY),
+            partial: None,
             uploads: Millis(30 * DAY),
             audit: Millis(365 * DAY),
         }

@@ -194,6 +194,7 @@ impl Incarnation {
         let collector = Arc::new(Collector::new(CollectorArguments {
             store: Arc::clone(&own.store),
             knowledge: Arc::clone(&own.knowledge) as _,
+            keep_receipts: config.knowledge.keep_receipts,
             control: Arc::clone(&ground.control),
             uploads: Arc::clone(&ground.uploads),
             bundles: ground.bundles.clone(),

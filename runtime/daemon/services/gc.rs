@@ -27,7 +27,7 @@ use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionReq
 use anthill_contracts::ports::store::{
     BlobStore as _, JobFilter, JobStatus, JournalStore as _, ReadModels as _, StoreError,
 };
-use anthill_knowledge::collect_receipts;
+use anthill_knowledge::{ReceiptExpiry, collect_receipts};
 use anthill_programs::Host;
 use anthill_store::{ControlDb, SqliteStore, UploadFolder};
 use anthill_supervisors::metrics;
@@ -67,6 +67,8 @@ pub(crate) struct CollectorArguments {
     pub(crate) store: Arc<SqliteStore>,
     /// Where the receipts of their runs are.
     pub(crate) knowledge: Arc<dyn KnowledgeStore>,
+    /// Retention period of receipts.
+    pub(crate) keep_receipts: Millis,
     /// Where is written down what a person keeps, and who has changed what.
     pub(crate) control: Arc<ControlDb>,
     /// Documents that callers have sent.
@@ -137,6 +139,8 @@ struct Listed {
     updated_at: Timestamp,
     /// Whether a write is in doubt. The job's journal is the only record of that.
     has_doubt: bool,
+    /// Whether it paused with a partial result.
+    is_partial: bool,
 }
 
 /// Why an ended job goes.
@@ -149,7 +153,7 @@ enum Cause {
 }
 
 /// Why a job goes that has ended so long ago and is to be kept for so long, while its tenant takes this many bytes too many; nothing
-/// where it stays, and with it all that have ended later.
+/// where it stays.
 fn cause((age, keep): (Millis, Millis), surplus: u64) -> Option<Cause> {
     if age >= keep {
         return Some(Cause::Age);
@@ -277,7 +281,7 @@ impl Collector {
         Ok(collection)
     }
 
-    /// Removes the receipts of the jobs that go now, and of those that have gone before. Answers how many they are, and their bytes.
+    /// Deletes the receipts of deleted jobs, and expired ones of jobs that nobody keeps. Returns their number and bytes.
     async fn collect_receipts(
         &self,
         going: &BTreeSet<JobId>,
@@ -295,7 +299,16 @@ impl Collector {
             };
             going.contains(&job_id) || (!known.contains(&job_id) && is_empty().await)
         };
-        Ok(collect_receipts(&**knowledge, is_gone, dry_run).await?)
+        // If a damaged record hides which jobs are kept, no receipt expires.
+        let kept = self.kept().await;
+        let expiry = kept.map_or_else(
+            |_| ReceiptExpiry::default(),
+            |kept| ReceiptExpiry {
+                before: ago(self.arguments.clock.now(), self.arguments.keep_receipts),
+                exempt: BTreeSet::from_iter(kept),
+            },
+        );
+        Ok(collect_receipts(&**knowledge, &expiry, is_gone, dry_run).await?)
     }
 
     /// Keeps a job whatever its age, or lets go of it again.
@@ -369,12 +382,14 @@ impl Collector {
                 job_id,
                 seq,
                 updated_at,
+                is_partial,
                 ..
             } in ended
             {
+                let keep = serve.keep.partial.filter(|_| is_partial).unwrap_or(keep);
                 let age = Millis(now.0.saturating_sub(updated_at.0));
                 let Some(cause) = cause((age, keep), surplus) else {
-                    break;
+                    continue;
                 };
                 // A person who keeps it now is heard, or is told that there is no such job.
                 let _deciding = self.deciding.lock().await;
@@ -395,19 +410,23 @@ impl Collector {
         Ok(gone)
     }
 
-    /// The ended jobs that may go, by their tenants.
+    /// Returns the jobs that may be deleted, by tenant: ended ones, and partial ones if they have a retention period.
     async fn ended(
         &self,
         serve: &ServeConfig,
         now: Timestamp,
     ) -> Result<BTreeMap<TenantId, Vec<Listed>>, StoreError> {
         let own = serve.tenants.values().filter_map(|tenant| tenant.keep);
-        let shortest = own.fold(serve.keep.jobs, Millis::min);
+        let shortest = own.chain(serve.keep.partial).fold(serve.keep.jobs, Millis::min);
         // An id begins with the time at which it was made, and no job has ended before. To make room, younger ones go as well.
         let oldest = JobId::new(now.0.saturating_sub(shortest.0), 0);
         let before = (!self.arguments.disk.has_quotas()).then_some(oldest);
         let mut ended: BTreeMap<TenantId, Vec<Listed>> = BTreeMap::new();
-        let listed = self.listed(true, before).await?;
+        let mut listed = self.listed(true, before).await?;
+        if serve.keep.partial.is_some() {
+            let open = self.listed(false, before).await?;
+            listed.extend(open.into_iter().filter(|job| job.is_partial));
+        }
         for job in listed.into_iter().filter(|job| !job.has_doubt) {
             ended.entry(job.tenant.clone()).or_default().push(job);
         }
@@ -433,6 +452,7 @@ impl Collector {
                 filter.before = Some(last.job_id);
                 listed.extend(page.into_iter().map(|job| Listed {
                     job_id: job.job_id,
+                    is_partial: [Some(&codes::JOB_PARTIAL), Some(&codes::JOB_UNREAD)].contains(&job.code()),
                     tenant: job.tenant,
                     seq: job.seq,
                     updated_at: job.updated_at,
@@ -547,6 +567,7 @@ pub async fn offline<T>(
         let collector = Collector::new(CollectorArguments {
             store: Arc::clone(&own.store),
             knowledge: Arc::clone(&own.knowledge) as _,
+            keep_receipts: config.knowledge.keep_receipts,
             control,
             uploads,
             bundles,

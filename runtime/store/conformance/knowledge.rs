@@ -130,7 +130,7 @@ pub async fn receipts_are_found_by_their_time(subject: Subject) {
     let since = store.receipts_since(Timestamp(1002), 2).await.expect("a read");
     assert_eq!(ids(since), of(&[2, 3]));
     let forget = KnowledgeBatch {
-        forget_before: Some(Timestamp(1003)),
+        forgotten: of(&[1, 2]),
         ..KnowledgeBatch::default()
     };
     commit(&store, forget).await;

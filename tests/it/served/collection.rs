@@ -6,7 +6,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::{SystemClock, Timestamp};
-use anthill_contracts::ports::knowledge::KnowledgeStore as _;
+use anthill_contracts::ports::knowledge::{KnowledgeBatch, KnowledgeStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_kit::jobs::append_frames;
 use anthill_store::{KnowledgeDb, SqliteStore, StoreOptions};
@@ -120,6 +120,56 @@ fn receipts_go_with_their_jobs_by_the_limits_of_their_tenant() {
     }
     assert!(receipts() > 0, "those of the two jobs that stay");
     assert_eq!(place.run(["gc", "--json"]).json()["receipts"], 0);
+    let jobs = place.run(["job", "list", "--tenant", "small", "--json"]).json();
+    assert_eq!(
+        (&jobs["jobs"][0]["job_id"], &jobs["jobs"][1]),
+        (&json!(kept), &Value::Null)
+    );
+
+    let (place, _) = served.stop();
+    let aged = age_receipts(&place);
+    let collected = || {
+        place.run(["gc", "--json"]).json()["receipts"]
+            .as_u64()
+            .expect("a count")
+    };
+    let expired = collected();
+    assert!(0 < expired && expired < aged, "{expired} of {aged}");
+    // A damaged receipt names no job, so it expires.
+    let file = rusqlite::Connection::open(place.path(".anthill/knowledge.db")).expect("it opens");
+    let damage = "UPDATE receipts SET hash = x'00' WHERE receipt_id = (SELECT min(receipt_id) FROM receipts)";
+    file.execute(damage, []).expect("it is changed");
+    drop(file);
+    assert_eq!(collected(), 1);
+    place.run(["job", "keep", &kept, "--release"]).ok();
+    assert_eq!(collected(), aged - expired - 1);
+}
+
+/// Dates all receipts to 1970, and returns their number.
+fn age_receipts(place: &Workplace) -> u64 {
+    let knowledge =
+        KnowledgeDb::open(&place.path(".anthill"), StoreOptions::default()).expect("the daemon has stopped");
+    tokio::runtime::Runtime::new()
+        .expect("a runtime")
+        .block_on(async {
+            let mut issued = knowledge
+                .receipts_since(Timestamp(0), 1000)
+                .await
+                .expect("they are read");
+            let forgotten: Vec<_> = issued.iter().map(|row| row.receipt_id).collect();
+            let count = forgotten.len() as u64;
+            for row in &mut issued {
+                (row.at, row.conclusion) = (Timestamp(1), None);
+            }
+            let empty = KnowledgeBatch::default;
+            for batch in [
+                KnowledgeBatch { forgotten, ..empty() },
+                KnowledgeBatch { issued, ..empty() },
+            ] {
+                knowledge.commit(batch).await.expect("it is stored");
+            }
+            count
+        })
 }
 
 /// A result of 40 000 bytes that is like no other one and cannot be compressed.

@@ -38,6 +38,5 @@ fn receipts_are_kept_for_as_long_as_it_says_and_at_least_for_a_day() {
     };
     let shortest = keeping(RECEIPTS_KEPT_MS_MIN);
     assert_eq!(shortest.check(), Ok(()));
-    assert_eq!(shortest.params().receipts_kept_ms, RECEIPTS_KEPT_MS_MIN);
     assert!(keeping(RECEIPTS_KEPT_MS_MIN - 1).check().is_err());
 }

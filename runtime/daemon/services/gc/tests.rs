@@ -109,3 +109,44 @@ async fn a_job_with_an_effect_in_doubt_is_never_removed() {
     let left = left.await.expect("the round ends");
     assert_eq!(Vec::from_iter(left), [JobId::new(1, 1)]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partial_jobs_are_removed_only_with_a_retention_period() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = SqliteStore::open(folder.path(), boot::clock(), StoreOptions::default()).expect("it opens");
+    let reasons = [
+        "documents_unread",
+        "budget_exhausted:usd",
+        "unanswered",
+        "model_error",
+    ];
+    for (number, reason) in (0..).zip(reasons) {
+        let paused = JobEvent::JobPaused {
+            reason: reason.parse().expect("a reason"),
+            partial: None,
+            wall_ms: 1,
+            detail: String::new(),
+            until: None,
+            obstacle: None,
+            provider: None,
+        };
+        let events = vec![submitted(&json!([])), paused];
+        append_frames(&store, JobId::new(1, number), [(events, Vec::new())]).await;
+    }
+    drop(store);
+    let mut config = Config::default();
+    config.data.dir = folder.path().to_owned();
+    for (partial, expected) in [
+        (None, 0..4),
+        (Some(Millis(u64::MAX)), 0..4),
+        (Some(Millis(1)), 2..4),
+    ] {
+        config.serve.keep.partial = partial;
+        let left = offline(&config, async |collector| {
+            collector.collect(false).await?;
+            Ok(collector.arguments.store.job_ids().await?)
+        });
+        let expected = expected.map(|number| JobId::new(1, number)).collect();
+        assert_eq!(left.await, Ok(expected), "{partial:?}");
+    }
+}

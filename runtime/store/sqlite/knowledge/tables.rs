@@ -111,9 +111,6 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         let mut forget = tx.prepare_cached("DELETE FROM receipts WHERE receipt_id = ?1")?;
         forget.execute(params![receipt_id.as_bytes()])?;
     }
-    if let Some(before) = batch.forget_before {
-        tx.execute("DELETE FROM receipts WHERE at < ?1", params![signed(before)])?;
-    }
     Ok(())
 }
 
@@ -194,9 +191,22 @@ fn receipts(
         .map_err(read_failure)?;
     let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
     let rows = query
-        .query_map(params![signed(from), rows_max], read_receipt)
+        .query_map(params![signed(from), rows_max], read_listed_receipt)
         .map_err(read_failure)?;
-    rows.map(|row| row.map_err(read_failure)?).collect()
+    rows.map(|row| row.map_err(read_failure)).collect()
+}
+
+/// Reads a receipt of a list. A damaged one keeps only its id and time, so that it can still be deleted.
+fn read_listed_receipt(row: &Row<'_>) -> rusqlite::Result<ReceiptRow> {
+    if let Ok(Ok(receipt)) = read_receipt(row) {
+        return Ok(receipt);
+    }
+    Ok(ReceiptRow {
+        receipt_id: ReceiptId::from_bytes(row.get(0)?),
+        at: Timestamp(u64::try_from(row.get::<_, i64>(1)?).unwrap_or(0)),
+        receipt: Vec::new(),
+        conclusion: None,
+    })
 }
 
 /// A receipt, or where it is damaged.

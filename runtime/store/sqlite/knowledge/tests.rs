@@ -103,6 +103,12 @@ async fn a_damaged_row_is_told_and_the_others_are_read() {
     let facts = db.load_facts().await.expect("facts");
     assert_eq!(facts[0].value, None);
     assert_eq!(facts[1], fact(2, b"two"));
+    let emptied = ReceiptRow {
+        receipt: Vec::new(),
+        ..receipt(1)
+    };
+    let listed = db.receipts_since(Timestamp(0), 9).await;
+    assert_eq!(listed, Ok(vec![emptied, receipt(2)]));
     let damaged = db.receipt(receipt(1).receipt_id).await;
     assert!(
         matches!(damaged, Err(KnowledgeError::Damaged { .. })),
