@@ -8,6 +8,7 @@ use anthill_actors::agent::AgentKind;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::{CallState, Decision, Verdict};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
 use anthill_contracts::ports::store::{JobStatus, TierOutcome};
 use anthill_contracts::ports::tool::EffectClass;
@@ -16,6 +17,10 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogra
 
 /// Runs of jobs that ended, by `tenant` and `status`.
 pub const JOB_RUNS: &str = "anthill_supervisors_job_runs_total";
+/// Runs that paused on purpose, by `tenant`: for a person, a hold or a shutdown.
+pub const PLANNED_PAUSES: &str = "anthill_supervisors_planned_pauses_total";
+/// Running jobs without progress for half an hour, by `tenant`.
+pub const STUCK_JOBS: &str = "anthill_supervisors_stuck_jobs";
 /// Time from the beginning of a run to its end, by `tenant`.
 pub const JOB_RUN_SECONDS: &str = "anthill_supervisors_job_run_seconds";
 /// What calls of models have cost, by `tenant`. The exporter has whole counters alone, so this one is recorded as a gauge, and told as
@@ -131,6 +136,16 @@ fn describe_jobs() {
     describe_counter!(
         JOB_RUNS,
         "Finished job runs, by `tenant` and `status`. Moves when a job succeeds, fails, pauses or is cancelled."
+    );
+    describe_counter!(
+        PLANNED_PAUSES,
+        "Paused runs that do not count against the success rate, by `tenant`. Moves when a job pauses for a \
+         person, a hold, a tenant budget or a shutdown."
+    );
+    describe_gauge!(
+        STUCK_JOBS,
+        "Running jobs without a journal write or a known reason to wait for 30 minutes, by `tenant`. Moves \
+         when a model, a program or the daemon hangs."
     );
     describe_histogram!(
         JOB_RUN_SECONDS,
@@ -255,6 +270,7 @@ pub fn tenant_known(tenant: &Arc<str>) {
     {
         counter!(JOB_RUNS, "tenant" => Arc::clone(tenant), "status" => status.as_str()).increment(0);
     }
+    counter!(PLANNED_PAUSES, "tenant" => Arc::clone(tenant)).increment(0);
     counter!(SUPERSEDED_RESULTS, "tenant" => Arc::clone(tenant)).increment(0);
     drop(histogram!(JOB_RUN_SECONDS, "tenant" => Arc::clone(tenant)));
     gauge!(SPENT_DOLLARS, "tenant" => Arc::clone(tenant)).increment(0.0);
@@ -294,9 +310,15 @@ pub(crate) fn tier_ended(tenant: &TenantId, (role, tier): (&str, usize), outcome
     counter!(TIER_RUNS, "role" => role, "tier" => tier, "outcome" => outcome.as_str()).increment(1);
 }
 
-pub(crate) fn job_ended(tenant: &TenantId, status: &'static str, took: Duration) {
+pub(crate) fn job_ended(tenant: &TenantId, status: JobStatus, reason: Option<ReasonCode>, took: Duration) {
+    use ReasonCode::{AwaitingApproval, Held, Interrupted, Unanswered};
     let tenant = labels::TENANTS.of(tenant.as_str());
-    counter!(JOB_RUNS, "tenant" => Arc::clone(&tenant), "status" => status).increment(1);
+    counter!(JOB_RUNS, "tenant" => Arc::clone(&tenant), "status" => status.as_str()).increment(1);
+    if status == JobStatus::Paused
+        && matches!(reason, Some(AwaitingApproval | Held | Interrupted | Unanswered))
+    {
+        counter!(PLANNED_PAUSES, "tenant" => Arc::clone(&tenant)).increment(1);
+    }
     histogram!(JOB_RUN_SECONDS, "tenant" => tenant).record(took);
 }
 
@@ -351,8 +373,9 @@ pub fn open_jobs(tenant: &Arc<str>, doing: Doing, jobs: u64) {
     gauge!(OPEN_JOBS, "tenant" => Arc::clone(tenant), "state" => doing.as_str()).set(jobs as f64);
 }
 
-/// Sets the longest time for which one of a tenant's jobs has made no progress.
-pub fn still(tenant: &Arc<str>, time: Duration) {
+/// Sets the longest time for which one of a tenant's jobs has made no progress, and the number of stuck jobs.
+pub fn still(tenant: &Arc<str>, time: Duration, stuck: u64) {
+    gauge!(STUCK_JOBS, "tenant" => Arc::clone(tenant)).set(stuck as f64);
     gauge!(STILL_SECONDS, "tenant" => Arc::clone(tenant)).set(time);
 }
 

@@ -1,2 +1,7 @@
 # Prometheus targets for the daemons in compose.yml.
-- targets: ["127.0.0.1:7701", "127.0.0.1:7711", "127.0.0.1:7721"]
+- targets: ["127.0.0.1:7701"]
+  labels: {instance: one}
+- targets: ["127.0.0.1:7711"]
+  labels: {instance: two}
+- targets: ["127.0.0.1:7721"]
+  labels: {instance: three}

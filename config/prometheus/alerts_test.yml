@@ -172,21 +172,23 @@ tests:
         exp_samples: [{labels: '{alertname="AnthillProviderAway"}', value: 1}]
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 81m, exp_samples: []}
 
-  # In one hour, 180 jobs of `acme` succeed and 60 fail, for 45 dollars in total. `idle` has had no job for
-  # over an hour, so it has no ratio.
+  # In one hour, 180 jobs of `acme` succeed, 60 fail and 540 pause, for 45 dollars in total. 480 of the pauses are
+  # planned, and 60 jobs are stuck. `idle` has had no job for over an hour, so it has no ratio.
   - interval: 1m
     input_series:
       - {series: 'anthill_supervisors_job_runs_total{instance="a", tenant="acme", status="succeeded"}', values: '0+2x120'}
       - {series: 'anthill_supervisors_job_runs_total{instance="b", tenant="acme", status="succeeded"}', values: '0+1x120'}
       - {series: 'anthill_supervisors_job_runs_total{instance="b", tenant="acme", status="failed"}', values: '0+1x120'}
       - {series: 'anthill_supervisors_job_runs_total{instance="b", tenant="acme", status="paused"}', values: '0+9x120'}
+      - {series: 'anthill_supervisors_planned_pauses_total{instance="b", tenant="acme"}', values: '0+8x120'}
+      - {series: 'anthill_supervisors_stuck_jobs{instance="b", tenant="acme"}', values: '60x120'}
       - {series: 'anthill_supervisors_spent_dollars_total{instance="b", tenant="acme"}', values: '0+0.75x120'}
       - {series: 'anthill_supervisors_job_runs_total{instance="a", tenant="idle", status="succeeded"}', values: '7x120'}
       - {series: 'anthill_supervisors_spent_dollars_total{instance="a", tenant="idle"}', values: '1x120'}
     promql_expr_test:
       - expr: anthill:success_ratio
         eval_time: 2h
-        exp_samples: [{labels: 'anthill:success_ratio{tenant="acme"}', value: 0.75}]
+        exp_samples: [{labels: 'anthill:success_ratio{tenant="acme"}', value: 0.5}]
       - expr: anthill:dollars_per_success
         eval_time: 2h
         exp_samples: [{labels: 'anthill:dollars_per_success{tenant="acme"}', value: 0.25}]

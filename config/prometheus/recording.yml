@@ -8,12 +8,20 @@ groups:
       - record: anthill:runs_per_hour
         expr: sum by (tenant, status) (increase(anthill_supervisors_job_runs_total[1h]))
 
-      # Succeeded jobs as a share of succeeded and failed jobs. A tenant with no such job in the last hour has
-      # no value.
+      # Runs that count for the success rate: those that succeeded, failed, or paused with a partial result or a
+      # fault, plus the jobs that are stuck now. Cancelled runs and planned pauses do not count.
+      - record: anthill:rated_runs_per_hour
+        expr: >-
+          sum by (tenant) (
+            anthill:runs_per_hour{status=~"succeeded|failed|paused"}
+            or -sum by (tenant) (increase(anthill_supervisors_planned_pauses_total[1h]))
+            or anthill_supervisors_stuck_jobs
+          )
+
+      # A tenant with no rated run in the last hour has no value. The threshold absorbs rounding errors.
       - record: anthill:success_ratio
         expr: >-
-          sum by (tenant) (anthill:runs_per_hour{status="succeeded"})
-          / (sum by (tenant) (anthill:runs_per_hour{status=~"succeeded|failed"}) > 0)
+          sum by (tenant) (anthill:runs_per_hour{status="succeeded"}) / (anthill:rated_runs_per_hour > 0.001)
 
       - record: anthill:run_seconds_p95
         expr: histogram_quantile(0.95, sum by (tenant, le) (rate(anthill_supervisors_job_run_seconds_bucket[1h])))

@@ -581,7 +581,7 @@ impl LeadShell {
         let services = &self.arguments.services;
         if let Some(spec) = &job.spec {
             let took = services.clock.mono().saturating_sub(self.began);
-            metrics::job_ended(&spec.tenant, job.status.as_str(), took);
+            metrics::job_ended(&spec.tenant, job.status, job.reason, took);
         }
         self.arguments.job_progress.ended(JobEnd::told_by(job));
         self.over = true;

@@ -16,3 +16,22 @@ fn what_is_rare_is_counted_under_its_name() {
     recall_timed_out("worker");
     recorded.check("anthill_supervisors_recall_timeouts_total{agent=\"worker\"} 1");
 }
+
+#[test]
+fn only_pauses_on_purpose_are_planned() {
+    let recorded = Recorded::begin();
+    for reason in [
+        ReasonCode::Held,
+        ReasonCode::DocumentsUnread,
+        ReasonCode::ModelError,
+    ] {
+        job_ended(
+            &TenantId::default(),
+            JobStatus::Paused,
+            Some(reason),
+            Duration::ZERO,
+        );
+    }
+    recorded.check("anthill_supervisors_job_runs_total{tenant=\"default\",status=\"paused\"} 3");
+    recorded.check("anthill_supervisors_planned_pauses_total{tenant=\"default\"} 1");
+}

@@ -119,7 +119,7 @@ fn each_daemon_of_the_fleet_of_containers_is_watched() {
             .metrics_addr
             .expect("each has an address of its own");
         assert!(
-            watched.contains(&format!("\"{address}\"")),
+            watched.contains(&format!("\"{address}\"]\n  labels: {{instance: {name}}}")),
             "{address}: {watched}"
         );
     }

@@ -221,6 +221,17 @@ fn each_fault_has_its_alert_its_panel_and_a_command_that_names_it() {
         let (command, _) = fault.command;
         daemons[fault.instance].place.launch(command)
     });
+    let panel = |dashboard: &str, title: &str| {
+        let found = panels(dashboard, "still")
+            .into_iter()
+            .find(|panel| panel.title == title);
+        prometheus.query(&found.expect("the panel exists").expressions[0])
+    };
+    let ready = panel("node", "Ready");
+    assert!(
+        matches!(&ready[..], [dead] if dead.value == 0.0),
+        "a dead node is not ready: {ready:?}"
+    );
     // Two of the daemons stand still.
     let begun = look(4);
     // The faults last, and what is counted of them grows.

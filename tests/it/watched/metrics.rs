@@ -102,6 +102,7 @@ anthill_supervisors_open_jobs{tenant="quiet",state="waiting"}
 anthill_supervisors_open_jobs{tenant="web",state="asking"}
 anthill_supervisors_open_jobs{tenant="web",state="paused"}
 anthill_supervisors_open_jobs{tenant="web",state="running"}
+anthill_supervisors_planned_pauses_total{tenant="web"}
 anthill_supervisors_policy_decisions_total{decision="ask"}
 anthill_supervisors_spent_dollars_total{tenant="web"}
 anthill_supervisors_still_seconds{tenant="web"}
@@ -124,7 +125,7 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 27] = [
+const UNMOVED: [(&str, &str, &str); 28] = [
     (
         "anthill_actors_knowledge_damaged_rows",
         "a damaged disk",
@@ -244,6 +245,11 @@ const UNMOVED: [(&str, &str, &str); 27] = [
         "anthill_supervisors_restarts_total",
         "a defect",
         "supervisors/otp/tree/tests/counting.rs::restarts_and_escalations_are_counted",
+    ),
+    (
+        "anthill_supervisors_stuck_jobs",
+        "half an hour without progress",
+        "runtime/daemon/services/tenants/census/tests.rs::jobs_without_progress_for_half_an_hour_are_stuck",
     ),
     (
         "process_max_fds",

@@ -197,6 +197,25 @@ fn the_dashboards_are_those_of_the_table() {
     assert_eq!(files, dashboards.len(), "a dashboard is gone, and its file stays");
 }
 
+#[test]
+fn series_that_other_programs_export_too_are_selected_by_job() {
+    let dashboards = table::dashboards();
+    let panels = dashboards.iter().flat_map(Dashboard::panels);
+    let all: String = panels
+        .flat_map(|panel| &panel.series)
+        .map(Series::filled)
+        .collect();
+    let selectors: Vec<&str> = all.split("process_").skip(1).collect();
+    assert!(!selectors.is_empty());
+    for selector in selectors {
+        let labels = selector.split_once('{').map(|(_, labels)| labels);
+        assert!(
+            labels.is_some_and(|labels| labels.starts_with("job=\"anthill\"")),
+            "{selector}"
+        );
+    }
+}
+
 /// Grafana itself is no package of any registry that tests use, but its makers' models of dashboards are.
 #[test]
 fn grafana_knows_all_that_the_dashboards_say() {

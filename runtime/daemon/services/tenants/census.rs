@@ -28,6 +28,9 @@ use anthill_supervisors::node::LedJob;
 /// How often the tenants are looked at.
 const ROUND: Duration = Duration::from_secs(2);
 
+/// Time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same.
+const STUCK_AFTER: Duration = Duration::from_mins(30);
+
 /// Tells as metrics what all tenants do, those that have keys among them.
 pub(super) async fn keep(
     service: TenantService,
@@ -86,7 +89,7 @@ fn tell(census: &mut Census, seen: &Seen, now: Duration) {
         for doing in Doing::ALL {
             metrics::open_jobs(tenant, doing, figures.jobs[doing as usize]);
         }
-        metrics::still(tenant, figures.still);
+        metrics::still(tenant, figures.still, figures.stuck);
         metrics::effects_in_doubt(tenant, figures.in_doubt);
         metrics::waiting_approvals(tenant, figures.approvals, figures.approval_age);
         tell_budget(tenant, figures.used);
@@ -116,6 +119,8 @@ struct Figures {
     jobs: [u64; 5],
     /// Longest time for which one of them has written nothing that waits for nothing known.
     still: Duration,
+    /// Number of stuck jobs.
+    stuck: u64,
     /// How much is spent of the fullest budget, in the order of [`Period::ALL`].
     used: [f64; 3],
     /// Number of writes in doubt.
@@ -155,6 +160,7 @@ impl Census {
             self.signs.insert(job.job_id, (job.signs, since));
             let figures = self.of(&job.tenant);
             figures.still = figures.still.max(now.saturating_sub(since));
+            figures.stuck += u64::from(now.saturating_sub(since) > STUCK_AFTER);
             if !job.only_waits {
                 let [running, waiting, ..] = &mut figures.jobs;
                 // The tables may not know yet that it has begun.

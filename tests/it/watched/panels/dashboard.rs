@@ -42,7 +42,7 @@ pub(super) struct Series {
 /// How a panel shows its series.
 #[derive(Clone, Copy)]
 enum Kind {
-    /// Each by its last value.
+    /// Each by its current value.
     Figures,
     /// Each over time.
     Lines,
@@ -86,7 +86,8 @@ const VARIABLES: [Variable; 3] = [
     Variable {
         name: "instance",
         title: "Node",
-        metric: "anthill_daemon_build_info",
+        // Unlike a daemon's own series, it also lists nodes that are down.
+        metric: "up{job=\"anthill\"}",
         dashboard: "node",
     },
     Variable {
@@ -197,7 +198,7 @@ impl Panel {
             kind: Kind::Figures,
             unit,
             about: "",
-            limit: None,
+            limit: matches!(unit, Unit::Difference).then_some(Limit::Below(0.0)),
             series: Vec::new(),
         }
     }
@@ -290,7 +291,8 @@ impl Panel {
 
     /// As a part of the dashboard of this name.
     fn json(&self, dashboard: &str) -> Value {
-        let targets = self.series.iter().zip('A'..).map(|(series, id)| series.json(id));
+        let targets = self.series.iter().zip('A'..);
+        let targets = targets.map(|(series, id)| series.json(id, self.kind));
         let is_told_elsewhere = |variable: &&Variable| {
             let told = legend(&[variable.name]);
             variable.dashboard != dashboard && self.series.iter().any(|series| series.legend.contains(&told))
@@ -316,11 +318,15 @@ impl Panel {
             Kind::Lines => {
                 let style = if self.limit.is_some() { "dashed" } else { "off" };
                 values["custom"] = json!({"fillOpacity": 10, "thresholdsStyle": {"mode": style}});
+                if matches!(self.unit, Unit::Difference) {
+                    values["color"] = json!({"mode": "thresholds"});
+                    values["custom"]["gradientMode"] = json!("scheme");
+                }
                 let legend = json!({
                     "displayMode": "table",
                     "placement": "bottom",
                     "showLegend": true,
-                    "calcs": ["lastNotNull", "max"],
+                    "calcs": ["last", "max"],
                     "sortBy": "Max",
                     "sortDesc": true,
                 });
@@ -333,9 +339,20 @@ impl Panel {
             "description": self.about,
             "datasource": source(),
             "targets": targets.collect::<Value>(),
-            "fieldConfig": {"defaults": values, "overrides": []},
+            "fieldConfig": {"defaults": values, "overrides": self.overrides()},
             "options": options,
         })
+    }
+
+    /// Hides series that are 0 throughout from the legend, except where 0 is a bad value.
+    fn overrides(&self) -> Value {
+        if matches!(self.kind, Kind::Figures) || matches!(self.limit, Some(Limit::Below(_))) {
+            return json!([]);
+        }
+        json!([{
+            "matcher": {"id": "byValue", "options": {"reducer": "allIsZero", "op": "gte", "value": 0}},
+            "properties": [{"id": "custom.hideFrom", "value": {"legend": true, "tooltip": true, "viz": false}}],
+        }])
     }
 }
 
@@ -356,8 +373,10 @@ impl Series {
     }
 
     /// As a part of a panel.
-    fn json(&self, id: char) -> Value {
-        json!({"refId": id, "expr": self.expression, "legendFormat": self.legend})
+    fn json(&self, id: char, kind: Kind) -> Value {
+        // With a range query, a figure would keep showing the last value of a series that has ended.
+        let instant = matches!(kind, Kind::Figures);
+        json!({"refId": id, "expr": self.expression, "legendFormat": self.legend, "instant": instant, "range": !instant})
     }
 }
 
@@ -427,7 +446,9 @@ impl Variable {
 
 /// Expressions that give a sample for each value of a variable.
 pub(super) fn choices() -> [String; 3] {
-    VARIABLES.map(|Variable { name, metric, .. }| format!("count by ({name}) ({metric}{{{name}!=\"\"}})"))
+    VARIABLES.map(|Variable { name, metric, .. }| {
+        format!("count by ({name}) ({metric}) unless on ({name}) vector(0)")
+    })
 }
 
 /// The Prometheus that is chosen on top of the dashboard.
@@ -438,7 +459,7 @@ fn source() -> Value {
 /// The colours of values.
 fn steps(limit: Option<Limit>) -> Value {
     let (first, bound) = match limit {
-        None => ("green", None),
+        None => ("text", None),
         Some(Limit::From(bound)) => ("green", Some((bound, "red"))),
         Some(Limit::Below(bound)) => ("red", Some((bound, "green"))),
     };

@@ -67,14 +67,12 @@ fn figures() -> Vec<Panel> {
             .shows("jobs", "sum(anthill:runs_per_hour{tenant,status=\"succeeded\"})")
             .moves(),
         Panel::figures("Success rate", Share)
-            .about(
-                "Share of succeeded and failed jobs that succeeded. `anthill job list` shows the failures.",
-            )
+            .about("Failed, partial and stuck jobs count against it. `anthill job list` shows them.")
             .bad_below(0.9)
             .shows(
                 "jobs",
                 "sum(anthill:runs_per_hour{tenant,status=\"succeeded\"}) \
-                 / (sum(anthill:runs_per_hour{tenant,status=~\"succeeded|failed\"}) > 0)",
+                 / (sum(anthill:rated_runs_per_hour{tenant}) > 0.001)",
             )
             .moves(),
         Panel::figures("Run duration (p95)", Seconds)
@@ -117,20 +115,24 @@ fn figures() -> Vec<Panel> {
 fn needs() -> Vec<Panel> {
     vec![
         Panel::lines("Alerts", Count)
-            .about("Firing alerts. Prometheus lists them, and `anthill explain NAME` prints each runbook.")
+            .about("Firing alerts. `anthill explain NAME` prints each runbook.")
             .shows(
-                "firing",
-                "count(ALERTS{alertstate=\"firing\"}) or 0 * sum(up{job=\"anthill\"})",
+                "{{alertname}}",
+                "count by (alertname) (ALERTS{alertstate=\"firing\",alertname=~\"Anthill.+\"}) \
+                 or on () 0 * sum(up{job=\"anthill\"})",
             ),
         Panel::lines("Nodes", Count)
             .about("Nodes that are up, and nodes that are ready. See the node dashboard for details.")
+            .bad_below(1.0)
             .shows("up", "sum(up{job=\"anthill\"})")
             .moves()
-            .shows("ready", "sum(anthill_daemon_ready)")
+            .shows("ready", "sum(anthill_daemon_ready) or 0 * sum(up{job=\"anthill\"})")
             .moves(),
         Panel::lines("Open jobs", Count)
             .about("Jobs that are paused or waiting for an answer need attention. `anthill top` lists them first.")
-            .sum(&["state"], "anthill_supervisors_open_jobs{tenant}"),
+            .sum(&["state"], "anthill_supervisors_open_jobs{tenant}")
+            .sum(&[], "anthill_supervisors_stuck_jobs{tenant}")
+            .named("stuck"),
     ]
 }
 
@@ -193,9 +195,12 @@ fn jobs() -> Vec<Panel> {
         Panel::lines("Runs per hour", Count)
             .about("By final status. `anthill job show JOB` shows why a job failed or paused.")
             .sum(&["tenant", "status"], "anthill:runs_per_hour{tenant}")
+            .moves()
+            .hourly(&["tenant"], "anthill_supervisors_planned_pauses_total{tenant}")
+            .named("paused as planned")
             .moves(),
         Panel::lines("Success rate", Share)
-            .about("Share of the last hour's succeeded and failed jobs that succeeded.")
+            .about("Share of the last hour's runs that succeeded. Failed, partial and stuck jobs count against it.")
             .bad_below(0.9)
             .max(&["tenant"], "anthill:success_ratio{tenant}")
             .moves(),
@@ -453,9 +458,12 @@ fn upkeep() -> Vec<Panel> {
 fn health() -> Vec<Panel> {
     vec![
         Panel::figures("Ready", Count)
-            .about("1 if the node accepts work. `anthill doctor --server` shows why it does not.")
+            .about("1 if the node accepts work, 0 if not or if it is down. `anthill doctor --server` shows why it does not.")
             .bad_below(1.0)
-            .max(&["instance"], "anthill_daemon_ready{instance}")
+            .max(
+                &["instance"],
+                "anthill_daemon_ready{instance} or 0 * up{job=\"anthill\",instance}",
+            )
             .moves(),
         Panel::figures("Nodes by version", Count)
             .about("Versions can differ during a rolling upgrade.")
@@ -463,7 +471,7 @@ fn health() -> Vec<Panel> {
             .moves(),
         Panel::figures("Uptime", Seconds)
             .about("Repeatedly low uptime indicates crashes. The service manager's log has the cause.")
-            .shows("{{instance}}", "time() - process_start_time_seconds{instance}")
+            .shows("{{instance}}", "time() - process_start_time_seconds{job=\"anthill\",instance}")
             .moves(),
         Panel::figures("Free disk", Bytes)
             .about("Free space for the data directory. `anthill gc` deletes data past its retention period.")
@@ -488,23 +496,23 @@ fn health() -> Vec<Panel> {
             .named("could not be stopped"),
         Panel::lines("CPU", Share)
             .about("100% is one core. Models run elsewhere, so this is mostly tools, documents or programs.")
-            .rate(&["instance"], "process_cpu_seconds_total{instance}")
+            .rate(&["instance"], "process_cpu_seconds_total{job=\"anthill\",instance}")
             .moves(),
         Panel::lines("Memory", Bytes)
             .about("Resident memory of the daemon, excluding bundle programs.")
-            .max(&["instance"], "process_resident_memory_bytes{instance}")
+            .max(&["instance"], "process_resident_memory_bytes{job=\"anthill\",instance}")
             .moves(),
         Panel::lines("Open files", Share)
             .about("Share of the open file limit in use. The service's `LimitNOFILE` sets the limit.")
             .bad_from(0.8)
             .shows(
                 "{{instance}}",
-                "process_open_fds{instance} / process_max_fds{instance}",
+                "process_open_fds{job=\"anthill\",instance} / process_max_fds{job=\"anthill\",instance}",
             )
             .moves(),
         Panel::lines("Threads and tasks", Count)
             .about("If the task count grows with the number of finished jobs, please report it as a bug.")
-            .max(&["instance"], "process_threads{instance}")
+            .max(&["instance"], "process_threads{job=\"anthill\",instance}")
             .named("threads")
             .moves()
             .max(&["instance"], "anthill_daemon_tasks{instance}")

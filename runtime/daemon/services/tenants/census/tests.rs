@@ -101,6 +101,17 @@ fn a_job_is_still_while_it_writes_nothing_and_waits_for_nothing() {
 }
 
 #[test]
+fn jobs_without_progress_for_half_an_hour_are_stuck() {
+    let mut census = Census::default();
+    for (at, expected) in [(0, 0), (1800, 0), (1801, 2)] {
+        let jobs = [(1, 7, false), (2, 7, false), (3, 7, true), (4, at, false)];
+        let jobs = jobs.map(|(number, signs, only_waits)| led(number, (signs, only_waits)));
+        census.take(&seen(&[], jobs.to_vec()), seconds(at));
+        assert_eq!(census.figures["census"].stuck, expected, "at {at}");
+    }
+}
+
+#[test]
 fn the_fullest_budget_counts_of_tenants_with_one_label() {
     let limits = |usd| Limits {
         usd: Some(Usd(usd)),
