@@ -23,7 +23,6 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, NodeId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
-use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::knowledge::signal::GuardMode;
@@ -562,20 +561,7 @@ fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceE
     if !listed.documents.is_empty() {
         return Ok(());
     }
-    let paths: Vec<String> = spec
-        .inputs
-        .iter()
-        .map(|input| format!("`{}`", input.path.display()))
-        .collect();
-    let own = listed
-        .skipped
-        .iter()
-        .filter(|file| file.reason == SkipReason::OwnOutput);
-    Err(SourceError::NoDocuments {
-        inputs: paths.join(", "),
-        skipped: listed.skipped.len(),
-        own: own.count(),
-    })
+    Err(SourceError::no_documents(&spec.inputs, &listed.skipped))
 }
 
 fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments) -> ChildStart {

@@ -82,6 +82,7 @@ fn a_writers_memo_key_follows_its_inputs() {
             encoding: Encoding::Utf8,
             kind: DocumentKind::Text,
             cuts: Vec::new(),
+            extracted: None,
         }],
         skipped: vec![Skipped {
             path: "logo.png".to_owned(),

@@ -1,8 +1,9 @@
 //! What the agents of a brief read and write: claims with quotations, and the brief itself.
 //!
-//! A quotation is a slice of the file's text, so anybody can check it with `start`, `end` and nothing else.
+//! A quotation is a slice of the file, or of its extracted text, so anybody can check it with `start` and `end`.
 
 use anthill_contracts::job::document::{Encoding, Place, Skipped};
+use anthill_contracts::job::extracted::Provenance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -90,4 +91,7 @@ pub struct Citation {
     /// How the file's bytes become text.
     #[serde(default)]
     pub encoding: Encoding,
+    /// The page, slide or cells, the table header, and the extracted text that `start` and `end` refer to.
+    #[serde(flatten)]
+    pub provenance: Provenance,
 }

@@ -7,12 +7,14 @@ use anthill_contracts::job::task::ReasonCode;
 mod findings;
 mod markdown;
 mod outline;
+mod provenance;
 
 pub use findings::{
     claims_of, findings, named_in, quoted_in, retain_known, select_findings, without_quotes_of,
 };
 pub use markdown::render_markdown;
 pub use outline::{brief_from_findings, brief_from_outline, partial_brief};
+pub use provenance::with_provenance;
 
 pub(crate) use findings::QUOTE_BYTES_MAX;
 pub(crate) use outline::{TITLE_CHARS_MAX, missing_quote};

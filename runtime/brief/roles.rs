@@ -161,7 +161,7 @@ impl Composer for OutlineComposer {
         }
         let spec = &task.spec;
         let brief = compose::partial_brief(&spec.goal, reports, &coverage, &Limits::of(spec));
-        Ok(Some(body_of(&brief)))
+        Ok(Some(body_of(&compose::with_provenance(brief, sources)?)))
     }
 }
 
@@ -182,10 +182,10 @@ impl Composition for Writing {
         }
     }
 
-    fn compose(&self, answer: Answered<'_>, _: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
+    fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
         let outline: OutlineAnswer = read(answer.value)?;
         let brief = compose::brief_from_outline(&self.spec.goal, &outline, &self.findings, &self.coverage)?;
-        Ok(body_of(&brief))
+        Ok(body_of(&compose::with_provenance(brief, sources)?))
     }
 }
 
@@ -246,7 +246,7 @@ impl Composition for Searching {
         };
         let spec = &self.spec;
         let brief = compose::brief_from_findings(&spec.goal, &findings, &coverage, &Limits::of(spec))?;
-        Ok(body_of(&brief))
+        Ok(body_of(&compose::with_provenance(brief, sources)?))
     }
 }
 

@@ -8,6 +8,7 @@ pub mod comparison;
 pub mod coverage;
 pub mod document;
 pub mod event;
+pub mod extracted;
 pub mod forecast;
 pub mod level;
 pub mod listed;

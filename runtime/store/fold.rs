@@ -316,7 +316,9 @@ impl JobFold {
                 self.held.remove(&step_id);
             }
             JobEvent::StepRecorded { task_id, step } => self.record(task_id, step, at, delta),
-            JobEvent::ArtifactPosted { version, .. } => self.post(version, at, delta),
+            JobEvent::ArtifactPosted { version, .. } | JobEvent::TextExtracted { version } => {
+                self.post(version, at, delta);
+            }
             JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),
             JobEvent::TaskSucceeded { memo: Some(key), .. } => {
                 delta

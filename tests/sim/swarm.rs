@@ -323,6 +323,7 @@ fn document(index: u64, dice: &mut Dice) -> Document {
         encoding: Encoding::Utf8,
         kind: dice.pick(&[DocumentKind::Markdown, DocumentKind::Html, DocumentKind::Text]),
         cuts: Vec::new(),
+        extracted: None,
     }
 }
 

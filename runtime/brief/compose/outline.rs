@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::extracted::Provenance;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_text::word::compared;
 
@@ -50,6 +51,7 @@ impl<'a> Numbering<'a> {
                 end: place.end,
                 quote: quote.quote.clone(),
                 encoding,
+                provenance: Provenance::default(),
             });
         }
         Some(number)

@@ -21,6 +21,7 @@ impl Sources for SyntheticSources {
             encoding: Encoding::Utf8,
             kind: DocumentKind::Text,
             cuts: Vec::new(),
+            extracted: None,
         });
         Ok(Listing {
             documents: documents.collect(),

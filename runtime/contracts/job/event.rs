@@ -26,8 +26,8 @@ use crate::ports::clock::Timestamp;
 
 /// Version of the encoding of events. Raise it when an event, a field or an enum value is added: `tests/compat/` lists those of
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
-/// and fallbacks; format 4 adds the effect ledger.
-pub const EVENT_FORMAT: u8 = 4;
+/// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text.
+pub const EVENT_FORMAT: u8 = 5;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -428,6 +428,11 @@ pub enum JobEvent {
         /// The end to record afterwards.
         then: Box<DeferredEnd>,
     },
+    /// The text of a PDF, Office or mail file was stored as an artifact that no task owns.
+    TextExtracted {
+        /// The version; a document that changes while the job is open gets another one.
+        version: Arc<ArtifactVersion>,
+    },
 }
 
 /// A question as a person sees it.
@@ -517,6 +522,7 @@ impl JobEvent {
             Self::TaskParked { .. } => "task_parked",
             Self::TaskResumed { .. } => "task_resumed",
             Self::CompensationStarted { .. } => "compensation_started",
+            Self::TextExtracted { .. } => "text_extracted",
         }
     }
 
@@ -533,7 +539,7 @@ impl JobEvent {
     pub fn bodies(&self) -> Vec<Digest> {
         match self {
             Self::StepRecorded { step, .. } => vec![step.request, step.answer],
-            Self::ArtifactPosted { version, .. } => vec![version.body],
+            Self::ArtifactPosted { version, .. } | Self::TextExtracted { version } => vec![version.body],
             Self::TaskSucceeded { output, .. } | Self::JobSucceeded { output, .. } => {
                 output.iter().copied().collect()
             }

@@ -17,6 +17,7 @@ use crate::job::artifact::{ArtifactVersion, Review, Violation};
 use crate::job::budget::Amount;
 use crate::job::call::DeferredEnd;
 use crate::job::event::{JobEvent, Reuse};
+use crate::job::extracted::StoredText;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanNode};
@@ -131,6 +132,9 @@ pub struct JobState {
     /// The compensation in progress.
     #[serde(default)]
     pub compensation: Option<Box<Compensation>>,
+    /// The extracted texts that are stored; empty without history.
+    #[serde(default)]
+    pub texts: BTreeMap<ArtifactId, StoredText>,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -338,6 +342,7 @@ impl JobState {
             claims: Claims::default(),
             calls: EffectLedger::default(),
             compensation: None,
+            texts: BTreeMap::new(),
         }
     }
 
@@ -419,6 +424,13 @@ impl JobState {
                 });
             }
             JobEvent::InputsChanged { paths } => self.set_aside.extend(paths.iter().cloned()),
+            JobEvent::TextExtracted { version } if self.keeps_history => {
+                let stored = StoredText {
+                    version: version.version,
+                    body: version.body,
+                };
+                self.texts.insert(version.artifact_id, stored);
+            }
             JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
             JobEvent::CallDecided { .. }
             | JobEvent::ApprovalAnswered { .. }

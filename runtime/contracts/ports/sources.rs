@@ -10,13 +10,18 @@ use serde::{Deserialize, Serialize};
 use crate::codes::{self, Code};
 use crate::digest::Digest;
 use crate::fault::{AgentFailure, UserError};
-use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, Skipped};
+use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped};
+use crate::job::extracted::Provenance;
+use crate::job::spec::InputSpec;
 use crate::job::task::ReasonCode;
 
 /// Longest place of quoted words, in bytes: of words with more markup between them, another place is looked for.
 pub const PLACE_BYTES_MAX: u64 = 8 * 1024;
 
-/// The inputs of one job.
+/// Most skipped files that an error names.
+const NAMED_FILES_MAX: usize = 3;
+
+/// The inputs of one job. For a PDF, Office or mail file, all bytes and offsets are those of its extracted text.
 pub trait Sources: Send + Sync {
     /// Lists every document, sorted by path, and every file that is no document, with the reason.
     fn list(&self) -> Result<Listing, SourceError>;
@@ -31,6 +36,12 @@ pub trait Sources: Send + Sync {
     /// line ends, typographic signs, markup). The answer holds the place, at most [`PLACE_BYTES_MAX`] long, and the file's
     /// own text there.
     fn locate(&self, path: &str, quote: &str) -> Result<Option<LocatedQuote>, SourceError>;
+
+    /// Returns the page, slide or cells, the table header and the extracted text of a place in a document.
+    fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
+        let _ = (path, place);
+        Ok(Provenance::default())
+    }
 
     /// The path of the document that is meant where it is named in another form (normal form, case, `./`,
     /// quoted), if there is exactly one; else the path as it is given.
@@ -56,9 +67,9 @@ pub struct Listing {
 pub struct Document {
     /// Slash-separated path relative to its input.
     pub path: String,
-    /// Hash of the file's bytes.
+    /// Hash of the file's bytes, together with its extracted text if it has one.
     pub digest: Digest,
-    /// Length of the file in bytes.
+    /// Length in bytes of the file, or of its extracted text.
     pub bytes: u64,
     /// Character encoding.
     pub encoding: Encoding,
@@ -66,6 +77,9 @@ pub struct Document {
     pub kind: DocumentKind,
     /// Chunk boundaries in ascending order: the start offset of each chunk after the first.
     pub cuts: Vec<u64>,
+    /// Hash of the extracted text, for a PDF, Office or mail file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub extracted: Option<Digest>,
 }
 
 /// Quoted words that were found in a document.
@@ -103,7 +117,9 @@ pub enum SourceError {
         path: String,
     },
     /// There is no document in the inputs.
-    #[error("no readable document in {inputs} ({skipped} files skipped, {own} of them output of anthill)")]
+    #[error(
+        "no readable document in {inputs} ({skipped} files skipped, {own} of them output of anthill){causes}"
+    )]
     NoDocuments {
         /// The inputs.
         inputs: String,
@@ -111,6 +127,8 @@ pub enum SourceError {
         skipped: usize,
         /// How many of these this program has written itself.
         own: usize,
+        /// The first skipped files with their reasons, as the end of the message.
+        causes: String,
     },
     /// The path leads outside the inputs.
     #[error("`{path}` is not below the job's inputs")]
@@ -135,6 +153,36 @@ pub enum SourceError {
 }
 
 impl SourceError {
+    /// Returns the error for inputs in which every file was skipped.
+    pub fn no_documents(inputs: &[InputSpec], skipped: &[Skipped]) -> Self {
+        let inputs = inputs.iter().map(|input| format!("`{}`", input.path.display()));
+        let others = skipped.iter().filter(|file| file.reason != SkipReason::OwnOutput);
+        let mut others: Vec<&Skipped> = others.collect();
+        let own = skipped.len() - others.len();
+        // A scanned contract matters more than the images beside it.
+        others.sort_by_key(|file| file.reason == SkipReason::Binary);
+        let named = others.iter().take(NAMED_FILES_MAX);
+        let mut causes: Vec<String> = named
+            .map(|file| {
+                format!(
+                    "`{}` ({})",
+                    file.path.replace(char::is_control, "?"),
+                    file.reason.words()
+                )
+            })
+            .collect();
+        if others.len() > NAMED_FILES_MAX {
+            causes.push(format!("and {} more", others.len() - NAMED_FILES_MAX));
+        }
+        let colon = if causes.is_empty() { "" } else { ": " };
+        Self::NoDocuments {
+            inputs: inputs.collect::<Vec<_>>().join(", "),
+            skipped: skipped.len(),
+            own,
+            causes: format!("{colon}{}", causes.join(", ")),
+        }
+    }
+
     /// The stable code.
     pub const fn code(&self) -> &'static Code {
         match self {

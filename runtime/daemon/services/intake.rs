@@ -396,16 +396,8 @@ fn write_archive(inputs: &[InputSpec], out: Outgoing) -> io::Result<()> {
         .filter(|file| file.reason == SkipReason::OwnOutput);
     let (own, skipped) = (own.count(), listing.skipped.len());
     if listing.documents.is_empty() {
-        let inputs: Vec<String> = inputs
-            .iter()
-            .map(|input| format!("`{}`", input.path.display()))
-            .collect();
-        let inputs = inputs.join(", ");
-        return Err(io::Error::other(SourceError::NoDocuments {
-            inputs,
-            skipped,
-            own,
-        }));
+        let error = SourceError::no_documents(inputs, &listing.skipped);
+        return Err(io::Error::other(error));
     }
     if skipped > own {
         let files = words::counted((skipped - own) as u64, "file");

@@ -78,6 +78,7 @@ impl Scan {
                 .skip(1)
                 .map(|segment| segment.start)
                 .collect(),
+            extracted: None,
         }
     }
 }

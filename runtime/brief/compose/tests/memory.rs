@@ -43,6 +43,7 @@ impl MemorySources {
             encoding: *encoding,
             kind: DocumentKind::Text,
             cuts: Vec::new(),
+            extracted: None,
         });
         let skipped = vec![Skipped {
             path: "logo.png".to_owned(),

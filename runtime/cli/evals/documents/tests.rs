@@ -13,6 +13,7 @@ fn document(path: &str, bytes: u64, (kind, encoding): (DocumentKind, Encoding)) 
         encoding,
         kind,
         cuts: Vec::new(),
+        extracted: None,
     }
 }
 

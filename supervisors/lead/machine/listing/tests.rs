@@ -13,6 +13,7 @@ fn chunks_cover_their_document_once() {
         encoding: Encoding::Utf8,
         kind: DocumentKind::Markdown,
         cuts: vec![40, 70],
+        extracted: None,
     };
     let items = items_of(&document);
     let ranges: Vec<(u64, u64)> = items

@@ -1,0 +1,21 @@
+//! Adds the page, slide or cell, the table header and the extracted text to the citations of a brief.
+
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::document::Place;
+use anthill_contracts::ports::sources::{SourceError, Sources};
+
+use crate::brief::Brief;
+
+/// Returns the brief with the provenance of every citation.
+pub fn with_provenance(mut brief: Brief, sources: &dyn Sources) -> Result<Brief, AgentFailure> {
+    for citation in &mut brief.citations {
+        let (start, end) = (citation.start, citation.end);
+        match sources.provenance(&citation.path, Place { start, end }) {
+            Ok(provenance) => citation.provenance = provenance,
+            Err(error @ SourceError::DescriptorsExhausted { .. }) => return Err(AgentFailure::from(&error)),
+            // The document has changed. The check of the brief reports that, and the brief is written without it.
+            Err(_) => {}
+        }
+    }
+    Ok(brief)
+}
