@@ -24,7 +24,8 @@ pub fn placeholders(template: &str) -> impl Iterator<Item = &str> {
     pieces.filter_map(|piece| piece.split_once('}').map(|(name, _)| name))
 }
 
-/// The URL with these arguments in their places; one that is missing leaves its place empty.
+/// Returns the URL with these arguments filled in. A query parameter is left out if all of its arguments are omitted or
+/// null; elsewhere such an argument is empty.
 ///
 /// An argument never changes which host is asked, and never leads out of its part of the path: none stands in front of
 /// the path, its characters are encoded, and `.` and `..` are refused.
@@ -34,6 +35,7 @@ pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
             "invalid URL `{template}`: arguments are allowed only after the host, so that they cannot choose the server"
         ));
     }
+    let template = without_omitted(template, arguments);
     let mut pieces = template.split('{');
     let mut text = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
@@ -54,6 +56,21 @@ pub fn filled(template: &str, arguments: &Map<String, Value>) -> Result<Url, Str
     }
     text.parse()
         .map_err(|error| format!("invalid URL `{text}`: {error}"))
+}
+
+/// Returns the template without the query parameters that have placeholders but no value for any of them.
+fn without_omitted(template: &str, arguments: &Map<String, Value>) -> String {
+    let (url, fragment) = template.split_at(template.find('#').unwrap_or(template.len()));
+    let Some((path, query)) = url.split_once('?') else {
+        return template.to_owned();
+    };
+    let is_given = |name| arguments.get(name).is_some_and(|value| !value.is_null());
+    let kept: Vec<&str> = query
+        .split('&')
+        .filter(|pair| placeholders(pair).next().is_none() || placeholders(pair).any(is_given))
+        .collect();
+    let mark = if kept.is_empty() { "" } else { "?" };
+    format!("{path}{mark}{}{fragment}", kept.join("&"))
 }
 
 /// Like [`filled`], for a write or its probe: an argument in the path must not be empty or contain a slash.

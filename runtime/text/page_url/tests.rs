@@ -30,7 +30,7 @@ fn arguments_stay_in_their_places() {
     check_filled(
         template,
         &json!({ "currency": "€" }),
-        Ok("https://a.b/rates/%E2%82%AC?day="),
+        Ok("https://a.b/rates/%E2%82%AC"),
     );
     check_filled(
         template,
@@ -38,6 +38,26 @@ fn arguments_stay_in_their_places() {
         Err("invalid argument `currency`"),
     );
     check_filled("no page", &json!({}), Err("invalid URL `no page`"));
+}
+
+#[test]
+fn an_omitted_argument_is_left_out_of_the_query() {
+    let template = "https://a.b/x?page={page}&v=2&span={from}-{to}&q=tag:{tag}#top";
+    for (arguments, expected) in [
+        (json!({}), "https://a.b/x?v=2#top"),
+        (
+            json!({ "page": null, "tag": "a&b" }),
+            "https://a.b/x?v=2&q=tag:a%26b#top",
+        ),
+        (
+            json!({ "page": "", "from": 0 }),
+            "https://a.b/x?page=&v=2&span=0-#top",
+        ),
+        (json!({ "page": false }), "https://a.b/x?page=false&v=2#top"),
+    ] {
+        check_filled(template, &arguments, Ok(expected));
+    }
+    check_filled("https://a.b/x?page={page}", &json!({}), Ok("https://a.b/x"));
 }
 
 /// `https://a.b/public/{name}` once led to `/admin/users`: servers decode `%2F`.
@@ -217,6 +237,6 @@ fn an_argument_cannot_change_the_path_of_a_write() {
         assert!(url(id.into()).is_err(), "{id}");
     }
     assert!(url(Value::Null).is_err());
-    let expected = "https://api.example.org/orders/1%3Fall%3D1%23?note=";
+    let expected = "https://api.example.org/orders/1%3Fall%3D1%23";
     assert_eq!(url("1?all=1#".into()).as_deref(), Ok(expected));
 }
