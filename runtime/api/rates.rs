@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use anthill_contracts::ports::identity::caller_id;
 use governor::clock::Clock as _;
 use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
 
@@ -36,7 +37,7 @@ impl LiveRates {
     }
 
     /// Counts a request. The error says for how many seconds its caller has to wait.
-    pub(crate) fn count(&self, caller: &String) -> Result<(), u64> {
+    pub(crate) fn count(&self, caller: &str) -> Result<(), u64> {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
         let most = (self.per_second_max)();
         if counted.0 != most {
@@ -44,7 +45,7 @@ impl LiveRates {
         }
         let rates = Arc::clone(&counted.1);
         drop(counted);
-        rates.count(caller)
+        rates.count(&caller_id(caller).to_owned())
     }
 }
 

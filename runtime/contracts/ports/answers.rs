@@ -8,7 +8,7 @@ use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::TenantId;
 use crate::ports::colony::Answer;
-use crate::ports::identity::Caller;
+use crate::ports::identity::{Caller, caller_id};
 
 /// Most characters of an idempotency key.
 pub const KEY_CHARS_MAX: usize = 200;
@@ -39,7 +39,7 @@ impl RequestKey {
         check_key(key)?;
         Ok(Self {
             tenant: caller.tenant.clone(),
-            caller: caller.name.clone(),
+            caller: caller_id(&caller.name).to_owned(),
             key: key.to_owned(),
         })
     }

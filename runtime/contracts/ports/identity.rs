@@ -62,7 +62,8 @@ impl Role {
 /// On whose behalf something is read or done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caller {
-    /// For people and for the record, such as `key k3Jx90aQ`, `user 1000` or `corp:alice@example.com`.
+    /// For people and for the record, such as `key k3Jx90aQ`, `user 1000` or `corp:8412 (alice@example.com)`. Compare
+    /// names by [`caller_id`].
     pub name: String,
     /// What it may do.
     pub role: Role,
@@ -108,6 +109,12 @@ impl Caller {
     pub fn acting_tenant(&self) -> TenantId {
         self.tenant.clone().unwrap_or_default()
     }
+}
+
+/// Returns the part of a caller's name that identifies the caller. The display name in parentheses may change, and is not
+/// unique.
+pub fn caller_id(name: &str) -> &str {
+    name.split_once(" (").map_or(name, |(id, _)| id)
 }
 
 /// By what a caller is known.

@@ -11,6 +11,7 @@ use anthill_contracts::job::call::{
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::identity::caller_id;
 
 /// The result of a write that a person has confirmed without giving one.
 const CONFIRMED: &str = r#"{"confirmed":true}"#;
@@ -98,6 +99,8 @@ impl CallAnswer {
         };
         let refused = |why: String| Err(UserError::new(&codes::CALLER_REFUSED, why));
         let by = &self.by;
+        let is_caller = |name: &str| caller_id(name) == caller_id(by);
+        let is_among = |names: &[String]| names.iter().any(|name| is_caller(name));
         let Some(approval) = entry
             .approval
             .as_ref()
@@ -111,17 +114,17 @@ impl CallAnswer {
             closed(&format!("is closed: the call's state is `{}`", entry.state))
         } else if now >= approval.terms.expires_at {
             closed("has expired")
-        } else if !approvers.is_empty() && !approvers.contains(by) && !is_denial {
+        } else if !approvers.is_empty() && !is_among(approvers) && !is_denial {
             refused(format!(
                 "{by} is not among the rule's approvers: {}",
                 approvers.join(", ")
             ))
-        } else if barred == Some(by) && !is_denial {
+        } else if barred.is_some_and(is_caller) && !is_denial {
             refused(format!(
                 "{by} submitted the job and cannot approve its calls: ask another approver, or have the operator set \
                  `policy.self_approval`"
             ))
-        } else if *verdict == Verdict::Approve && approval.approved_by.contains(by) {
+        } else if *verdict == Verdict::Approve && is_among(&approval.approved_by) {
             closed(&format!(
                 "was already approved by {by}, and needs a different approver"
             ))
