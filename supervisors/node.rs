@@ -557,7 +557,7 @@ enum Listing {
 
 /// Refuses inputs in which there is nothing to read.
 fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceError> {
-    let listed = sources.list()?;
+    let listed = sources.list_until(&|found| !found.documents.is_empty())?;
     if !listed.documents.is_empty() {
         return Ok(());
     }

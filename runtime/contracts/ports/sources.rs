@@ -26,6 +26,13 @@ pub trait Sources: Send + Sync {
     /// Lists every document, sorted by path, and every file that is no document, with the reason.
     fn list(&self) -> Result<Listing, SourceError>;
 
+    /// Lists like [`Self::list`], but may stop early once `is_enough` holds for what was found so far. Extracting the text of
+    /// every document can take minutes.
+    fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
+        let _ = is_enough;
+        self.list()
+    }
+
     /// The readable text of a slice. Fails where the file's content is not what the slice says.
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError>;
 
