@@ -79,9 +79,9 @@ pub struct Colony {
 /// A file or directory on the daemon's machine, and the name that a caller sees in its place.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrivatePath {
-    /// The absolute path, without a trailing slash.
+    /// The absolute path. Each `/*` at its end matches one more component.
     pub path: String,
-    /// Its replacement, such as the name under which the operator has listed it.
+    /// Its replacement, such as the name under which the operator has listed it. A `*` becomes the last matched component.
     pub name: String,
     /// Whether users' own text may plausibly mention the path. It is then left unchanged in such text.
     pub is_common: bool,
@@ -329,6 +329,12 @@ pub trait Admission: Send + Sync {
     /// The job as it is submitted. Of a caller who does not own the process, inputs become folders that the operator has
     /// listed or uploads of its tenant, and every other path is refused. Blocks on the disk.
     fn admit(&self, caller: &Caller, spec: JobSpec) -> Result<JobSpec, UserError>;
+
+    /// Rejects resuming an admitted job whose tenant has since lost access to its inputs or bundle. Blocks on the disk.
+    fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
+        let _ = spec;
+        Ok(())
+    }
 
     /// Most jobs that a tenant may run at once, where that is limited.
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
