@@ -4,6 +4,8 @@
 //! a linear search. Then each candidate is compared sign by sign, where a hyphen at a line's end may be a hyphen, part
 //! of a parted word, or both sides' own line end. What remains different is another text. The work is counted and has
 //! a bound in the length of both texts, so that no text, however it repeats itself, takes more than a few passes.
+//!
+//! The first letter may differ in case, because writers adapt it to their own sentence. An exact match is preferred.
 
 use memchr::memmem::Finder;
 
@@ -11,6 +13,7 @@ use crate::fold::{BROKEN, Folded, Sign, is_part_of_word};
 use crate::script;
 
 mod edge;
+mod initial;
 
 /// Shorter quotations would be found anywhere and prove nothing; in characters, where one of a script without spaces
 /// counts as two.
@@ -36,6 +39,8 @@ pub struct Quotation<'a> {
     /// Hyphens before and behind the words, which belong to it where they stand there too.
     edges: (Vec<Sign>, Vec<Sign>),
     letters: String,
+    /// The same quotation with its first letter in the other case.
+    recased: Vec<Self>,
 }
 
 /// Where it was found: the places of the first and the last character.
@@ -62,18 +67,26 @@ impl<'a> Quotation<'a> {
         let from = signs.iter().position(|sign| !is_joint(sign))?;
         let until = signs.iter().rposition(|sign| !is_joint(sign))? + 1;
         let edges = (signs[..from].to_vec(), signs[until..].to_vec());
-        let signs = signs[from..until].to_vec();
-        let letters: String = signs
-            .iter()
-            .map(|sign| sign.letter)
-            .filter(|letter| !is_joint_letter(*letter))
-            .collect();
-        letters.contains(char::is_alphanumeric).then_some(Self {
+        let spelled = |signs: Vec<Sign>| Self {
             text,
+            letters: signs
+                .iter()
+                .map(|sign| sign.letter)
+                .filter(|letter| !is_joint_letter(*letter))
+                .collect(),
             signs,
-            edges,
-            letters,
-        })
+            edges: edges.clone(),
+            recased: Vec::new(),
+        };
+        let mut quotation = spelled(signs[from..until].to_vec());
+        quotation.recased = initial::recased(&quotation.signs)
+            .into_iter()
+            .map(spelled)
+            .collect();
+        quotation
+            .letters
+            .contains(char::is_alphanumeric)
+            .then_some(quotation)
     }
 
     /// The words as they were given, without white space at the ends.
@@ -154,9 +167,26 @@ impl Haystack {
         quotation: &Quotation<'_>,
         takes: &dyn Fn(Found) -> bool,
     ) -> (Option<Found>, u64) {
+        let work_max = PASSES_MAX * (self.letters.len() + quotation.letters.len()) as u64;
+        let mut work = 0;
+        for spelling in std::iter::once(quotation).chain(&quotation.recased) {
+            let (found, more) = self.find_spelling(spelling, takes, work_max - work);
+            work += more;
+            if found.is_some() || work > work_max {
+                return (found, work);
+            }
+        }
+        (None, work)
+    }
+
+    fn find_spelling(
+        &self,
+        quotation: &Quotation<'_>,
+        takes: &dyn Fn(Found) -> bool,
+        work_max: u64,
+    ) -> (Option<Found>, u64) {
         let (letters, needle) = (self.letters.as_bytes(), quotation.letters.as_bytes());
         let finder = Finder::new(needle);
-        let work_max = PASSES_MAX * (letters.len() + needle.len()) as u64;
         let mut work = (letters.len() + needle.len()) as u64;
         let mut from = 0;
         while let Some(distance) = letters.get(from..).and_then(|rest| finder.find(rest)) {

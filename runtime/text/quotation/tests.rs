@@ -64,6 +64,36 @@ fn accents_and_letters_that_differ_are_other_words() {
 }
 
 #[test]
+fn the_first_letter_may_differ_in_case() {
+    for (upper, lower) in [
+        ("The queen lays eggs", "the queen lays eggs"),
+        ("Über den Fluss", "über den Fluss"),
+        ("Муравьи ищут пищу", "муравьи ищут пищу"),
+        ("Ένα μυρμήγκι", "ένα μυρμήγκι"),
+        ("¿Dónde están", "¿dónde están"),
+        ("İşçi karıncalar", "işçi karıncalar"),
+        ("Işık ve koku", "ışık ve koku"),
+        ("Finders return", "\u{fb01}nders return"),
+    ] {
+        says(&format!("So: {upper}."), lower, upper);
+        says(&format!("So: {lower}."), upper, lower);
+    }
+}
+
+#[test]
+fn only_the_first_letter_may_differ_in_case() {
+    says_not("The queen lays eggs.", "the Queen lays eggs");
+    says_not("THE queen lays eggs.", "the queen lays eggs");
+    says_not("It draws 5 mW at rest.", "5 MW at rest");
+    says_not("It is unsafe for ants.", "Safe for ants");
+    says(
+        "Ants dig nests, as all ants dig nests.",
+        "ants dig nests",
+        "ants dig nests",
+    );
+}
+
+#[test]
 fn compatibility_forms_are_the_same_where_they_say_the_same() {
     says(
         "an e\u{fb03}cient \u{fb01}nder",
