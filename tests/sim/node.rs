@@ -259,7 +259,7 @@ impl Sim {
                 self.swarm.manners.topups - self.topups,
             ));
         }
-        if (job.status, job.reason) == (JobStatus::Paused, Some(ReasonCode::DocumentsUnread)) {
+        if job.status == JobStatus::Paused && job.reason.is_some_and(ReasonCode::ends_partial) {
             if self.retries == 0 {
                 self.over = Some(End::Partial);
                 return Ok(());

@@ -310,6 +310,13 @@ impl Sim {
             End::Succeeded | End::Failed(ReasonCode::BudgetExhausted(_)) => true,
             End::Cancelled => manners.cancel_at_ms.is_some(),
             End::Denied => self.swarm.job.is_tight,
+            End::Partial if job.reason == Some(ReasonCode::WriterFailed) => {
+                let reasons = tasks
+                    .filter(|task| task.item.is_none())
+                    .filter_map(|task| task.reason);
+                let mut causes = reasons.filter(|reason| *reason != ReasonCode::DependencyFailed);
+                causes.any(|reason| self.is_deserved(End::Failed(reason)).is_ok())
+            }
             End::Partial => !job.unread().is_empty(),
             End::Failed(ReasonCode::Poison) => weather.agent_crash > 0,
             End::Failed(ReasonCode::ContractViolation) => manners.misfit > 0,

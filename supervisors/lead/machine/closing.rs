@@ -70,7 +70,18 @@ impl<B: Bugs> Lead<B> {
             }
             Some(index) => {
                 let (reason, detail) = self.standing().first_failure(self.standing().cause_of(index));
-                self.fail_job(cx, reason, detail);
+                let is_salvageable =
+                    self.standing().failed_writer().is_some() && !self.compensates_on_failure();
+                let partial = is_salvageable.then(|| self.material().partial_result()).flatten();
+                let Some(partial) = partial.filter(|partial| partial.finished.is_none()) else {
+                    return self.fail_job(cx, reason, detail);
+                };
+                self.state = LeadState::Composing(Closing::Pause {
+                    reason: ReasonCode::WriterFailed,
+                    detail: format!("the writer failed with {reason}: {detail}"),
+                    provider: None,
+                });
+                self.record.hold(LeadStep::Compose(Box::new(partial)));
             }
         }
     }
@@ -244,6 +255,14 @@ impl<B: Bugs> Lead<B> {
             return;
         };
         let Some(pause) = closing.pause() else { return };
+        if pause.reason == ReasonCode::WriterFailed
+            && body.is_none()
+            && let Some(index) = self.standing().result_node()
+        {
+            // The role has no result without its model.
+            let (reason, detail) = self.standing().first_failure(index);
+            return self.fail_job(cx, reason, detail);
+        }
         let partial = body.as_ref().map(Blob::digest);
         self.record.outbox.blobs.extend(body);
         self.record.emit(pause.event(partial, cx.run_ms, None));

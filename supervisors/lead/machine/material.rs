@@ -234,11 +234,7 @@ impl<'a> Material<'a> {
     pub(super) fn partial_result(&self) -> Option<PartialResult> {
         let job = self.job;
         let plan = job.plan.as_ref()?;
-        let last = self.standing.last_node()?;
-        let index = match plan.nodes.get(last)?.kind {
-            NodeKind::Check => verified_node(job, last)?,
-            _ => last,
-        };
+        let index = self.standing.result_node()?;
         let node = Arc::clone(&plan.nodes[index]);
         let stands = |index: &usize| !self.standing.rests_on_outdated(*index) || self.planted.shows_outdated;
         let contract = self.contract_of(&node);

@@ -165,7 +165,11 @@ impl Reopening<'_> {
 
     /// Tries documents again that could not be read, as they are listed now. Those that were read and are something else
     /// by now are read again as well; of one that is gone nothing is said any more.
+    /// A failed writer is retried too.
     pub(super) fn retry_unread(&mut self, listed: &[Arc<Item>]) {
+        if let Some(writer) = self.standing().failed_writer() {
+            self.reopen(writer, None);
+        }
         let changed = self.standing().changed_since(listed);
         if !changed.is_empty() {
             self.set_aside(changed);

@@ -12,6 +12,7 @@ use anthill_contracts::job::plan::{Item, NodeKind, Plan, PlanNode, PlanPatch};
 use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
+use super::assignment::verified_node;
 use super::bugs::LeadBugs;
 use crate::lead::budgeted_job::BudgetedJob;
 
@@ -118,6 +119,32 @@ impl<'a> Standing<'a> {
         let built_on = |id: &String| needed.iter().any(|(_, node)| node.deps.contains(id));
         let last = needed.iter().rfind(|(_, node)| !built_on(&node.id));
         last.map(|(index, _)| *index)
+    }
+
+    /// Returns the node that makes the job's result: the last one, or the one that it checks.
+    pub(super) fn result_node(&self) -> Option<usize> {
+        let last = self.last_node()?;
+        match self.plan_node(last)?.kind {
+            NodeKind::Check => verified_node(self.job, last),
+            _ => Some(last),
+        }
+    }
+
+    /// Returns the task that combines the others' work into the result, if it alone caused the job to fail.
+    pub(super) fn failed_writer(&self) -> Option<TaskId> {
+        let index = self.result_node()?;
+        let mut unsound = (0..self.job.nodes.len()).filter(|other| !self.node_is_sound(*other));
+        let is_only_cause = unsound.all(|other| self.cause_of(other) == index);
+        let [task_id] = self.job.nodes[index].tasks[..] else {
+            return None;
+        };
+        let task = self.job.tasks.get(&task_id)?;
+        let lacked_input = matches!(
+            task.reason,
+            Some(ReasonCode::DependencyFailed | ReasonCode::InputChanged)
+        );
+        let is_writer = self.plan_node(index)?.kind == NodeKind::Reduce;
+        (is_writer && is_only_cause && task.status == TaskStatus::Failed && !lacked_input).then_some(task_id)
     }
 
     /// The node with which it began that a node did not end well.
