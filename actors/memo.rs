@@ -154,7 +154,11 @@ fn input_parts(role: &ReadyRole, input: MemoInput<'_>) -> Value {
             // A document's content counts through what was made of it; its name counts because results list it.
             let documents = coverage.listing.documents.iter();
             let documents: Vec<Value> = documents
-                .map(|document| json!([document.path, document.encoding]))
+                .map(|document| match document.extracted {
+                    // Citations name its pages and its whole text.
+                    Some(_) => json!([document.path, document.digest]),
+                    None => json!([document.path, document.encoding]),
+                })
                 .collect();
             json!({ "bodies": bodies, "documents": documents, "skipped": coverage.skipped() })
         }

@@ -82,6 +82,7 @@ mod shares;
 mod stalls;
 mod standing;
 mod tasks;
+mod texts;
 
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
@@ -95,6 +96,7 @@ pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
 pub use reading::{Found, QuestionDraft, Reading, Subject};
+pub use texts::{ListedText, LoadedText};
 
 /// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
 pub const FRAMES_AHEAD_MAX: usize = 2;
@@ -137,6 +139,8 @@ pub struct Lead<B = NoBugs> {
     /// Whose artifacts tasks propose to change.
     owners: Owners,
     listed: Option<Listed>,
+    /// A listing whose extracted texts are being stored.
+    storing: Option<Listed>,
     /// How many there are; unknown until this lead has listed them.
     documents: Option<usize>,
     listing_asked: bool,
@@ -189,6 +193,7 @@ impl<B: Bugs> Lead<B> {
             readings: BTreeMap::new(),
             owners: Owners::new(),
             listed: None,
+            storing: None,
             documents: None,
             listing_asked: false,
             retrying: false,
@@ -344,6 +349,7 @@ impl<B: Bugs> Lead<B> {
             LeadInput::Appended { seq } => self.on_appended(seq, out),
             _ if matches!(self.state, LeadState::New | LeadState::Ended) => {}
             LeadInput::Listed { listed } => self.on_listed(listed),
+            LeadInput::TextsLoaded { texts } => self.on_texts_loaded(texts),
             LeadInput::Read { reading, found } => self.on_read(*reading, found),
             LeadInput::Templated { plan, reasons } => self.on_templated(plan, reasons),
             LeadInput::MemoLookedUp { task_id, key, memo } => self.on_memo(task_id, key, memo),
@@ -468,19 +474,21 @@ impl<B: Bugs> Lead<B> {
     fn on_listed(&mut self, listed: Result<Listed, AgentFailure>) {
         match listed {
             Err(failure) => self.pause(failure.reason, failure.detail),
-            Ok(listed) => {
-                self.documents = Some(listed.documents);
-                self.listing_asked = false;
-                if std::mem::take(&mut self.retrying) && self.state == LeadState::Working {
-                    self.reopening().retry_unread(&listed.items);
-                }
-                self.listed = Some(listed);
-                match self.record.job.plan {
-                    Some(_) => self.advance_nodes(),
-                    None if self.state == LeadState::Working => self.make_plan(),
-                    None => {}
-                }
-            }
+            Ok(listed) => self.store_texts(listed),
+        }
+    }
+
+    fn use_listing(&mut self, listed: Listed) {
+        self.documents = Some(listed.documents);
+        self.listing_asked = false;
+        if std::mem::take(&mut self.retrying) && self.state == LeadState::Working {
+            self.reopening().retry_unread(&listed.items);
+        }
+        self.listed = Some(listed);
+        match self.record.job.plan {
+            Some(_) => self.advance_nodes(),
+            None if self.state == LeadState::Working => self.make_plan(),
+            None => {}
         }
     }
 
@@ -497,7 +505,10 @@ impl<B: Bugs> Lead<B> {
         match self.state {
             LeadState::Working => {
                 self.start_ready();
-                self.finish_if_complete(cx);
+                // The result may cite a text that is not stored yet.
+                if !self.listing_asked {
+                    self.finish_if_complete(cx);
+                }
                 if self.state == LeadState::Working && self.record.job.compensation.is_some() {
                     self.compensate(cx);
                     self.start_ready();

@@ -46,7 +46,7 @@ use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 use super::budgeted_job::BudgetedJob;
 use super::journal::fold;
 use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
-use crate::lead::machine::{Listed, Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
+use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
 use crate::node::bundles::Bundles;
 use crate::watch::{JobEnd, JobProgress};
@@ -55,6 +55,7 @@ pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
 mod counts;
+mod inputs;
 mod registry;
 mod slot;
 
@@ -389,6 +390,7 @@ impl LeadShell {
         match step {
             LeadStep::Append { seq, events, blobs } => self.append(seq, events, blobs),
             LeadStep::ListInputs => self.list_inputs(),
+            LeadStep::LoadTexts(texts) => self.load_texts(texts),
             LeadStep::Read(reading) => self.read(*reading),
             LeadStep::MakePlan(request) => self.make_plan(*request),
             LeadStep::ValidatePlan(proposal) => self.validate_plan(*proposal),
@@ -797,27 +799,6 @@ impl LeadShell {
 }
 
 impl LeadShell {
-    pub(super) fn list_inputs(&mut self) {
-        let sources = Arc::clone(&self.ports.sources);
-        let job = self.machine.job();
-        if job.spec.as_ref().is_some_and(|spec| spec.inputs.is_empty()) {
-            let listed = Listed::of(&Listing::default());
-            return self.spawn(async move { happened(LeadInput::Listed { listed }) });
-        }
-        let listing = tokio::task::spawn_blocking(move || {
-            let listing = sources.list().map_err(|error| AgentFailure::from(&error))?;
-            Listed::of(&listing)
-        });
-        self.spawn(async move {
-            let listed = listing.await.unwrap_or_else(|error| {
-                Err(AgentFailure::defect(format!(
-                    "failed to list the inputs: {error}"
-                )))
-            });
-            happened(LeadInput::Listed { listed })
-        });
-    }
-
     pub(super) fn read(&mut self, reading: Reading) {
         let store = Arc::clone(&self.ports.store);
         self.spawn(async move {

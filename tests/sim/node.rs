@@ -430,6 +430,7 @@ impl Sim {
                 let listed = self.draw_listing();
                 self.input_after(no, delay_ms, LeadInput::Listed { listed });
             }
+            LeadStep::LoadTexts(_) => unreachable!("the simulated documents are plain text"),
             LeadStep::Read(reading) => {
                 let found = Ok(look_into(&reading));
                 self.input_after(no, delay_ms, LeadInput::Read { reading, found });

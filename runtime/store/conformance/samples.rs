@@ -11,6 +11,7 @@ use anthill_contracts::job::budget::{Amount, Dimension, Limits, Usd};
 use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, DeferredEnd, Verdict};
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
+use anthill_contracts::job::extracted;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{Condition, Item, NodeKind, Plan, PlanNode, PlanPatch};
 use anthill_contracts::job::spec::{
@@ -268,6 +269,10 @@ pub fn events() -> Vec<JobEvent> {
         critic: false,
     });
     events.extend(ledger_events(reader(0)));
+    let text = extracted::next_version(job_id(), "lease.pdf", &body("findings 1"), None);
+    events.push(JobEvent::TextExtracted {
+        version: Arc::new(text),
+    });
     events
 }
 

@@ -100,6 +100,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 4.
 ",
+    "
+    -- Frames may have event format 5, and listings may have new reasons for skipped files.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -1,5 +1,6 @@
 //! The inputs, listed: one item for each chunk of a document.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
@@ -10,6 +11,8 @@ use anthill_contracts::job::plan::{ITEMS_MAX, Item};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::sources::{Document, Listing};
 
+use super::texts::ListedText;
+
 /// The inputs, listed.
 #[derive(Debug, Clone)]
 pub struct Listed {
@@ -19,6 +22,8 @@ pub struct Listed {
     pub documents: usize,
     /// The listing as JSON.
     pub body: Blob,
+    /// The extracted texts that remain to be stored.
+    pub texts: VecDeque<ListedText>,
 }
 
 impl Listed {
@@ -52,6 +57,7 @@ impl Listed {
             items,
             documents,
             body: Blob::new(body_of(listing)),
+            texts: listing.documents.iter().filter_map(ListedText::of).collect(),
         })
     }
 }

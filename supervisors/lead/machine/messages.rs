@@ -25,6 +25,7 @@ use super::lookup::{Lookup, PartialResult};
 use super::planning::{PlanProposal, PlanRequest};
 use super::questions::PersonAnswer;
 use super::reading::{Found, Reading};
+use super::texts::{ListedText, LoadedText};
 
 /// Numbers from outside that a step may need.
 #[derive(Debug, Clone, Copy, Default)]
@@ -95,6 +96,11 @@ pub enum LeadInput {
     Listed {
         /// What there is to read, as items to map over, with the listing's body.
         listed: Result<Listed, AgentFailure>,
+    },
+    /// Extracted texts were loaded.
+    TextsLoaded {
+        /// The texts of the documents that have not changed since they were listed.
+        texts: Result<Vec<LoadedText>, AgentFailure>,
     },
     /// Outputs of other nodes were looked into.
     Read {
@@ -206,6 +212,8 @@ pub enum LeadStep {
     },
     /// List the inputs.
     ListInputs,
+    /// Load these extracted texts.
+    LoadTexts(Vec<ListedText>),
     /// Look into outputs of other nodes.
     Read(Box<Reading>),
     /// Make a plan from templates or spec, and validate it.

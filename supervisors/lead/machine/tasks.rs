@@ -29,7 +29,12 @@ impl<B: Bugs> Lead<B> {
                 self.retrying = true;
                 self.ask_for_listing();
             }
-            (Some(_), _) => self.advance_nodes(),
+            (Some(_), _) => {
+                if self.agents_list_inputs() {
+                    self.ask_for_listing();
+                }
+                self.advance_nodes();
+            }
             (None, Some(detail)) => self.failed_planning = Some(detail),
             (None, None) => self.ask_for_listing(),
         }

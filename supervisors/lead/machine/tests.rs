@@ -6,6 +6,7 @@ mod learning;
 mod reopening;
 mod repairs;
 mod stories;
+mod texts;
 mod world;
 
 use anthill_contracts::job::plan::Plan;

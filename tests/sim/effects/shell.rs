@@ -221,6 +221,7 @@ impl World {
                 let listed = Listed::of(&Listing { documents, skipped });
                 self.input_after(delay_ms, LeadInput::Listed { listed });
             }
+            LeadStep::LoadTexts(_) => unreachable!("these jobs have no documents"),
             LeadStep::MakePlan(_) => {
                 let (plan, reasons) = (Some((self.scenario.plan.clone(), "sim".to_owned())), Vec::new());
                 self.input_after(delay_ms, LeadInput::Templated { plan, reasons });

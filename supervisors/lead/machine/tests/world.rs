@@ -30,7 +30,9 @@ use anthill_contracts::ports::model::Counted;
 use anthill_contracts::ports::store::Memo;
 
 use crate::lead::budgeted_job::BudgetedJob;
-use crate::lead::machine::{AgentPlan, AgentTask, Cx, Invalidation, Lead, LeadInput, LeadStep, Listed};
+use crate::lead::machine::{
+    AgentPlan, AgentTask, Cx, Invalidation, Lead, LeadInput, LeadStep, Listed, ListedText, LoadedText,
+};
 use crate::testing::roles;
 
 /// How agents behave.
@@ -81,6 +83,8 @@ pub(super) struct World {
     pub(super) invalid: Option<Invalidation>,
     /// What nodes have made, where a story says so; else it is not looked into.
     pub(super) bodies: BTreeMap<Digest, Blob>,
+    /// Extracted texts, by the path of their document.
+    pub(super) texts: BTreeMap<String, Blob>,
     pub(super) cancel_after_frames: Option<usize>,
     pub(super) told_early: Vec<String>,
     pub(super) stops_agents_often: bool,
@@ -185,6 +189,7 @@ impl World {
             topup: None,
             invalid: None,
             bodies: BTreeMap::new(),
+            texts: BTreeMap::new(),
             cancel_after_frames: None,
             told_early: Vec::new(),
             stops_agents_often: false,
@@ -285,6 +290,14 @@ impl World {
                 }
             }
             LeadStep::ListInputs => self.list(),
+            LeadStep::LoadTexts(texts) => {
+                let load = |text: ListedText| LoadedText {
+                    body: self.texts[&text.path].clone(),
+                    path: text.path,
+                };
+                let texts = Ok(texts.into_iter().map(load).collect());
+                self.inbox.push_back(LeadInput::TextsLoaded { texts });
+            }
             LeadStep::Read(reading) => {
                 let found = Ok(reading.found(&self.bodies));
                 self.inbox.push_back(LeadInput::Read { reading, found });
@@ -383,10 +396,16 @@ impl World {
                 ..Item::written(format!("d{index} part {part}"))
             })
         });
+        let text = |(path, body): (&String, &Blob)| ListedText {
+            path: path.clone(),
+            digest: body.digest(),
+            bytes: body.bytes().len() as u64,
+        };
         let listed = Listed {
             items: items.map(Arc::new).collect(),
             documents: self.documents as usize,
             body: Blob::new(b"listing".to_vec()),
+            texts: self.texts.iter().map(text).collect(),
         };
         self.inbox.push_back(LeadInput::Listed { listed: Ok(listed) });
     }

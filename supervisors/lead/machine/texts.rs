@@ -1,0 +1,129 @@
+//! Stores the extracted texts of the listed documents as artifacts, before the listing is used.
+//!
+//! Texts are loaded in batches, each after the previous one is durable, so the lead holds one batch at most. No task owns
+//! them: they are in no result and in no task's inputs.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::extracted;
+use anthill_contracts::ports::sources::{Document, SourceError, Sources};
+
+use super::ending::LeadState;
+use super::listing::Listed;
+use super::messages::LeadStep;
+use super::{Bugs, Lead};
+
+/// Most texts in one frame.
+const BATCH_TEXTS_MAX: usize = 256;
+
+/// Bytes after which no further text joins a batch.
+const BATCH_BYTES: u64 = 4 * 1024 * 1024;
+
+/// The extracted text of a listed document.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedText {
+    /// Path of the document.
+    pub path: String,
+    /// Hash of the text.
+    pub digest: Digest,
+    /// Length of the text.
+    pub bytes: u64,
+}
+
+/// The extracted text of a document, in memory.
+#[derive(Debug, Clone)]
+pub struct LoadedText {
+    /// Path of the document.
+    pub path: String,
+    /// The text.
+    pub body: Blob,
+}
+
+impl ListedText {
+    /// Returns the text of a document, if it was extracted.
+    pub(super) fn of(document: &Document) -> Option<Self> {
+        Some(Self {
+            digest: document.extracted?,
+            path: document.path.clone(),
+            bytes: document.bytes,
+        })
+    }
+
+    /// Reads the text, which blocks. Returns nothing if the document has changed; the task that reads it reports that.
+    pub fn load(self, sources: &dyn Sources) -> Result<Option<LoadedText>, AgentFailure> {
+        let Self { path, digest, bytes } = self;
+        match sources.bytes(&path, 0, bytes).map(Blob::new) {
+            Ok(body) if body.digest() == digest => Ok(Some(LoadedText { path, body })),
+            Err(error @ SourceError::DescriptorsExhausted { .. }) => Err(AgentFailure::from(&error)),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Requests the next batch of a listing's texts, or uses the listing once all of them are stored.
+    pub(super) fn store_texts(&mut self, mut listed: Listed) {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < BATCH_TEXTS_MAX
+            && bytes < BATCH_BYTES
+            && let Some(text) = listed.texts.pop_front()
+        {
+            if !self.has_text(&text.path, text.digest) {
+                bytes += text.bytes;
+                batch.push(text);
+            }
+        }
+        if batch.is_empty() {
+            self.use_listing(listed);
+        } else if self.state == LeadState::Working {
+            self.storing = Some(listed);
+            self.record.hold(LeadStep::LoadTexts(batch));
+        }
+    }
+
+    pub(super) fn on_texts_loaded(&mut self, texts: Result<Vec<LoadedText>, AgentFailure>) {
+        let texts = match texts {
+            Ok(texts) => texts,
+            Err(failure) => return self.pause(failure.reason, failure.detail),
+        };
+        for LoadedText { path, body } in texts {
+            if self.has_text(&path, body.digest()) {
+                continue;
+            }
+            let job = &self.record.job;
+            let previous = job.texts.get(&extracted::artifact_id(job.job_id, &path));
+            let version = Arc::new(extracted::next_version(
+                job.job_id,
+                &path,
+                &body,
+                previous.copied(),
+            ));
+            self.record.outbox.blobs.push(body);
+            self.record.emit(JobEvent::TextExtracted { version });
+        }
+        if let Some(listed) = self.storing.take() {
+            self.store_texts(listed);
+        }
+    }
+
+    /// Whether the job's agents list the inputs themselves. After a resume they see the documents as they are then.
+    pub(super) fn agents_list_inputs(&self) -> bool {
+        let job = &self.record.job;
+        let has_inputs = job.spec.as_ref().is_some_and(|spec| !spec.inputs.is_empty());
+        has_inputs
+            && !job
+                .plan
+                .iter()
+                .flat_map(|plan| &plan.nodes)
+                .any(|node| node.lists_inputs())
+    }
+
+    fn has_text(&self, path: &str, digest: Digest) -> bool {
+        let job = &self.record.job;
+        let stored = job.texts.get(&extracted::artifact_id(job.job_id, path));
+        stored.is_some_and(|stored| stored.body == digest)
+    }
+}
