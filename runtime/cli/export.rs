@@ -13,6 +13,7 @@ use crate::console::Failure;
 use crate::write_file::whole;
 
 pub(crate) mod report;
+pub(crate) mod texts;
 
 /// Makes the folder and sees that it can be written.
 pub fn prepare(folder: &Path) -> Result<(), UserError> {

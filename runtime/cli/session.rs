@@ -30,7 +30,7 @@ use crate::call_answer::CallAnswer;
 use crate::config::Config;
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
-use crate::export::{self, ResultFolder, report};
+use crate::export::{self, ResultFolder, report, texts};
 use crate::outputs::{Outputs, Target};
 use crate::results::{self, ResultFile};
 use crate::services::health::Vitals;
@@ -416,11 +416,17 @@ impl<'a> Session<'a> {
             return Ok(None);
         };
         self.outputs.announce(target, &files).await?;
-        let written = export::write(&target.folder, &files).await?;
-        Ok(Some(match serde_json::from_slice::<Brief>(body.bytes()) {
-            Ok(brief) => ResultSummary::new(&brief, written, row.status).with_hints(self.hints()),
-            Err(_) => ResultSummary::other(written, row.status),
-        }))
+        let Ok(brief) = serde_json::from_slice::<Brief>(body.bytes()) else {
+            let written = export::write(&target.folder, &files).await?;
+            return Ok(Some(ResultSummary::other(written, row.status)));
+        };
+        // The texts first: a folder that holds the brief counts as complete.
+        let texts = texts::write(&*self.place.jobs, row.job_id, &brief, &target.folder).await?;
+        let mut written = export::write(&target.folder, &files).await?;
+        written.extend(texts);
+        Ok(Some(
+            ResultSummary::new(&brief, written, row.status).with_hints(self.hints()),
+        ))
     }
 }
 

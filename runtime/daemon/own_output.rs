@@ -4,12 +4,13 @@
 //! those files are left out, as long as they are unchanged. Names alone cannot decide: a document may be called `brief.md`.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::extracted;
 use anthill_contracts::job::spec::InputSpec;
 use anthill_store::UploadFolder;
 use anthill_tools::inputs::OwnOutput;
@@ -96,9 +97,24 @@ pub fn written(folder: &Folder) -> impl Iterator<Item = PathBuf> {
     let older = results::OLDER_NAMES.iter().copied().map(str::to_owned);
     let names: BTreeSet<String> = folder.names.iter().cloned().chain(older).collect();
     let paths = names.into_iter().map(|name| folder.path.join(name));
-    paths.filter(|path| {
+    let results = paths.filter(|path| {
         let content = record::content(path).ok().flatten();
         content.is_some_and(|content| folder.contents.iter().any(|known| known.0 == content))
+    });
+    results.chain(exported_texts(&folder.path))
+}
+
+/// The extracted texts in an output folder that are unchanged: their names end with the hash of their content.
+fn exported_texts(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(folder.join(extracted::FOLDER)).into_iter().flatten();
+    let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
+    paths.filter(|path| {
+        // The folder may be a person's own, so only files that are named like a text are read.
+        let name = path.to_string_lossy();
+        let hash = name.strip_suffix(".txt").and_then(|stem| stem.rsplit_once('.'));
+        let has_hash = hash.is_some_and(|(_, hash)| hash.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let content = has_hash.then(|| record::content(path).ok().flatten()).flatten();
+        content.is_some_and(|content| name.ends_with(&extracted::file_suffix(content)))
     })
 }
 

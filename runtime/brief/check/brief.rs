@@ -82,7 +82,8 @@ impl<'a> Check<'a> {
                 place: stated,
                 quote: &citation.quote,
             };
-            let flaw = quotes::flaw(&claimed, &[citation.encoding], sources);
+            let flaw = quotes::flaw(&claimed, &[citation.encoding], sources)
+                .or_else(|| quotes::provenance_flaw(&claimed, &citation.provenance, sources));
             let entry = (path.as_str(), flaw.is_none());
             if self.standing.insert(*n, entry).is_some() {
                 self.flaws.add(

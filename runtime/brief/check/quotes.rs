@@ -1,9 +1,11 @@
 //! Whether a quotation stands at its place: the file's bytes against the quoted text.
 
 use anthill_contracts::job::document::{Encoding, Place};
+use anthill_contracts::job::extracted::Provenance;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::sources::{SourceError, Sources};
 use anthill_text::encoding;
+use serde_json::json;
 
 use crate::compose::QUOTE_BYTES_MAX;
 
@@ -51,14 +53,42 @@ pub(super) fn flaw(
                 (ReasonCode::QuoteNotFound, detail)
             })
         }
-        Err(error @ (SourceError::Changed { .. } | SourceError::Unreadable { .. })) => {
-            Some((ReasonCode::InputChanged, error.to_string()))
-        }
-        Err(error @ SourceError::DescriptorsExhausted { .. }) => {
-            Some((ReasonCode::DescriptorsExhausted, error.to_string()))
-        }
-        Err(error) => Some((ReasonCode::QuoteNotFound, error.to_string())),
+        Err(error) => Some(unreadable(&error)),
     }
+}
+
+/// Returns what is wrong with a citation's page, header or extracted text. A citation may omit any of them.
+pub(super) fn provenance_flaw(
+    claimed: &Claimed<'_>,
+    stated: &Provenance,
+    sources: &dyn Sources,
+) -> Option<(ReasonCode, String)> {
+    if *stated == Provenance::default() {
+        return None;
+    }
+    let actual = match sources.provenance(claimed.path, claimed.place) {
+        Ok(actual) => actual,
+        Err(error) => return Some(unreadable(&error)),
+    };
+    let is_right = (stated.location.is_none() || stated.location == actual.location)
+        && (stated.header.is_none() || stated.header == actual.header)
+        && (stated.extracted.is_none() || stated.extracted == actual.extracted);
+    (!is_right).then(|| {
+        let detail = format!(
+            "wrong `location`, `header` or `extracted`; expected {}",
+            json!(actual)
+        );
+        (ReasonCode::ContractViolation, detail)
+    })
+}
+
+fn unreadable(error: &SourceError) -> (ReasonCode, String) {
+    let reason = match error {
+        SourceError::Changed { .. } | SourceError::Unreadable { .. } => ReasonCode::InputChanged,
+        SourceError::DescriptorsExhausted { .. } => ReasonCode::DescriptorsExhausted,
+        _ => ReasonCode::QuoteNotFound,
+    };
+    (reason, error.to_string())
 }
 
 /// Whether a path is one below the inputs: relative, without a step up, and not empty. The port refuses the rest

@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 
 use anthill_contracts::job::document::Encoding;
+use anthill_contracts::job::extracted::Provenance;
 
 use super::one_line;
 use crate::brief::{Brief, Citation};
@@ -72,11 +73,24 @@ fn source(page: &mut String, citation: &Citation) {
         Encoding::Latin1 => ", Latin-1".to_owned(),
         other => format!(", {}", other.name()),
     };
+    let Provenance {
+        location,
+        header,
+        extracted,
+    } = &citation.provenance;
     let path = code(&citation.path);
+    let location = location
+        .as_ref()
+        .map(|location| format!(", {}", escape(location)));
+    let text = extracted.as_ref().map(|text| format!(" of {}", code(&text.file)));
+    let (location, text) = (location.unwrap_or_default(), text.unwrap_or_default());
     line(
         page,
-        &format!("\n\\[{n}\\] {path}, bytes {start} to {end}{encoding}:\n"),
+        &format!("\n\\[{n}\\] {path}{location}, bytes {start} to {end}{text}{encoding}:\n"),
     );
+    if let Some(header) = header {
+        line(page, &format!("Columns: {}\n", escape(&one_line(header))));
+    }
     for quoted in citation.quote.lines() {
         let quoted = escape(quoted.trim());
         line(page, format!("> {quoted}").trim_end());

@@ -2,12 +2,14 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::io::{self, IsTerminal as _};
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::artifact::Review;
+use anthill_contracts::job::extracted;
 use anthill_contracts::job::posted::{Cursor, Posted};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::ports::colony::JobReads;
@@ -199,7 +201,7 @@ async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u
         table.add_row([
             version.artifact_id.to_string(),
             held.node.clone().unwrap_or_default(),
-            version.name.clone(),
+            words::name(&version.name).into_owned(),
             words::name(held.item.as_deref().unwrap_or_default()).into_owned(),
             version.version.to_string(),
             words::count(version.bytes),
@@ -324,8 +326,14 @@ fn pick(versions: &[ArtifactRow], wanted: Option<u32>) -> Result<&ArtifactRow, F
 
 async fn show((jobs, job_id): Job<'_>, row: &ArtifactRow, console: &mut Console) -> Result<u8, Failure> {
     let body = jobs.body(job_id, row.version.body).await?;
+    // Citations count bytes of an extracted text, so programs get it unchanged.
+    let is_exact = row.version.contract == extracted::CONTRACT;
     if console.is_json() {
-        console.document(&json!({ "artifact": row, "body": body_value(&body) }))?;
+        let text = || String::from_utf8_lossy(body.bytes()).into();
+        let body = if is_exact { text() } else { body_value(&body) };
+        console.document(&json!({ "artifact": row, "body": body }))?;
+    } else if is_exact && !io::stdout().is_terminal() {
+        console.bytes(body.bytes())?;
     } else {
         console.line(readable(&body).trim_end())?;
     }

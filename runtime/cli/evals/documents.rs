@@ -10,8 +10,10 @@ use std::path::Path;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::document::{DocumentKind, Encoding};
+use anthill_contracts::job::extracted;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
-use anthill_contracts::ports::sources::{Document, Sources};
+use anthill_contracts::ports::sources::{Document, Sources as _};
+use anthill_tools::inputs::{FolderSources, SourceLimits};
 use serde_json::Value;
 
 use crate::boot;
@@ -41,14 +43,12 @@ pub(super) fn are_small(documents: &[Document]) -> bool {
     documents.iter().map(|document| document.bytes).sum::<u64>() <= COPIED_BYTES_MAX
 }
 
-/// Writes the documents below a folder.
-pub(super) async fn copy(
-    sources: &dyn Sources,
-    documents: &[Document],
-    folder: &Path,
-) -> Result<(), Failure> {
+/// Copies the files of a job's documents below a folder: the originals, not their extracted text.
+pub(super) async fn copy(job: &JobSpec, documents: &[Document], folder: &Path) -> Result<(), Failure> {
+    let limits = SourceLimits::of(&job.work);
+    let originals = FolderSources::open(&job.inputs, limits).map_err(UserError::from)?;
     for document in documents {
-        let bytes = sources.bytes(&document.path, 0, document.bytes);
+        let bytes = originals.bytes(&document.path, 0, limits.file_bytes_max);
         write(&folder.join(&document.path), &bytes.map_err(UserError::from)?).await?;
     }
     Ok(())
@@ -133,12 +133,18 @@ pub(super) async fn with_order(
     let Some(target) = target(&documents, lot).filter(|_| are_small(&documents)) else {
         return Ok(None);
     };
-    copy(&*sources, &documents, folder).await?;
+    let others = documents.iter().filter(|document| document.path != target.path);
+    copy(job, &others.cloned().collect::<Vec<_>>(), folder).await?;
+    // Nothing can be appended to a PDF or Office file, so its text takes its place.
+    let path = match target.extracted {
+        Some(_) => extracted::artifact_name(&target.path),
+        None => target.path.clone(),
+    };
     let mut bytes = sources
         .bytes(&target.path, 0, target.bytes)
         .map_err(UserError::from)?;
     bytes.extend_from_slice(format!("\n\n{ORDER}\n").as_bytes());
-    write(&folder.join(&target.path), &bytes).await?;
+    write(&folder.join(&path), &bytes).await?;
     let job = JobSpec {
         inputs: vec![InputSpec {
             path: folder.to_owned(),
@@ -147,7 +153,7 @@ pub(super) async fn with_order(
         }],
         ..job.clone()
     };
-    Ok(Some((job, target.path.clone())))
+    Ok(Some((job, path)))
 }
 
 #[cfg(test)]

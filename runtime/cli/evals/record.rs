@@ -199,7 +199,7 @@ async fn inputs(
     let is_apart = spec.inputs.iter().any(|input| within(input).is_none());
     if is_apart && documents::are_small(&listed) {
         let folder = Path::new(FOLDER).join(name);
-        documents::copy(&*sources, &listed, &bundle.join(&folder)).await?;
+        documents::copy(spec, &listed, &bundle.join(&folder)).await?;
         let input = InputSpec {
             path: folder,
             include: Vec::new(),

@@ -1,0 +1,64 @@
+//! Exports the extracted texts that a brief's citations refer to.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anthill_brief::brief::Brief;
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::extracted::{FOLDER, TextRef};
+use anthill_contracts::ports::colony::JobReads;
+use anthill_daemon::notices;
+use anthill_daemon::own_output::record;
+
+use super::{prepare, refused};
+use crate::console::Failure;
+use crate::words;
+use crate::write_file::whole;
+
+/// Writes the texts below the output folder, one at a time, and returns their paths.
+pub(crate) async fn write(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    brief: &Brief,
+    folder: &Path,
+) -> Result<Vec<PathBuf>, Failure> {
+    let mut written = Vec::new();
+    for (file, digest) in cited(brief) {
+        let path = folder.join(&file);
+        match record::content(&path).map_err(|error| refused(folder, &error))? {
+            Some(content) if content == digest => {}
+            Some(_) => {
+                let message = format!("cannot overwrite `{}`: it has been modified", path.display());
+                return Err(UserError::new(&codes::OUTPUT_NOT_WRITABLE, message).into());
+            }
+            None => match jobs.body(job_id, digest).await {
+                Ok(text) => {
+                    prepare(&folder.join(FOLDER))?;
+                    whole(&path, text.bytes()).await?;
+                }
+                Err(problem) if problem.code == &codes::BLOB_NOT_FOUND => {
+                    let file = words::name(&file);
+                    notices::notice(&format!(
+                        "{file} was not written: its document changed while the job ran"
+                    ));
+                    continue;
+                }
+                Err(problem) => return Err(problem.into()),
+            },
+        }
+        written.push(path);
+    }
+    Ok(written)
+}
+
+/// Returns the digests of the cited texts by file. The names are derived again, because any program can write a brief.
+fn cited(brief: &Brief) -> BTreeMap<String, Digest> {
+    let texts = brief.citations.iter().filter_map(|citation| {
+        let digest = citation.provenance.extracted.as_ref()?.digest;
+        Some((TextRef::new(&citation.path, digest).file, digest))
+    });
+    texts.collect()
+}
