@@ -63,6 +63,7 @@ impl Planned {
             items: Vec::new(),
             documents: 0,
             body,
+            texts: VecDeque::new(),
         };
         planned.hear(LeadInput::Listed { listed: Ok(listed) });
         planned.hear(LeadInput::Templated {

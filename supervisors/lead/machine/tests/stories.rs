@@ -55,6 +55,7 @@ impl Told {
             items,
             documents: 0,
             body,
+            texts: VecDeque::new(),
         });
         self.hear(LeadInput::Listed { listed });
     }

@@ -291,11 +291,11 @@ impl World {
             }
             LeadStep::ListInputs => self.list(),
             LeadStep::LoadTexts(texts) => {
-                let load = |text: ListedText| LoadedText {
-                    body: self.texts[&text.path].clone(),
-                    path: text.path,
+                let fetch = |ListedText { path, .. }| LoadedText {
+                    body: self.texts[&path].clone(),
+                    path,
                 };
-                let texts = Ok(texts.into_iter().map(load).collect());
+                let texts = Ok(texts.into_iter().map(fetch).collect());
                 self.inbox.push_back(LeadInput::TextsLoaded { texts });
             }
             LeadStep::Read(reading) => {

@@ -344,6 +344,7 @@ fn a_job_that_comes_to_held_work_pauses_with_what_it_has_met() {
         by: "ops".to_owned(),
         because: String::new(),
         since: Timestamp(1),
+        warning: None,
     });
     let mut told = Told::over(&[]);
     told.begin(Limits::default(), None);
