@@ -53,9 +53,10 @@ pub fn run_with(arguments: impl IntoIterator<Item = OsString>, natives: Natives)
 /// Carries out one command line, the program's name included, and answers with the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    // An application that passes on its own command line can be started again as a launcher.
+    // An application that passes on its own command line can be started again as a launcher or an extractor.
     if arguments.iter().cloned().eq(std::env::args_os())
         && let Some(exit) = anthill_programs::launch_if_requested(arguments.iter().cloned())
+            .or_else(|| boot::extract_if_requested(arguments.iter().cloned()))
     {
         return exit;
     }

@@ -9,12 +9,14 @@ use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
-use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::clock::{Clock, SystemClock};
+use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
 use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
+use anthill_formats::ChildExtractor;
 use anthill_knowledge::node_number;
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_rules::LivePolicy;
@@ -25,6 +27,8 @@ use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
 
 use crate::config::{self, Config};
 use crate::{learning, notices, own_output, policy, prices};
+
+pub use anthill_formats::extract_if_requested;
 
 /// The clocks of this machine.
 pub fn clock() -> Arc<dyn Clock> {
@@ -214,8 +218,25 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     })?;
     // Before the job is known to go on: a collection under way may have looked for open jobs already.
     UploadFolder::mark(data_dir, spec.inputs.iter().map(|input| input.path.as_path()));
-    let sources = FolderSources::open(&spec.inputs, SourceLimits::of(&spec.work))?;
+    let sources = open_inputs(&spec.inputs, SourceLimits::of(&spec.work), data_dir)?;
     Ok(Arc::new(sources.without(own)))
+}
+
+/// Opens inputs with text extraction. The texts are held in the data directory if it exists, because the system's temporary
+/// folder may be read-only or in memory.
+pub fn open_inputs(
+    inputs: &[InputSpec],
+    limits: SourceLimits,
+    data_dir: &Path,
+) -> Result<FolderSources, SourceError> {
+    let temporary = Some(data_dir.to_owned()).filter(|folder| folder.is_dir());
+    let temporary = temporary.unwrap_or_else(std::env::temp_dir);
+    Ok(FolderSources::open(inputs, limits)?.with_extractor(extractor(), &temporary))
+}
+
+/// Returns the extractor of PDF, Office and mail files.
+pub(crate) fn extractor() -> Arc<dyn Extractor> {
+    Arc::new(ChildExtractor::new())
 }
 
 /// Sixteen random bytes.

@@ -3,21 +3,25 @@
 //! Documents are judged once and read in segments afterwards. Nothing but a whole file at its first look is ever
 //! held, and only one of those at a time, so the memory stays that of the largest file however many readers work
 //! at once. Mapping files into memory was rejected: it needs `unsafe`, and a file that shrinks would kill the
-//! process. Every offset is a byte of the file as stored on disk, whatever its encoding.
+//! process. Every offset is a byte of the file as stored on disk, whatever its encoding, or of its extracted text.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped, Structure};
+use anthill_contracts::job::extracted::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
-use anthill_contracts::ports::sources::{Document, Listing, LocatedQuote, SourceError, Sources};
+use anthill_contracts::ports::extractor::Extractor;
+use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
 use anthill_text::quotation::Quotation;
 use anthill_text::{encoding, name};
 
 use self::decode::Decoded;
+use self::extraction::Extraction;
 use self::render::{Range, Rendering};
 use self::roots::{FILES_MAX, Roots, refusal};
 use self::scan::{Fingerprint, Scan, Segment, Verdict};
@@ -27,7 +31,9 @@ pub use self::own::OwnOutput;
 
 mod cut;
 mod decode;
+mod extraction;
 mod format;
+mod location;
 mod own;
 mod parse;
 mod quote;
@@ -86,6 +92,7 @@ impl Default for SourceLimits {
 pub struct FolderSources {
     roots: Roots,
     limits: SourceLimits,
+    extraction: Option<Extraction>,
     judged: Mutex<HashMap<String, (Fingerprint, Verdict)>>,
     /// The paths that were found when a file was named in another form.
     names: Mutex<Option<Arc<[String]>>>,
@@ -100,6 +107,7 @@ impl FolderSources {
         Ok(Self {
             roots: Roots::open(inputs)?,
             limits,
+            extraction: None,
             judged: Mutex::new(HashMap::new()),
             names: Mutex::new(None),
             whole_file: Mutex::new(()),
@@ -110,6 +118,14 @@ impl FolderSources {
     #[must_use]
     pub fn without(mut self, own: OwnOutput) -> Self {
         self.roots.leave_out(own);
+        self
+    }
+
+    /// Reads the files that `extractor` recognizes through their extracted text, which is held in an unlinked file in
+    /// `temporary`.
+    #[must_use]
+    pub fn with_extractor(mut self, extractor: Arc<dyn Extractor>, temporary: &Path) -> Self {
+        self.extraction = Some(Extraction::new(extractor, temporary));
         self
     }
 
@@ -163,14 +179,49 @@ impl FolderSources {
         if bytes.len() as u64 >= bound {
             return Ok(Verdict::Skipped(SkipReason::TooLarge));
         }
-        let verdict = scan::scan(path, &bytes, self.limits.chunk());
+        metrics::counter!(crate::metrics::FILE_BYTES).increment(bytes.len() as u64);
+        let chunk = self.limits.chunk();
+        let verdict = match &self.extraction {
+            Some(extraction) if extraction.extractor.recognizes(path, &bytes) => {
+                scan::scan_extracted(path, bytes, chunk, extraction).map_err(|error| {
+                    tracing::warn!(%path, %error, "failed to extract or store the text of a document");
+                    roots::unreadable(path, &format!("its text cannot be extracted or stored: {error}"))
+                })?
+            }
+            _ => scan::scan(path, &bytes, chunk),
+        };
         let outcome = match verdict {
             Verdict::Document(_) => "document",
             Verdict::Skipped(_) => "skipped",
         };
         metrics::counter!(crate::metrics::FILES, "outcome" => outcome).increment(1);
-        metrics::counter!(crate::metrics::FILE_BYTES).increment(bytes.len() as u64);
         Ok(verdict)
+    }
+
+    /// Opens what the offsets of a document refer to at `start`: its extracted text, or else its file.
+    fn content(
+        &self,
+        path: &str,
+        scan: Option<&Scan>,
+        start: u64,
+    ) -> Result<Box<dyn Read + '_>, SourceError> {
+        let spooled = scan.and_then(|scan| scan.spooled.as_ref());
+        if let Some((extraction, spooled)) = self.extraction.as_ref().zip(spooled) {
+            return Ok(Box::new(extraction.text(spooled, start)));
+        }
+        let (mut file, _) = self.roots.open_file(path)?;
+        file.seek(SeekFrom::Start(start))
+            .map_err(|error| refusal(path, &error))?;
+        Ok(Box::new(file))
+    }
+
+    /// Returns the header of the table row at a place, if there is one.
+    fn header(&self, path: &str, scan: &Scan, place: Place) -> Result<Option<String>, SourceError> {
+        let page = self.page(path, scan, &scan.segments[scan.segment_at(place.start)])?;
+        let renderings = page.renderings.iter();
+        let mut passages = renderings.flat_map(|rendering| passages_of(path, &page.decoded, rendering));
+        let row = passages.find(|passage| passage.start < place.end && place.start < passage.end);
+        Ok(row.and_then(|row| row.structure.header.filter(|header| *header != row.text)))
     }
 
     /// The text of one segment, as it was when its file was judged.
@@ -178,7 +229,8 @@ impl FolderSources {
         let changed = || SourceError::Changed {
             path: path.to_owned(),
         };
-        let bytes = self.bytes(path, segment.start, segment.end - segment.start)?;
+        let content = self.content(path, Some(scan), segment.start)?;
+        let bytes = read_at_most(path, content, segment.end - segment.start)?;
         if Digest::of(&bytes) != segment.digest {
             return Err(changed());
         }
@@ -224,8 +276,8 @@ impl FolderSources {
             }
             found.is_some()
         };
-        let (file, _) = self.roots.open_file(path)?;
-        window::find(file, &needle, &mut takes).map_err(|error| refusal(path, &error))?;
+        let content = self.content(path, Some(scan), 0)?;
+        window::find(content, &needle, &mut takes).map_err(|error| refusal(path, &error))?;
         found.transpose()
     }
 
@@ -289,14 +341,23 @@ impl FolderSources {
 
 impl Sources for FolderSources {
     fn list(&self) -> Result<Listing, SourceError> {
+        self.list_until(&|_| false)
+    }
+
+    fn list_until(&self, is_enough: &dyn Fn(&Listing) -> bool) -> Result<Listing, SourceError> {
         let walked = self.roots.walk()?;
         *lock(&self.names) = Some(walked.files.clone().into());
-        let mut documents: Vec<Document> = Vec::new();
-        let mut skipped = walked.skipped;
+        let mut listing = Listing {
+            documents: Vec::new(),
+            skipped: walked.skipped,
+        };
         for path in walked.files {
+            if is_enough(&listing) {
+                break;
+            }
             let reason = match self.judge(&path) {
                 Ok(Verdict::Document(scan)) => {
-                    documents.push(scan.document(path));
+                    listing.documents.push(scan.document(path));
                     continue;
                 }
                 Ok(Verdict::Skipped(reason)) => reason,
@@ -310,11 +371,11 @@ impl Sources for FolderSources {
                     SkipReason::Unreadable
                 }
             };
-            skipped.push(Skipped { path, reason });
+            listing.skipped.push(Skipped { path, reason });
         }
-        documents.sort_by(|one, other| one.path.cmp(&other.path));
-        skipped.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Listing { documents, skipped })
+        listing.documents.sort_by(|one, other| one.path.cmp(&other.path));
+        listing.skipped.sort_by(|one, other| one.path.cmp(&other.path));
+        Ok(listing)
     }
 
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
@@ -340,12 +401,11 @@ impl Sources for FolderSources {
     }
 
     fn bytes(&self, path: &str, start: u64, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
-        let (mut file, _) = self.roots.open_file(path)?;
-        let mut bytes = Vec::new();
-        file.seek(SeekFrom::Start(start))
-            .and_then(|_| file.take(bytes_max).read_to_end(&mut bytes))
-            .map_err(|error| refusal(path, &error))?;
-        Ok(bytes)
+        let scan = match self.extraction.as_ref().map(|_| self.judge(path)).transpose()? {
+            Some(Verdict::Document(scan)) => Some(scan),
+            Some(Verdict::Skipped(_)) | None => None,
+        };
+        read_at_most(path, self.content(path, scan.as_deref(), start)?, bytes_max)
     }
 
     /// Quotations below 8 characters (4 in scripts without spaces) or above 2000 are not looked for.
@@ -367,6 +427,24 @@ impl Sources for FolderSources {
         }))
     }
 
+    fn provenance(&self, path: &str, place: Place) -> Result<Provenance, SourceError> {
+        let Verdict::Document(scan) = self.judge(path)? else {
+            return Ok(Provenance::default());
+        };
+        let mut provenance = Provenance {
+            header: self.header(path, &scan, place)?,
+            ..Provenance::default()
+        };
+        if let Some((extraction, spooled)) = self.extraction.as_ref().zip(scan.spooled.as_ref()) {
+            let failed = |error| refusal(path, &error);
+            let locations = extraction.locations(spooled).map_err(failed)?;
+            let text = |start| extraction.text(spooled, start);
+            provenance.location = location::name(&locations, place, text).map_err(failed)?;
+            provenance.extracted = Some(TextRef::new(path, spooled.digest));
+        }
+        Ok(provenance)
+    }
+
     fn resolve(&self, path: &str) -> Result<String, SourceError> {
         if self.roots.open_file(path).is_ok() {
             return Ok(path.to_owned());
@@ -375,6 +453,13 @@ impl Sources for FolderSources {
         let known: Vec<&str> = names.iter().map(String::as_str).collect();
         Ok(name::resolve(&known, path).unwrap_or(path).to_owned())
     }
+}
+
+fn read_at_most(path: &str, content: impl Read, bytes_max: u64) -> Result<Vec<u8>, SourceError> {
+    let mut bytes = Vec::new();
+    let read = content.take(bytes_max).read_to_end(&mut bytes);
+    read.map_err(|error| refusal(path, &error))?;
+    Ok(bytes)
 }
 
 fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Passage> {

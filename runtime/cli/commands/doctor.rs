@@ -19,7 +19,7 @@ use anthill_contracts::ports::sources::{Listing, Sources as _};
 use anthill_contracts::ports::store::Close;
 use anthill_models::Registry;
 use anthill_programs::Holds;
-use anthill_tools::inputs::{FolderSources, SourceLimits};
+use anthill_tools::inputs::SourceLimits;
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use serde_json::json;
@@ -378,7 +378,7 @@ fn input(path: &Path, config: &Config) -> (Check, Option<Listing>) {
         Ok(own) => own,
         Err(problem) => return (Check::failed(&name, problem), None),
     };
-    let opened = FolderSources::open(&[input], SourceLimits::default());
+    let opened = boot::open_inputs(&[input], SourceLimits::default(), &config.data.dir);
     match opened.and_then(|sources| sources.without(own).list()) {
         Ok(listing) => {
             let documents = words::counted(listing.documents.len() as u64, "document");

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::future::ready;
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::bundle::BundleRef;
-use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::job::document::{SkipReason, Skipped};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::knowledge::signal::Visibility;
 use anthill_contracts::ports::colony::{Admission, Answer, Upload, Uploads};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::sources::{Document, SourceError, Sources};
+use anthill_contracts::ports::sources::{Listing, SourceError, Sources};
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::UploadFolder;
 use anthill_tools::inputs::{FolderSources, SourceLimits};
@@ -35,7 +36,7 @@ use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use crate::config::LiveConfig;
-use crate::{bundles, notices, words};
+use crate::{boot, bundles, notices, words};
 
 /// The provider whose models are files with answers.
 const SCRIPTED: &str = "scripted";
@@ -388,59 +389,77 @@ pub fn pack(inputs: Vec<InputSpec>) -> Chunks {
 }
 
 fn write_archive(inputs: &[InputSpec], out: Outgoing) -> io::Result<()> {
+    // Without an extractor: the daemon needs the original files, and extracts their text itself.
     let sources = FolderSources::open(inputs, SourceLimits::default()).map_err(io::Error::other)?;
-    let listing = sources.list().map_err(io::Error::other)?;
-    let own = listing
-        .skipped
-        .iter()
-        .filter(|file| file.reason == SkipReason::OwnOutput);
-    let (own, skipped) = (own.count(), listing.skipped.len());
-    if listing.documents.is_empty() {
-        let error = SourceError::no_documents(inputs, &listing.skipped);
-        return Err(io::Error::other(error));
+    let Listing { documents, skipped } = sources.list().map_err(io::Error::other)?;
+    let mut files: BTreeMap<String, u64> = documents
+        .into_iter()
+        .map(|document| (document.path, document.bytes))
+        .collect();
+    let mut unsent = Vec::new();
+    for file in skipped {
+        match extractable_bytes(&sources, &file).map_err(io::Error::other)? {
+            Some(bytes) => drop(files.insert(file.path, bytes)),
+            None => unsent.push(file),
+        }
     }
-    if skipped > own {
-        let files = words::counted((skipped - own) as u64, "file");
+    if files.is_empty() {
+        return Err(io::Error::other(SourceError::no_documents(inputs, &unsent)));
+    }
+    unsent.retain(|file| file.reason != SkipReason::OwnOutput);
+    if !unsent.is_empty() {
+        let files = words::counted(unsent.len() as u64, "file");
         notices::notice(&format!("not uploaded: {files} that no job could read"));
     }
     let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, out));
-    for document in &listing.documents {
+    for (path, bytes) in &files {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Regular);
         header.set_mode(0o600);
-        header.set_size(document.bytes);
+        header.set_size(*bytes);
         let content = Content {
             sources: &sources,
-            document,
-            at: 0,
+            path,
+            rest: 0..*bytes,
         };
-        let content = BufReader::with_capacity(CHUNK_BYTES, content);
-        archive.append_data(&mut header, &document.path, content)?;
+        archive.append_data(&mut header, path, BufReader::with_capacity(CHUNK_BYTES, content))?;
     }
     archive.into_inner()?.flush()
 }
 
-/// The bytes of a document, as many as it had when it was listed.
+/// Returns the length of a file that is not plain text, if its text can be extracted.
+fn extractable_bytes(sources: &FolderSources, file: &Skipped) -> Result<Option<u64>, SourceError> {
+    if !matches!(file.reason, SkipReason::Binary | SkipReason::UnknownEncoding) {
+        return Ok(None);
+    }
+    let bytes = sources.bytes(&file.path, 0, SourceLimits::default().file_bytes_max)?;
+    Ok(boot::extractor()
+        .recognizes(&file.path, &bytes)
+        .then_some(bytes.len() as u64))
+}
+
+/// The bytes of a file, as many as it had when it was listed.
 struct Content<'a> {
     sources: &'a FolderSources,
-    document: &'a Document,
-    at: u64,
+    path: &'a str,
+    rest: Range<u64>,
 }
 
 impl Read for Content<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let Document { path, bytes, .. } = self.document;
-        let wanted = (bytes - self.at).min(into.len() as u64);
+        let wanted = (self.rest.end - self.rest.start).min(into.len() as u64);
         if wanted == 0 {
             return Ok(0);
         }
-        let read = self.sources.bytes(path, self.at, wanted);
+        let read = self.sources.bytes(self.path, self.rest.start, wanted);
         let read = read.map_err(io::Error::other)?;
         if read.is_empty() {
-            return Err(io::Error::other(SourceError::Changed { path: path.clone() }));
+            return Err(io::Error::other(SourceError::Changed {
+                path: self.path.to_owned(),
+            }));
         }
         into[..read.len()].copy_from_slice(&read);
-        self.at += read.len() as u64;
+        self.rest.start += read.len() as u64;
         Ok(read.len())
     }
 }

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::fs::Metadata;
+use std::io;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
@@ -12,6 +13,7 @@ use anthill_contracts::job::document::{Encoding, SkipReason};
 use anthill_contracts::ports::sources::Document;
 
 use super::decode::Decoded;
+use super::extraction::{Extraction, Spooled};
 use super::format::Format;
 use super::parse::{self, Context};
 use super::spread::Text;
@@ -34,6 +36,8 @@ pub(super) struct Scan {
     pub(super) encoding: Encoding,
     pub(super) format: Format,
     pub(super) segments: Vec<Segment>,
+    /// The extracted text, which `bytes` and the segments then refer to.
+    pub(super) spooled: Option<Spooled>,
 }
 
 /// A stretch of a document that is parsed by itself.
@@ -78,7 +82,7 @@ impl Scan {
                 .skip(1)
                 .map(|segment| segment.start)
                 .collect(),
-            extracted: None,
+            extracted: self.spooled.map(|spooled| spooled.digest),
         }
     }
 }
@@ -89,28 +93,66 @@ pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> Verdict {
         Ok(encoding) => encoding,
         Err(reason) => return Verdict::Skipped(reason),
     };
-    let Some(decoded) = Decoded::new(bytes.to_vec(), 0, encoding) else {
-        return Verdict::Skipped(SkipReason::UnknownEncoding);
+    match cut_up(bytes, encoding, chunk, |text| Format::of(path, text.as_bytes())) {
+        Ok(scan) => Verdict::Document(Arc::new(scan)),
+        Err(reason) => Verdict::Skipped(reason),
+    }
+}
+
+/// Extracts the text of a recognized file, scans it and stores it. An error is the fault of the machine, not of the file.
+pub(super) fn scan_extracted(
+    path: &str,
+    file: Vec<u8>,
+    chunk: usize,
+    extraction: &Extraction,
+) -> io::Result<Verdict> {
+    let (original, extracted) = (Digest::of(&file), extraction.extractor.extract(path, &file));
+    drop(file);
+    let scanned = extracted.and_then(|extracted| {
+        let scan = cut_up(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| Format::Text)?;
+        Ok((extracted, scan))
+    });
+    let (extracted, mut scan) = match scanned {
+        Ok(scanned) => scanned,
+        Err(SkipReason::ReaderFailed) => {
+            return Err(io::Error::other("the extraction process could not run"));
+        }
+        Err(reason) => return Ok(Verdict::Skipped(reason)),
     };
+    // Work on a text that another version extracted from the same file has other offsets, and must not be reused.
+    scan.digest = Digest::of_parts([original.as_bytes().as_slice(), scan.digest.as_bytes()]);
+    scan.spooled = Some(extraction.store(&extracted)?);
+    Ok(Verdict::Document(Arc::new(scan)))
+}
+
+/// Cuts a text into segments, in the format that `format_of` chooses for it.
+fn cut_up(
+    bytes: &[u8],
+    encoding: Encoding,
+    chunk: usize,
+    format_of: impl FnOnce(&str) -> Format,
+) -> Result<Scan, SkipReason> {
+    let decoded = Decoded::new(bytes.to_vec(), 0, encoding).ok_or(SkipReason::UnknownEncoding)?;
     let whole = Whole {
         bytes,
         text: parse::with_line_feeds(decoded.text()),
         decoded: &decoded,
         chunk,
     };
-    for format in Format::of(path, decoded.text().as_bytes()).attempts() {
+    for format in format_of(decoded.text()).attempts() {
         let (segments, found) = whole.segments(format);
         if found == Found::Text {
-            return Verdict::Document(Arc::new(Scan {
+            return Ok(Scan {
                 digest: Digest::of(bytes),
                 bytes: bytes.len() as u64,
                 encoding,
                 format,
                 segments,
-            }));
+                spooled: None,
+            });
         }
     }
-    Verdict::Skipped(SkipReason::Empty)
+    Err(SkipReason::Empty)
 }
 
 /// A whole file as bytes and as text.

@@ -7,6 +7,8 @@ use anthill_contracts::job::document::Encoding;
 use anthill_kit::extent::extent;
 
 use super::window::WINDOW_BYTES;
+use anthill_contracts::ports::sources::Document;
+
 use super::*;
 
 mod example;

@@ -1,7 +1,6 @@
 //! Bytes in a file of any length, searched in windows that overlap.
 
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 
 /// How much of a file is searched at once.
 pub(super) const WINDOW_BYTES: usize = 256 * 1024;
@@ -10,7 +9,7 @@ pub(super) const WINDOW_BYTES: usize = 256 * 1024;
 const REFUSED_MAX: usize = 100_000;
 
 /// Calls `takes` with the offset of each occurrence of some bytes, until it has taken one.
-pub(super) fn find(mut file: File, needle: &[u8], takes: &mut dyn FnMut(u64) -> bool) -> io::Result<()> {
+pub(super) fn find(mut file: impl Read, needle: &[u8], takes: &mut dyn FnMut(u64) -> bool) -> io::Result<()> {
     let finder = memchr::memmem::Finder::new(needle);
     let mut window: Vec<u8> = Vec::with_capacity(WINDOW_BYTES + needle.len());
     let mut base = 0;

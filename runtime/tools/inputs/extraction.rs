@@ -1,0 +1,100 @@
+//! The extracted texts of one job's PDF, Office and mail files.
+//!
+//! Each text is extracted once and appended to an unlinked temporary file, so memory does not grow with the number of
+//! documents. A cache was rejected: every search would extract the evicted documents again.
+
+use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::job::document::Place;
+use anthill_contracts::ports::extractor::{Extracted, Extractor, Location};
+use tempfile::SpooledTempFile;
+
+/// Bytes of text that stay in memory before a temporary file is created.
+const MEMORY_BYTES_MAX: usize = 128 * 1024;
+
+/// An extractor and the texts that it has produced.
+pub(super) struct Extraction {
+    pub(super) extractor: Arc<dyn Extractor>,
+    spool: Mutex<SpooledTempFile>,
+}
+
+/// A document's text and locations in the temporary file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Spooled {
+    /// Hash of the text.
+    pub(super) digest: Digest,
+    text: Place,
+    locations: Place,
+}
+
+/// Reads a range of the temporary file.
+pub(super) struct SpoolReader<'a> {
+    spool: &'a Mutex<SpooledTempFile>,
+    rest: Place,
+}
+
+impl Extraction {
+    /// Uses `folder` for the temporary file.
+    pub(super) fn new(extractor: Arc<dyn Extractor>, folder: &Path) -> Self {
+        Self {
+            extractor,
+            spool: Mutex::new(SpooledTempFile::new_in(MEMORY_BYTES_MAX, folder)),
+        }
+    }
+
+    /// Stores a text and its locations.
+    pub(super) fn store(&self, extracted: &Extracted) -> io::Result<Spooled> {
+        Ok(Spooled {
+            digest: Digest::of(extracted.text.as_bytes()),
+            text: self.append(extracted.text.as_bytes())?,
+            locations: self.append(&serde_json::to_vec(&extracted.locations)?)?,
+        })
+    }
+
+    /// Reads a text from the offset `start` to its end.
+    pub(super) fn text(&self, spooled: &Spooled, start: u64) -> SpoolReader<'_> {
+        let Place { start: first, end } = spooled.text;
+        self.reader(Place {
+            start: first.saturating_add(start).min(end),
+            end,
+        })
+    }
+
+    /// Reads the locations of a text.
+    pub(super) fn locations(&self, spooled: &Spooled) -> io::Result<Vec<Location>> {
+        let mut json = Vec::new();
+        self.reader(spooled.locations).read_to_end(&mut json)?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+
+    const fn reader(&self, rest: Place) -> SpoolReader<'_> {
+        SpoolReader {
+            spool: &self.spool,
+            rest,
+        }
+    }
+
+    fn append(&self, bytes: &[u8]) -> io::Result<Place> {
+        let mut spool = self.spool.lock().unwrap_or_else(PoisonError::into_inner);
+        let start = spool.seek(SeekFrom::End(0))?;
+        spool.write_all(bytes)?;
+        let end = start + bytes.len() as u64;
+        Ok(Place { start, end })
+    }
+}
+
+impl Read for SpoolReader<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let mut spool = self.spool.lock().unwrap_or_else(PoisonError::into_inner);
+        spool.seek(SeekFrom::Start(self.rest.start))?;
+        let read = Read::take(&mut *spool, self.rest.end - self.rest.start).read(into)?;
+        self.rest.start += read as u64;
+        Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests;
