@@ -237,6 +237,13 @@ fn a_flawed_citation_is_refused() {
 }
 
 #[test]
+fn an_invented_page_is_refused() {
+    let found = refused(|brief| brief.citations[0].provenance.location = Some("page 9".to_owned()));
+    let expected = "contract_violation: citation 1: wrong `location`, `header` or `extracted`; expected {}";
+    assert_eq!(found, [expected]);
+}
+
+#[test]
 fn a_flawed_brief_is_refused() {
     let table: [(Mutation, &str); 12] = [
         (

@@ -4,11 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use anthill_contracts::job::document::Encoding;
+use anthill_contracts::ports::sources::Document;
 use anthill_kit::extent::extent;
 
 use super::window::WINDOW_BYTES;
-use anthill_contracts::ports::sources::Document;
-
 use super::*;
 
 mod example;
