@@ -21,3 +21,10 @@ fn silent_callers_are_forgotten() {
     }
     assert!(rates.callers.len() < 1000, "{}", rates.callers.len());
 }
+
+#[test]
+fn a_new_display_name_gets_no_new_requests() {
+    let rates = LiveRates::new(Arc::new(|| 1));
+    let mut counted = (0..=SAVED_SECONDS.get()).map(|number| rates.count(&format!("corp:7 (name {number})")));
+    assert!(counted.any(|counted| counted.is_err()));
+}

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_api::check_issuer;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::is_name;
+use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::ports::identity::Role;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -19,10 +19,22 @@ use serde::{Deserialize, Serialize};
 pub struct OidcConfig {
     /// Issuer URL, exactly as it appears in the `iss` claim. Since 0.1.
     pub issuer: String,
-    /// Required value of the `aud` claim. Since 0.1.
+    /// Required value of the `aud` claim, or of `client_id` in a token without `aud`. Since 0.1.
     pub audience: String,
+    /// The tenant of all users of this provider, instead of `tenant_claim`. Since 0.1.
+    #[serde(default)]
+    pub tenant: Option<TenantId>,
     /// Claim that contains the tenant: a claim name, or a path such as `/team/name`. Since 0.1.
-    pub tenant_claim: String,
+    #[serde(default)]
+    pub tenant_claim: Option<String>,
+    /// Tenant for each value of `tenant_claim`; other values are ignored. A key such as `@example.com` matches the
+    /// addresses of that domain. If empty, the claim's value is the tenant's name. Since 0.1.
+    #[serde(default)]
+    pub tenants: BTreeMap<String, TenantId>,
+    /// Claim that contains the user's display name. By default, a subject that is not readable is shown with the first of
+    /// `email`, `preferred_username`, `upn`, `username` and `cognito:username`. Since 0.1.
+    #[serde(default)]
+    pub name_claim: Option<String>,
     /// Claim that contains a role or group, or a list of them: a claim name or a path. Since 0.1.
     pub role_claim: String,
     /// Role granted to each of these roles or groups. If several match, the highest applies. Since 0.1.
@@ -55,8 +67,27 @@ pub(super) fn check(providers: &BTreeMap<String, OidcConfig>) -> Result<(), User
         if provider.audience.is_empty() || provider.all_tenants.as_deref() == Some("") {
             return refused("`audience` and `all_tenants` cannot be empty");
         }
+        if let Some(why) = provider.tenant_conflict() {
+            return refused(why);
+        }
     }
     Ok(())
+}
+
+impl OidcConfig {
+    /// Returns why the settings do not determine a user's tenant, if they do not.
+    fn tenant_conflict(&self) -> Option<&'static str> {
+        let all_tenants = self.all_tenants.as_ref();
+        if self.tenant.is_some() == self.tenant_claim.is_some() {
+            Some("set either `tenant`, for all of its users, or `tenant_claim`")
+        } else if self.tenant.is_some() && (all_tenants.is_some() || !self.tenants.is_empty()) {
+            Some("`tenants` and `all_tenants` require `tenant_claim` instead of `tenant`")
+        } else if all_tenants.is_some_and(|value| self.tenants.contains_key(value)) {
+            Some("the value of `all_tenants` cannot also be a key of `tenants`")
+        } else {
+            None
+        }
+    }
 }
 
 #[cfg(test)]

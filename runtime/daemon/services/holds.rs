@@ -15,7 +15,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
-use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::identity::{Caller, Role, caller_id};
 use anthill_contracts::ports::operations::{
     AuditEntry, Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
 };
@@ -134,7 +134,8 @@ impl Shared {
         standing.retain(|hold| hold.tenant == caller.tenant && is_alike(&hold.scope));
         let known = standing.iter().find(|hold| hold.scope == scope);
         // A developer, who may lift its own hold, must not lift that of an operator with it.
-        let stands = known.filter(|known| known.by == caller.name || caller.role < Role::Operator);
+        let stands = known
+            .filter(|known| caller_id(&known.by) == caller_id(&caller.name) || caller.role < Role::Operator);
         let command = if cuts_off { "kill" } else { "pause" };
         let entry = self.entry((command, &scope), caller);
         let hold = match stands {
@@ -236,7 +237,7 @@ impl Shared {
             };
             return Err(UserError::new(&codes::HOLD_NOT_FOUND, message));
         };
-        if hold.by != caller.name {
+        if caller_id(&hold.by) != caller_id(&caller.name) {
             demand_operator(caller)?;
         }
         let row = name_of(hold.tenant.as_ref(), &hold.scope);

@@ -69,3 +69,59 @@ fn people_call_with_tokens_of_their_identity_provider() {
     drop(provider);
     assert_eq!(status(&newer), 200, "the last good keys count");
 }
+
+#[test]
+fn a_new_display_name_does_not_make_another_approver() {
+    let Some(provider) = identity_provider() else {
+        return;
+    };
+    let place = workplace();
+    let tool =
+        "description = \"Pays.\"\neffect = \"irreversible\"\narguments = \"any\"\nprogram = [\"cat\"]\n";
+    let rule = "[[rules]]\nname = \"pair\"\ndecision = \"ask\"\nquorum = 2\napprovers = [\"corp:u1\", \"corp:u2\", \"corp:u3\"]\n";
+    for (path, text) in [
+        ("bank/bundle.toml", "name = \"bank\"\n"),
+        ("bank/contracts/any.json", r#"{"type": "object"}"#),
+        ("bank/tools/pay.toml", tool),
+        ("bank/roles/clerk.md", "---\ntools: [pay]\n---\nPay.\n"),
+        ("policy.toml", rule),
+    ] {
+        place.write(path, text);
+    }
+    let config = format!(
+        "[policy]\nfile = \"policy.toml\"\n[serve.bundles]\nbank = \"bank\"\n\
+         [serve.oidc.corp]\nissuer = \"{}\"\naudience = \"anthill\"\ntenant = \"web\"\nrole_claim = \"groups\"\n\
+         roles = {{ staff = \"developer\" }}\napprovers = [\"staff\"]\n",
+        provider.url
+    );
+    let served = Served::start_in(place, &config);
+    let call = |(subject, email): (&str, &str), request: (&str, &str), body: Option<&Value>| {
+        let claims = json!({ "groups": { "staff": {} }, "email": email });
+        let person = json!({ "subject": subject, "audience": "anthill", "claims": claims });
+        let address = provider.url.trim_start_matches("http://");
+        let token = Reply::of(address, ("POST", "/login"), ("", &person.to_string())).text();
+        served.call(request, Some(&token), body)
+    };
+    let plan = json!({ "nodes": [{ "id": "pay", "kind": "tool", "tool": "pay", "given": {} }] });
+    let job = json!({ "name": "pay", "goal": "Pay.", "bundle": "bank", "shape": "plan", "plan": plan });
+    let submitter = ("u1", "ida@example.org");
+    assert_eq!(call(submitter, ("POST", "/v1/jobs"), Some(&job)).status, 200);
+    let waiting = wait_for("the request for approval", || {
+        call(submitter, ("GET", "/v1/approvals"), None).json()["rows"]
+            .get(0)
+            .cloned()
+    });
+    assert_eq!(waiting["submitter"], "corp:u1 (ida@example.org)");
+    let id = waiting["approval"]["approval_id"].as_str().expect("an id");
+    let approve = format!("/v1/approvals/{id}/approve");
+    for (user, status) in [
+        (("u1", "new@example.org"), 403),
+        (("u4", "u2"), 403),
+        (("u2", "ida@example.org"), 200),
+        (("u2", "jon@example.org"), 409),
+        (("u3", "ida@example.org"), 200),
+    ] {
+        let reply = call(user, ("POST", &approve), None);
+        assert_eq!(reply.status, status, "{user:?}: {}", reply.text());
+    }
+}

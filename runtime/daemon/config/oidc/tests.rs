@@ -7,7 +7,10 @@ fn providers_are_reached_safely_and_told_apart() {
     let corp = OidcConfig {
         issuer: "https://login.example.com".to_owned(),
         audience: "anthill".to_owned(),
-        tenant_claim: "tenant".to_owned(),
+        tenant: None,
+        tenant_claim: Some("tenant".to_owned()),
+        tenants: BTreeMap::new(),
+        name_claim: None,
         role_claim: "groups".to_owned(),
         roles: [("staff".to_owned(), Role::Developer)].into(),
         approvers: BTreeSet::new(),
@@ -43,6 +46,29 @@ fn providers_are_reached_safely_and_told_apart() {
     let empty = Some("`audience` and `all_tenants` cannot be empty");
     check("partner", |other| other.audience.clear(), empty);
     check("partner", |other| other.all_tenants = Some(String::new()), empty);
+    let either = Some("set either `tenant`, for all of its users, or `tenant_claim`");
+    check("partner", |other| other.tenant_claim = None, either);
+    check(
+        "partner",
+        |other| other.tenant = Some(TenantId::default()),
+        either,
+    );
+    check(
+        "partner",
+        |other| {
+            (other.tenant, other.tenant_claim) = (Some(TenantId::default()), None);
+            other.all_tenants = Some("all".to_owned());
+        },
+        Some("`tenants` and `all_tenants` require `tenant_claim` instead of `tenant`"),
+    );
+    check(
+        "partner",
+        |other| {
+            other.tenants.insert("all".to_owned(), TenantId::default());
+            other.all_tenants = Some("all".to_owned());
+        },
+        Some("the value of `all_tenants` cannot also be a key of `tenants`"),
+    );
     check(
         "Key x",
         |_| {},

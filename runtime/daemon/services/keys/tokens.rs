@@ -5,8 +5,11 @@
 //! for a provider, for some seconds at most. Accepted tokens are not remembered: a check costs less than a request, and so
 //! each one ends when its time is over.
 
+mod claims;
+mod jwk;
 mod key_set;
 mod provider;
+mod refusal;
 mod signature;
 #[cfg(test)]
 mod testing;
@@ -26,7 +29,7 @@ use futures::future::BoxFuture;
 use super::Keys;
 use crate::config::LiveConfig;
 use provider::Provider;
-use token::Refusal;
+use refusal::{Refusal, Rejection};
 
 /// Keys and tokens, as callers come with them. Clones are the same.
 #[derive(Clone)]
@@ -103,19 +106,19 @@ impl Shared {
         let found = self.holder(text).await;
         let outcome = found
             .as_ref()
-            .map_or_else(|refusal| refusal.as_str(), |_| "accepted");
+            .map_or_else(|rejection| rejection.refusal.as_str(), |_| "accepted");
         metrics::counter!(TOKENS, "outcome" => outcome).increment(1);
-        found.map_err(|refusal| {
-            let code = match refusal {
+        found.map_err(|rejection| {
+            let code = match rejection.refusal {
                 // It may be good. Its caller is to come again with it, and not to get another one.
                 Refusal::Away => &codes::SERVER_BUSY,
                 _ => &codes::CALLER_UNKNOWN,
             };
-            UserError::new(code, format!("token rejected: {}", refusal.reason()))
+            UserError::new(code, format!("token rejected: {rejection}"))
         })
     }
 
-    async fn holder(&self, text: &str) -> Result<Caller, Refusal> {
+    async fn holder(&self, text: &str) -> Result<Caller, Rejection> {
         let issuer = token::issuer_of(text)?;
         let serve = self.serve.now();
         let named = serve.oidc.iter().find(|(_, config)| config.issuer == issuer);
@@ -124,13 +127,16 @@ impl Shared {
         let check = || {
             let known = provider.known();
             match known.keys(self.clock.mono()) {
-                [] => Err(Refusal::Away),
+                [] => Err(Refusal::Away.into()),
                 keys => token::holder(text, keys, (name.as_str(), config), self.clock.now()),
             }
         };
         match check() {
             // The provider may have a new key since it was last asked.
-            Err(Refusal::Key | Refusal::Away) => {
+            Err(Rejection {
+                refusal: Refusal::Key | Refusal::Away,
+                ..
+            }) => {
                 provider.renew().await;
                 check()
             }

@@ -6,10 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::DecodingKey;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use serde::Deserialize;
-use serde_json::Value;
+use super::jwk::PublicKey;
 
 /// Shortest time between two questions to a provider.
 pub(super) const ASK_EVERY: Duration = Duration::from_secs(5);
@@ -19,47 +16,6 @@ const READ_EVERY: Duration = Duration::from_mins(10);
 
 /// How long keys count that cannot be read anew.
 const AGE_MAX: Duration = Duration::from_hours(24);
-
-/// Most keys of a provider. A token that names none is tried with each.
-const KEYS_MAX: usize = 64;
-
-/// A public key, by which signatures are checked.
-pub(super) struct PublicKey {
-    id: Option<String>,
-    /// The key itself.
-    pub(super) key: DecodingKey,
-}
-
-impl PublicKey {
-    /// Whether it can have signed a token that names this key, or none.
-    pub(super) fn fits(&self, id: Option<&str>) -> bool {
-        id.is_none() || self.id.as_deref() == id
-    }
-}
-
-/// The keys in a JSON Web Key Set.
-pub(super) fn public_keys(document: &[u8]) -> Result<Vec<PublicKey>, String> {
-    #[derive(Deserialize)]
-    struct Listed {
-        keys: Vec<Value>,
-    }
-    let listed: Listed =
-        serde_json::from_slice(document).map_err(|error| format!("invalid key set: {error}"))?;
-    // Keys of a kind that is not known here are for others.
-    let read = |key: Value| {
-        let key: Jwk = serde_json::from_value(key).ok()?;
-        let signs = key.common.public_key_use != Some(PublicKeyUse::Encryption);
-        Some(PublicKey {
-            key: DecodingKey::from_jwk(&key).ok().filter(|_| signs)?,
-            id: key.common.key_id,
-        })
-    };
-    let keys: Vec<PublicKey> = listed.keys.into_iter().filter_map(read).take(KEYS_MAX).collect();
-    if keys.is_empty() {
-        return Err("invalid key set: expected at least one signing key".to_owned());
-    }
-    Ok(keys)
-}
 
 /// The keys of a provider, and how it answered last. Times are those of the monotonic clock.
 #[derive(Clone, Default)]

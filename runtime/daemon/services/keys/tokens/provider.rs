@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 use tokio::time;
 use tracing::warn;
 
-use super::key_set::{ASK_EVERY, KeySet, public_keys};
+use super::jwk::public_keys;
+use super::key_set::{ASK_EVERY, KeySet};
 
 /// How long a request waits for new keys. A provider that answers at all has done so by then.
 const WAIT: Duration = Duration::from_secs(6);

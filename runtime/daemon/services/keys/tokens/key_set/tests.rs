@@ -1,7 +1,6 @@
 //! Which keys of a provider count, and how often it is asked for them.
 
-use serde_json::json;
-
+use super::super::jwk::public_keys;
 use super::super::testing::listed;
 use super::*;
 
@@ -39,20 +38,4 @@ fn a_provider_is_left_alone_between_two_questions() {
         assert!(known.may_ask(START + ASK_EVERY) && known.was_asked());
         assert_eq!(known.rest(), rest);
     }
-}
-
-#[test]
-fn keys_that_sign_nothing_are_passed_over() {
-    let mut list: Value = serde_json::from_str(&listed(&[("a", 1), ("b", 2)])).expect("it is JSON");
-    let keys = list["keys"].as_array_mut().expect("a list");
-    keys[0]["use"] = json!("enc");
-    keys.push(json!({ "kty": "AKP", "alg": "ML-DSA-44", "pub": "AA" }));
-    keys.push(json!("none"));
-    let read = public_keys(list.to_string().as_bytes()).expect("one is left");
-    assert_eq!(ids(&read), ["b"]);
-    for wrong in ["{}", r#"{"keys": []}"#, r#"{"keys": [{"kty": "AKP"}]}"#, "<html>"] {
-        assert!(public_keys(wrong.as_bytes()).is_err(), "{wrong}");
-    }
-    let many = public_keys(listed(&[("a", 1); KEYS_MAX + 1]).as_bytes());
-    assert_eq!(many.expect("they are keys").len(), KEYS_MAX);
 }

@@ -1,10 +1,13 @@
 //! Which tokens are accepted, and whom they stand for.
 
+use std::collections::BTreeMap;
+
+use anthill_contracts::ports::identity::Role;
 use ring::hmac;
 use ring::signature::KeyPair as _;
 use serde_json::json;
 
-use super::super::key_set::public_keys;
+use super::super::jwk::public_keys;
 use super::super::testing::{encoded, listed, message, pair, signed};
 use super::*;
 
@@ -21,7 +24,10 @@ fn config() -> OidcConfig {
     OidcConfig {
         issuer: "https://login.example.com".to_owned(),
         audience: "anthill".to_owned(),
-        tenant_claim: "tenant".to_owned(),
+        tenant: None,
+        tenant_claim: Some("tenant".to_owned()),
+        tenants: BTreeMap::new(),
+        name_claim: None,
         role_claim: "groups".to_owned(),
         roles: roles.map(|(group, role)| (group.to_owned(), role)).into(),
         approvers: ["finance".to_owned()].into(),
@@ -43,7 +49,7 @@ fn claims() -> Value {
 /// What comes of a token at an issuer with two keys.
 fn read(token: &str) -> Result<Caller, Refusal> {
     let keys = public_keys(listed(&[("new", 1), ("old", 2)]).as_bytes()).expect("they are keys");
-    holder(token, &keys, ("corp", &config()), Timestamp(NOW * 1000))
+    holder(token, &keys, ("corp", &config()), Timestamp(NOW * 1000)).map_err(|rejected| rejected.refusal)
 }
 
 #[test]
@@ -83,7 +89,7 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
 
     check(json!({ "groups": "guests" }), Ok((Role::Viewer, Some("web"))));
     check(json!({ "groups": ["staff", "others", "guests"] }), usual);
-    for groups in [json!(null), json!([]), json!("Staff"), json!({ "staff": true })] {
+    for groups in [json!(null), json!([]), json!("Staff"), json!({ "staff": false })] {
         check(json!({ "groups": groups }), Err(Refusal::Role));
     }
 
@@ -161,7 +167,9 @@ fn a_public_key_is_no_shared_secret() {
 fn every_accepted_algorithm_is_checked() {
     let made: Value = serde_json::from_str(include_str!("signed.json")).expect("it is JSON");
     let keys = public_keys(made.to_string().as_bytes()).expect("they are keys");
-    let read = |token: &str| holder(token, &keys, ("corp", &config()), Timestamp(NOW * 1000));
+    let read = |token: &str| {
+        holder(token, &keys, ("corp", &config()), Timestamp(NOW * 1000)).map_err(|rejected| rejected.refusal)
+    };
     let tokens = made["tokens"].as_object().expect("a table");
     assert_eq!(tokens.len(), 9);
     for (algorithm, token) in tokens {
@@ -171,38 +179,5 @@ fn every_accepted_algorithm_is_checked() {
         let (message, signature) = token.rsplit_once('.').expect("it has three parts");
         let forged = format!("{message}.AAAA{}", &signature[4..]);
         assert_eq!(read(&forged), Err(Refusal::Key), "{algorithm}");
-    }
-}
-
-#[test]
-fn claims_within_an_object_are_named_by_a_path() {
-    let claims = json!({ "realm": { "groups": ["a", 1, "b"] }, "https://example.com/groups": "c" });
-    for (name, expected) in [
-        ("/realm/groups", ["a", "b"].as_slice()),
-        ("https://example.com/groups", ["c"].as_slice()),
-        ("realm", [].as_slice()),
-        ("/realm/others", [].as_slice()),
-    ] {
-        assert_eq!(texts(&claims, name).collect::<Vec<_>>(), expected, "{name}");
-    }
-}
-
-#[test]
-fn a_subject_that_could_disturb_a_reader_is_told_by_its_hash() {
-    let long = "s".repeat(SUBJECT_CHARS_MAX);
-    for plain in [
-        "alice@example.com",
-        "auth0|5f7c",
-        "system:serviceaccount:ci:runner",
-        &long,
-    ] {
-        assert_eq!(shown(plain), plain);
-    }
-    for other in ["", "a b", "a\u{1b}[2J", "é", &format!("{long}s")] {
-        let hash = shown(other);
-        assert!(
-            hash.starts_with("b3:") && hash.len() > SUBJECT_CHARS_MAX,
-            "{hash}"
-        );
     }
 }

@@ -1,0 +1,204 @@
+//! Maps the verified claims of a token to a caller: its name, role and tenant.
+//!
+//! Values are never normalized, because two values that differ only in case or punctuation may belong to different
+//! organizations. Only the subject identifies a user: other names can change, and providers do not keep them unique.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{NAME_CHARS_MAX, TenantId};
+use anthill_contracts::ports::identity::{Caller, Role};
+use serde_json::Value;
+
+use super::refusal::{Refusal, Rejection};
+use crate::config::OidcConfig;
+use crate::words;
+
+/// Longest subject that is shown as it is. A hash is longer, so it cannot equal a subject.
+const SUBJECT_CHARS_MAX: usize = 64;
+
+/// Most characters of a claim's value in a name or an error.
+const SHOWN_CHARS_MAX: usize = 80;
+
+/// Most values of a claim that an error lists.
+const SHOWN_VALUES_MAX: usize = 5;
+
+/// The claims in which providers put a readable name, in order of preference.
+const NAME_CLAIMS: [&str; 5] = [
+    "email",
+    "preferred_username",
+    "upn",
+    "username",
+    "cognito:username",
+];
+
+/// Rejects a token that was issued for another application. Amazon Cognito's access tokens name it in `client_id`.
+pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), Rejection> {
+    let mut present = ["aud", "client_id"]
+        .into_iter()
+        .filter(|name| !claims[name].is_null());
+    let name = present.next().ok_or(Refusal::Form)?;
+    let audience = Value::from(config.audience.as_str());
+    if claims[name] == audience || claims[name].as_array().is_some_and(|all| all.contains(&audience)) {
+        return Ok(());
+    }
+    Err(Refusal::Audience.because(describe(claims, name)))
+}
+
+/// Returns the caller that these claims describe.
+pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Result<Caller, Rejection> {
+    let subject = claims["sub"].as_str().ok_or(Refusal::Form)?;
+    let groups = values(claims, &config.role_claim);
+    let role = groups
+        .iter()
+        .filter_map(|name| config.roles.get(name).copied())
+        .max();
+    let role = role.ok_or_else(|| Refusal::Role.because(describe(claims, &config.role_claim)))?;
+    let display = display_name(claims, subject, config).map(|name| format!(" ({name})"));
+    Ok(Caller {
+        name: format!("{provider}:{}{}", shown(subject), display.unwrap_or_default()),
+        role,
+        tenant: tenant_of(claims, config, role).map_err(|detail| Refusal::Tenant.because(detail))?,
+        is_owner: false,
+        is_approver: role >= Role::Viewer && !groups.is_disjoint(&config.approvers),
+    })
+}
+
+/// Returns the caller's tenant, or `None` for all tenants.
+fn tenant_of(claims: &Value, config: &OidcConfig, role: Role) -> Result<Option<TenantId>, String> {
+    let Some(claim) = &config.tenant_claim else {
+        return Ok(Some(config.tenant.clone().unwrap_or_default()));
+    };
+    let rejected = |why: &str| format!("{}; {why}", describe(claims, claim));
+    if is_unverified(claims, claim) {
+        return Err(rejected("the provider has not verified this address"));
+    }
+    let mut values = values(claims, claim);
+    let has_all = config.all_tenants.as_ref().is_some_and(|all| values.remove(all));
+    let tenants: BTreeSet<TenantId> = if config.tenants.is_empty() {
+        if values.len() + usize::from(has_all) > 1 {
+            return Err(rejected(
+                "expected one value, or a `tenants` table that selects among them",
+            ));
+        }
+        let parsed: Result<_, _> = values.iter().map(|value| value.parse()).collect();
+        parsed.map_err(|_| {
+            rejected(&format!(
+                "a tenant's name has 1 to {NAME_CHARS_MAX} of `a-z`, `0-9`, `-` and `_`, so map this value to one in the \
+                 provider's `tenants` table"
+            ))
+        })?
+    } else {
+        values
+            .iter()
+            .flat_map(|value| mapped(value, config))
+            .cloned()
+            .collect()
+    };
+    // As with keys, every other role is one within a tenant.
+    if has_all && role.may_be_for_all_tenants() {
+        return Ok(None);
+    }
+    let names: Vec<&str> = tenants.iter().map(TenantId::as_str).collect();
+    match names.len() {
+        1 => Ok(tenants.first().cloned()),
+        0 if has_all => Err(rejected("only the roles admin and metrics can cover all tenants")),
+        0 if values.is_empty() => Err(rejected("have the provider add it, or set a fixed `tenant`")),
+        0 => Err(rejected("no value is listed in the provider's `tenants` table")),
+        _ => Err(format!(
+            "`{claim}` maps to several tenants ({}); a user must belong to exactly one",
+            names.join(", ")
+        )),
+    }
+}
+
+/// Returns the tenants that a value maps to: its own entry, else those of its mail domain.
+fn mapped<'a>(value: &str, config: &'a OidcConfig) -> Vec<&'a TenantId> {
+    if let Some(tenant) = config.tenants.get(value) {
+        return vec![tenant];
+    }
+    let domain = value.rfind('@').map(|at| &value[at..]);
+    let entries = config.tenants.iter();
+    let of_domain = entries.filter(|(key, _)| domain.is_some_and(|domain| key.eq_ignore_ascii_case(domain)));
+    of_domain.map(|(_, tenant)| tenant).collect()
+}
+
+/// Returns the name that is shown after the subject, if it adds anything.
+fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<String> {
+    let text = |claim: &str| {
+        let text = find(claims, claim)?.as_str()?.trim();
+        (!text.is_empty() && !is_unverified(claims, claim)).then_some(text)
+    };
+    let is_opaque = !subject.contains('@') && subject.contains(|letter: char| letter.is_ascii_digit());
+    let name = match &config.name_claim {
+        Some(claim) => text(claim),
+        None if is_opaque => NAME_CLAIMS.into_iter().find_map(text),
+        None => None,
+    };
+    // With parentheses, one name could pass for the end of an entry and the start of another.
+    name.filter(|name| *name != subject)
+        .map(|name| printable(&name.replace(['(', ')'], "")))
+}
+
+/// Whether the claim is a mail address that the provider marks as unverified. Some send the flag as a string.
+fn is_unverified(claims: &Value, claim: &str) -> bool {
+    let flag = &claims["email_verified"];
+    claim.trim_start_matches('/') == "email" && (*flag == false || *flag == "false")
+}
+
+fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    if name.starts_with('/') {
+        claims.pointer(name)
+    } else {
+        claims.get(name)
+    }
+}
+
+/// Returns the values of a claim: a string or number, a list of them, or the keys of an object that are not set to `false`.
+fn values(claims: &Value, name: &str) -> BTreeSet<String> {
+    let scalar = |value: &Value| match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    };
+    match find(claims, name) {
+        Some(Value::Array(items)) => items.iter().filter_map(scalar).collect(),
+        Some(Value::Object(entries)) => {
+            let granted = entries.iter().filter(|(_, value)| **value != false);
+            granted.map(|(key, _)| key.clone()).collect()
+        }
+        value => value.and_then(scalar).into_iter().collect(),
+    }
+}
+
+/// Describes a claim for an error message.
+fn describe(claims: &Value, name: &str) -> String {
+    let values = values(claims, name);
+    if values.is_empty() {
+        return format!("`{name}` is missing or empty");
+    }
+    let quoted = values.iter().map(|value| format!("`{}`", printable(value)));
+    let quoted: Vec<String> = quoted.take(SHOWN_VALUES_MAX).collect();
+    let more = if values.len() > quoted.len() {
+        " and more"
+    } else {
+        ""
+    };
+    format!("`{name}` is {}{more}", quoted.join(", "))
+}
+
+fn printable(text: &str) -> String {
+    words::shortened(&words::name(text), SHOWN_CHARS_MAX)
+}
+
+/// Returns a subject as it appears in lists, logs and journals: itself if it is short and plain, else its hash.
+fn shown(subject: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@._-+=:|/".contains(&byte);
+    if (1..=SUBJECT_CHARS_MAX).contains(&subject.len()) && subject.bytes().all(is_plain) {
+        return subject.to_owned();
+    }
+    Digest::of(subject.as_bytes()).to_string()
+}
+
+#[cfg(test)]
+mod tests;
