@@ -16,6 +16,15 @@ pub fn follow_log(format: LogFormat) {
     HAS_JSON_LOG.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
+/// Reports a problem in the log, or as a notice if the log hides warnings, as it does by default outside a daemon.
+pub fn warning(text: &str) {
+    if tracing::enabled!(tracing::Level::WARN) {
+        tracing::warn!("{}", words::name(text));
+    } else {
+        notice(&format!("warning: {text}"));
+    }
+}
+
 /// Says something about what the program does on a line of the standard error stream, where no result is.
 pub fn notice(text: &str) {
     let line = if HAS_JSON_LOG.load(Ordering::Relaxed) {

@@ -1,7 +1,7 @@
 //! `[telemetry.traces]`: the collector that is told of jobs, tasks and steps.
 //!
-//! The variables are those that OpenTelemetry has for every program. Headers hold the key of a collector as a rule, so they
-//! stand in the environment and in no file.
+//! The standard variables of OpenTelemetry override the file; see [`variables`]. Headers usually hold a collector's key, so
+//! they are read from the environment only.
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -12,14 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use super::key_from_environment;
 
-/// The variable that goes above `endpoint`.
-const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+mod variables;
 
-/// The variable with headers of each request, as `NAME=VALUE,NAME=VALUE`.
-pub const HEADERS: &str = "OTEL_EXPORTER_OTLP_HEADERS";
+use variables::{Destination, Variables};
+pub use variables::{ExportOptions, Sampler};
 
-/// The variable with the name under which a collector lists this process.
-const SERVICE: &str = "OTEL_SERVICE_NAME";
+/// The path of traces below a collector's base URL.
+const PATH: &str = "/v1/traces";
 
 /// Destination and content of exported traces.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -29,43 +28,56 @@ pub struct TracesConfig {
     pub endpoint: Option<String>,
     /// Whether traces include prompts, responses and the problems found in them. Since 0.1.
     pub content: bool,
+    /// Settings that only the environment provides.
+    #[serde(skip)]
+    pub options: ExportOptions,
 }
 
 impl TracesConfig {
-    /// Takes what the environment says. The variable is for all programs of a machine: an address of another protocol is meant
-    /// for others, and must not keep this one from its work.
+    /// Applies the variables of this process.
     pub(super) fn apply_environment(&mut self) {
-        let named = Self {
-            endpoint: key_from_environment(ENDPOINT),
-            ..self.clone()
-        };
-        if matches!(named.url(), Ok(Some(_))) {
-            *self = named;
-        }
+        self.apply(&key_from_environment);
     }
 
-    /// Where traces are sent; nothing where they are not.
+    fn apply(&mut self, lookup: &dyn Fn(&str) -> Option<String>) {
+        let mut variables = Variables::new(lookup);
+        let destination = variables.destination(self.endpoint.as_deref());
+        let is_exact = matches!(destination, Destination::Exact(_));
+        self.endpoint = match destination {
+            Destination::Base(endpoint) | Destination::Exact(endpoint) => Some(endpoint),
+            Destination::Off => None,
+        };
+        if self.endpoint.is_some() {
+            self.options = variables.options();
+        }
+        self.options.is_exact_url = is_exact;
+        self.options.warnings = variables.into_warnings();
+    }
+
+    /// Returns the URL that traces are sent to, or `None` if they are off.
     pub fn url(&self) -> Result<Option<Url>, UserError> {
         let Some(endpoint) = &self.endpoint else {
             return Ok(None);
         };
-        let url = Url::parse(&format!("{}/v1/traces", endpoint.trim().trim_end_matches('/'))).ok();
-        let url = url.filter(|url| matches!(url.scheme(), "http" | "https") && url.has_host());
-        url.map(Some).ok_or_else(|| {
+        let mut url = variables::http_url(endpoint).ok_or_else(|| {
             // The address may hold a password.
             let message =
                 "invalid `telemetry.traces.endpoint`: expected a collector such as `http://127.0.0.1:4318`";
             UserError::new(&codes::SPEC_VALUE, message)
-        })
+        })?;
+        if !self.options.is_exact_url {
+            // Many guides put the whole address where the standard expects a base.
+            let base = url.path().trim_end_matches('/');
+            url.set_path(&format!("{}{PATH}", base.strip_suffix(PATH).unwrap_or(base)));
+        }
+        Ok(Some(url))
     }
-}
-
-/// The name under which a collector lists this process.
-pub fn service_name() -> String {
-    key_from_environment(SERVICE).unwrap_or_else(|| "anthill".to_owned())
 }
 
 /// The span that has started this process, where its environment names one in the form of the standard.
 pub fn traceparent() -> Option<TraceParent> {
     key_from_environment(TRACEPARENT_VARIABLE)?.parse().ok()
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,7 @@
 //! The way rejected was the exporter of OpenTelemetry's SDK: it measures spans as things happen, and drops what its queue cannot
 //! hold.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -28,12 +28,12 @@ use prost::Message as _;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use self::collector::{Answer, Collector};
-use self::spans::{Finished, JobSpans};
-use crate::config::{self, Config};
-use crate::metrics;
+use self::spans::{Bodies, Finished, JobSpans};
+use crate::config::{Config, ExportOptions, Sampler};
+use crate::{metrics, notices};
 
 mod collector;
 mod content;
@@ -75,6 +75,8 @@ const ROW: &str = "sent";
 pub struct Traces {
     task: Arc<Mutex<JoinSet<()>>>,
     ending: watch::Sender<bool>,
+    /// The collector's address, for messages.
+    address: String,
 }
 
 impl Traces {
@@ -86,6 +88,9 @@ impl Traces {
         clock: &Arc<dyn Clock>,
     ) -> Result<Option<Self>, UserError> {
         let traces = &config.telemetry.traces;
+        for warning in &traces.options.warnings {
+            notices::warning(warning);
+        }
         let Some(collector) = Collector::of(traces)? else {
             return Ok(None);
         };
@@ -93,12 +98,15 @@ impl Traces {
             metrics::spans(outcome, 0);
         }
         let (ending, told) = watch::channel(false);
+        let address = collector.address();
         let exporter = Exporter {
             collector,
             store: Arc::clone(store),
             control: ControlDb::open(&config.data.dir)?,
             clock: Arc::clone(clock),
             content: traces.content,
+            resource: resource(&traces.options),
+            sampler: traces.options.sampler,
             is_refused: false,
             ending: told,
             jobs: HashMap::new(),
@@ -111,6 +119,7 @@ impl Traces {
         Ok(Some(Self {
             task: Arc::new(Mutex::new(task)),
             ending,
+            address,
         }))
     }
 
@@ -119,7 +128,7 @@ impl Traces {
         self.ending.send_replace(true);
         let mut task = mem::take(&mut *self.task.lock().unwrap_or_else(PoisonError::into_inner));
         if timeout(LAST_SPANS, task.join_next()).await.is_err() {
-            info!("the remaining traces will be exported by the next process that uses this data directory");
+            report_delay(&self.address, "it did not respond in time");
         }
     }
 }
@@ -151,6 +160,8 @@ struct Exporter {
     control: ControlDb,
     clock: Arc<dyn Clock>,
     content: bool,
+    resource: Resource,
+    sampler: Sampler,
     /// Whether the last batch was refused, which is logged once.
     is_refused: bool,
     ending: watch::Receiver<bool>,
@@ -288,15 +299,16 @@ impl Exporter {
     async fn take(&mut self, job: &mut Followed, frame: &NewFrame) -> Result<(), Ended> {
         (job.next_seq, job.grown_at) = (frame.seq + 1, frame.at);
         let finished = job.spans.take(&frame.events, frame.at);
-        if frame.at < job.sent_until {
+        if frame.at < job.sent_until || !job.spans.is_sampled(self.sampler) {
             return Ok(());
         }
         // One frame may hold the ends of thousands of tasks.
         for Finished { mut span, bodies } in finished {
-            if let Some(bodies) = bodies {
-                span.attributes
-                    .extend(content::of_step(&*self.store, bodies).await);
-            }
+            span.attributes.extend(match bodies {
+                Some(Bodies::All(request, answer)) => content::of_step(&*self.store, (request, answer)).await,
+                Some(Bodies::Reply(answer)) => Vec::from_iter(content::of_reply(&*self.store, answer).await),
+                None => Vec::new(),
+            });
             self.batch.push(span);
             if self.batch.len() >= self.batch_spans() {
                 self.send().await?;
@@ -320,7 +332,7 @@ impl Exporter {
             return Ok(());
         }
         let count = spans.len() as u64;
-        let batch = request(spans).encode_to_vec();
+        let batch = request(self.resource.clone(), spans).encode_to_vec();
         self.send_batch(batch, count).await
     }
 
@@ -329,25 +341,22 @@ impl Exporter {
         loop {
             let (why, asked) = match self.collector.send(batch.clone()).await {
                 Answer::Taken(refused) => {
-                    self.is_refused = false;
+                    self.report_refusal(
+                        (refused > 0).then(|| format!("it dropped {refused} of {count} spans")),
+                    );
                     metrics::spans("sent", count.saturating_sub(refused));
                     metrics::spans("refused", refused);
                     return Ok(());
                 }
                 Answer::Refused(why) => {
-                    if !mem::replace(&mut self.is_refused, true) {
-                        warn!(why, "the collector rejected traces");
-                    }
+                    self.report_refusal(Some(why));
                     metrics::spans("refused", count);
                     return Ok(());
                 }
                 Answer::Away(why, asked) => (why, asked),
             };
             if wait == FIRST_WAIT {
-                warn!(
-                    why,
-                    "the trace collector is unavailable; pending traces will be sent when it recovers"
-                );
+                report_delay(&self.collector.address(), &why);
             }
             metrics::spans("delayed", count);
             let waiting = sleep(wait.max(asked).min(LONGEST_WAIT));
@@ -355,6 +364,17 @@ impl Exporter {
                 _ = self.ending.wait_for(|is_ending| *is_ending) => return Err(Ended),
                 () = waiting => wait = LONGEST_WAIT.min(wait * 2),
             }
+        }
+    }
+
+    /// Records why the last batch was rejected, if it was, and reports the first of consecutive rejections.
+    fn report_refusal(&mut self, why: Option<String>) {
+        let was_refused = mem::replace(&mut self.is_refused, why.is_some());
+        if let Some(why) = why.filter(|_| !was_refused) {
+            let address = self.collector.address();
+            notices::warning(&format!(
+                "the trace collector at {address} rejected traces: {why}; check its address and headers"
+            ));
         }
     }
 
@@ -375,13 +395,33 @@ impl Exporter {
     }
 }
 
-/// A request with these spans.
-fn request(spans: Vec<Span>) -> ExportTraceServiceRequest {
-    let version = env!("CARGO_PKG_VERSION");
-    let of_process = [
-        spans::text("service.name", config::service_name()),
-        spans::text("service.version", version),
+fn report_delay(address: &str, why: &str) {
+    notices::warning(&format!(
+        "the trace collector at {address} is unavailable: {why}; pending traces will be sent when it recovers, or by the \
+         next process that uses this data directory"
+    ));
+}
+
+/// Describes this process. The environment's attributes override the defaults.
+fn resource(options: &ExportOptions) -> Resource {
+    let defaults = [
+        ("service.name", "anthill"),
+        ("service.version", env!("CARGO_PKG_VERSION")),
     ];
+    let given = options.resource.iter().map(|(key, value)| (&**key, &**value));
+    let attributes: BTreeMap<&str, &str> = defaults.into_iter().chain(given).collect();
+    Resource {
+        attributes: attributes
+            .into_iter()
+            .map(|(key, value)| spans::text(key, value))
+            .collect(),
+        ..Resource::default()
+    }
+}
+
+/// A request with these spans.
+fn request(resource: Resource, spans: Vec<Span>) -> ExportTraceServiceRequest {
+    let version = env!("CARGO_PKG_VERSION");
     let spans = ScopeSpans {
         scope: Some(InstrumentationScope {
             name: "anthill".to_owned(),
@@ -392,10 +432,7 @@ fn request(spans: Vec<Span>) -> ExportTraceServiceRequest {
         ..ScopeSpans::default()
     };
     let spans = ResourceSpans {
-        resource: Some(Resource {
-            attributes: of_process.into(),
-            ..Resource::default()
-        }),
+        resource: Some(resource),
         scope_spans: vec![spans],
         ..ResourceSpans::default()
     };

@@ -2,12 +2,17 @@
 //! cost, whatever happens to the collector and to the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Permissions};
 use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anthill_contracts::id::{JobId, StepId, TaskId};
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::trace::{JobTrace, TraceParent};
+use anthill_kit::certificates::Authority;
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, Protocol, Response, USAGE_IN, USAGE_OUT};
 use anthill_kit::wait::wait_for;
@@ -127,6 +132,14 @@ fn count(span: &Span, key: &str) -> u64 {
     }
 }
 
+/// An attribute in its debug form, or `None`.
+fn attribute(span: &Span, key: &str) -> String {
+    format!(
+        "{:?}",
+        span.attributes.iter().find(|attribute| attribute.key == key)
+    )
+}
+
 /// Holds the spans of the only job of a folder against its journal. Answers its trace.
 #[track_caller]
 fn compare(place: &Workplace, spans: &BTreeMap<u64, Span>, asked_by: Option<&TraceParent>) -> JobTrace {
@@ -165,7 +178,7 @@ fn compare(place: &Workplace, spans: &BTreeMap<u64, Span>, asked_by: Option<&Tra
         }
     }
     assert_eq!(spans.keys().copied().collect::<BTreeSet<_>>(), told, "{spans:?}");
-    assert_eq!(count(&spans[&root.span_id], "gen_ai.usage.input_tokens"), tokens);
+    assert_eq!(count(&spans[&root.span_id], "anthill.total.input_tokens"), tokens);
     for span in spans.values() {
         assert_eq!(span.trace_id, root.trace_id.to_be_bytes(), "{}", span.name);
         assert!(span.start_time_unix_nano <= span.end_time_unix_nano, "{span:?}");
@@ -227,8 +240,15 @@ fn a_job_is_one_trace_from_its_submitter_to_models_tools_and_programs() {
     let root = spans.values().find(|span| span.name == expected[5]);
     let root = root.expect("it is among them");
     assert_eq!(root.parent_span_id, submitter.span_id.to_be_bytes());
-    assert_eq!(count(root, "gen_ai.usage.input_tokens"), 2 * USAGE_IN);
-    assert_eq!(count(root, "gen_ai.usage.output_tokens"), 2 * USAGE_OUT);
+    let sum = |key: &str| spans.values().map(|span| count(span, key)).sum::<u64>();
+    assert_eq!(sum("gen_ai.usage.input_tokens"), 2 * USAGE_IN);
+    assert_eq!(sum("gen_ai.usage.output_tokens"), 2 * USAGE_OUT);
+    for span in spans.values().filter(|span| span.name == "chat large") {
+        assert!(
+            attribute(span, "gen_ai.response.finish_reasons").contains("\"stop\""),
+            "{span:?}"
+        );
+    }
 
     let name_of = |told: &str| {
         let told: TraceParent = told.parse().unwrap_or_else(|error| panic!("{told}: {error}"));
@@ -285,11 +305,8 @@ fn a_job_that_outlives_its_daemon_stays_one_trace() {
     compare(&served.place, &spans, None);
     assert_eq!(spans.len(), 6, "{:?}", names(&spans));
     let has_words = |span: &Span| {
-        let asked = span
-            .attributes
-            .iter()
-            .find(|told| told.key == "gen_ai.input.messages");
-        asked.is_some_and(|asked| format!("{asked:?}").contains("Say it"))
+        attribute(span, "gen_ai.input.messages").contains("Say it")
+            && attribute(span, "gen_ai.output.messages").contains("finish_reason")
     };
     assert!(spans.values().any(has_words), "they were asked for: {spans:?}");
 }
@@ -303,13 +320,14 @@ fn a_request_that_its_provider_refuses_is_a_failed_span_below_its_task() {
     served.place.run(["run", "job.toml", "--quiet"]);
     let (request, task) = wait_for("the span of the request", || {
         let spans = collector.spans();
-        let request = spans.values().find(|span| span.name == "chat")?;
+        let request = spans.values().find(|span| span.name == "chat large")?;
         let task = spans
             .values()
             .find(|span| span.span_id == request.parent_span_id)?;
         Some((request.clone(), task.name.clone()))
     });
     assert!(request.status.is_some(), "{request:?}");
+    assert!(attribute(&request, "gen_ai.provider.name").contains("fake"));
     assert_eq!(task, "invoke_agent speaker");
 }
 
@@ -345,4 +363,99 @@ fn a_job_without_a_daemon_is_told_as_well() {
     let spans = collector.spans();
     compare(&place, &spans, None);
     assert_eq!(spans.len(), 6, "{:?}", names(&spans));
+}
+
+/// Runs a job without a daemon under these variables, and returns its standard error.
+fn run_with(variables: &[(&str, &str)]) -> String {
+    let place = variables.iter().fold(workplace(), |place, (name, value)| {
+        place.with_variable(name, value)
+    });
+    place.write("notes/tides.md", "The moon moves the sea.\n");
+    place.write(
+        "job.toml",
+        "name = \"sea\"\ngoal = \"What moves the sea?\"\ninputs = [{ path = \"notes\" }]\n",
+    );
+    let finished = place.run(["run", "job.toml", "--quiet"]);
+    finished.ok();
+    finished.stderr()
+}
+
+#[test]
+fn the_standard_variables_shape_each_request() {
+    let collector = ModelServer::start(|_| Response::status(200, "application/x-protobuf", ""));
+    let url = format!("{}/in", collector.url());
+    let variables = [
+        ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", url.as_str()),
+        ("OTEL_EXPORTER_OTLP_TRACES_HEADERS", "x-team=red%20ants"),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip"),
+        ("OTEL_RESOURCE_ATTRIBUTES", "deployment.environment.name=staging"),
+    ];
+    let with = |name, value| run_with(&[variables.as_slice(), &[(name, value)]].concat());
+    with("OTEL_TRACES_SAMPLER", "always_off");
+    assert!(with("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc").contains("`grpc`, which is not supported"));
+    assert!(collector.calls().is_empty());
+
+    assert!(!with("OTEL_SERVICE_NAME", "nest").contains("warning"));
+    let call = &collector.calls()[0];
+    assert_eq!((call.target(), call.header("x-team")), ("/in", Some("red ants")));
+    let mut bytes = Vec::new();
+    GzDecoder::new(call.bytes())
+        .read_to_end(&mut bytes)
+        .expect("it is gzip");
+    let request = ExportTraceServiceRequest::decode(bytes.as_slice()).expect("it is OTLP");
+    let resource = format!("{:?}", request.resource_spans[0].resource);
+    assert!(
+        resource.contains("\"staging\"") && resource.contains("\"nest\""),
+        "{resource}"
+    );
+}
+
+#[test]
+fn run_reports_a_failed_export_with_the_address_and_no_credentials() {
+    for (status, problem) in [(401, "rejected traces"), (503, "is unavailable")] {
+        let collector = ModelServer::start(move |_| Response::status(status, "text/plain", ""));
+        let secret = collector.url().replace("//", "//ops:hunter2@") + "?token=hunter2";
+        let reported = run_with(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &secret)]);
+        let expected = format!(
+            "{}/v1/traces {problem}: it responded with {status}",
+            collector.url()
+        );
+        assert!(
+            reported.contains(&expected) && !reported.contains("hunter2"),
+            "{reported}"
+        );
+    }
+}
+
+#[test]
+fn a_request_to_a_collector_ends_after_its_timeout() {
+    let collector = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_secs(5)));
+    let reported = run_with(&[
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url()),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "1"),
+    ]);
+    assert!(reported.contains("timed out"), "{reported}");
+}
+
+/// A daemon serves as the collector: its status 401 shows that the connection was made.
+#[test]
+fn a_collector_is_trusted_by_the_certificate_in_the_variable() {
+    let (place, authority) = (workplace(), Authority::generate());
+    let issued = authority.issue(Timestamp(4_102_444_800_000));
+    place.write("server.pem", issued.certificate);
+    let key = place.write("server.key", issued.key);
+    fs::set_permissions(key, Permissions::from_mode(0o600)).expect("it exists");
+    let trusted = place.write("authority.pem", authority.pem());
+    let served = Served::start_in(
+        place,
+        "[serve.tls]\ncertificate = \"server.pem\"\nkey = \"server.key\"\n",
+    );
+    let reported = run_with(&[
+        ("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("https://{}", served.http)),
+        (
+            "OTEL_EXPORTER_OTLP_CERTIFICATE",
+            trusted.to_str().expect("it is text"),
+        ),
+    ]);
+    assert!(reported.contains("responded with 401"), "{reported}");
 }

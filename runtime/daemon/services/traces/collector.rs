@@ -1,26 +1,35 @@
 //! The way to a collector: OTLP over HTTP, one request for each batch of spans.
 
+use std::io::Write as _;
+use std::path::Path;
 use std::time::Duration;
 
 use anthill_api::{cause_of, is_loopback};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use percent_encoding::percent_decode_str;
 use prost::Message as _;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::redirect::Policy;
-use reqwest::{Client, StatusCode, Url};
+use reqwest::{Certificate, Client, StatusCode, Url};
 
-use crate::config::{self, TracesConfig};
+use crate::config::TracesConfig;
+use crate::{notices, read_file};
 
-/// How long a request may take.
+/// Most bytes of a file of certificates.
+const CERTIFICATES_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// Default timeout of a request.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 
 /// A collector.
 pub(super) struct Collector {
     http: Client,
     url: Url,
+    is_gzip: bool,
 }
 
 /// What has become of a batch.
@@ -38,11 +47,14 @@ impl Collector {
     /// The collector that the configuration names; nothing where it names none.
     pub(super) fn of(config: &TracesConfig) -> Result<Option<Self>, UserError> {
         let Some(url) = config.url()? else { return Ok(None) };
-        let given = config::key_from_environment(config::HEADERS);
-        let headers = headers(given.as_deref().unwrap_or_default());
-        // What stands there may be a key, so it is not repeated.
-        let headers = headers.ok_or_else(|| {
-            let message = format!("invalid `{}`: expected NAME=VALUE,NAME=VALUE", config::HEADERS);
+        let options = &config.options;
+        let given = options.headers.as_ref();
+        let (variable, given) = given
+            .map(|given| (&*given.name, &*given.value))
+            .unwrap_or_default();
+        // The value may be a key, so it is not repeated.
+        let headers = headers(given).ok_or_else(|| {
+            let message = format!("invalid `{variable}`: expected NAME=VALUE,NAME=VALUE");
             UserError::new(&codes::CONFIG_INVALID, message)
         });
         // The first client of a process says what all of them encrypt with; a later one finds it said.
@@ -52,7 +64,13 @@ impl Collector {
             .default_headers(headers?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
-            .timeout(ANSWER_TIME);
+            .timeout(options.timeout.unwrap_or(ANSWER_TIME));
+        if let Some(file) = options.certificate.as_ref().filter(|_| url.scheme() == "https") {
+            match certificates(file) {
+                Ok(certificates) => builder = builder.tls_certs_merge(certificates),
+                Err(why) => notices::warning(&format!("ignoring the trace collector's certificate: {why}")),
+            }
+        }
         if is_loopback(&url) {
             // A proxy knows nothing of this machine's own servers.
             builder = builder.no_proxy();
@@ -64,15 +82,28 @@ impl Collector {
                 format!("cannot create the HTTP client: {error}"),
             )
         });
-        Ok(Some(Self { http: http?, url }))
+        Ok(Some(Self {
+            http: http?,
+            url,
+            is_gzip: options.is_gzip,
+        }))
+    }
+
+    /// Returns its URL without the user, password and query, which may hold credentials.
+    pub(super) fn address(&self) -> String {
+        format!("{}{}", self.url.origin().ascii_serialization(), self.url.path())
     }
 
     /// Sends an encoded batch.
     pub(super) async fn send(&self, batch: Vec<u8>) -> Answer {
-        let request = self.http.post(self.url.clone()).body(batch);
+        let request = self.http.post(self.url.clone());
+        let request = match self.is_gzip.then(|| gzipped(&batch)).flatten() {
+            Some(compressed) => request.header(CONTENT_ENCODING, "gzip").body(compressed),
+            None => request.body(batch),
+        };
         let mut response = match request.send().await {
             Ok(response) => response,
-            Err(error) => return Answer::Away(cause_of(&error), Duration::ZERO),
+            Err(error) => return Answer::Away(cause_of(&error.without_url()), Duration::ZERO),
         };
         let status = response.status();
         if status.is_success() {
@@ -80,7 +111,7 @@ impl Collector {
             let said = response.chunk().await.ok().flatten().unwrap_or_default();
             return Answer::Taken(refused_of(&said));
         }
-        let why = format!("the collector responded with {status}");
+        let why = format!("it responded with {status}");
         if is_passing(status) {
             let wait = response.headers().get(RETRY_AFTER);
             let wait = wait.and_then(|wait| wait.to_str().ok()?.parse().ok());
@@ -88,6 +119,22 @@ impl Collector {
         }
         Answer::Refused(why)
     }
+}
+
+fn gzipped(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(bytes).ok()?;
+    encoder.finish().ok()
+}
+
+/// Reads the certificates of a PEM file.
+fn certificates(file: &Path) -> Result<Vec<Certificate>, String> {
+    let text = read_file::text(file, CERTIFICATES_BYTES_MAX);
+    let text = text.map_err(|error| error.of(file, &codes::CONFIG_INVALID).message)?;
+    let found = Certificate::from_pem_bundle(text.as_bytes()).ok();
+    found
+        .filter(|found| !found.is_empty())
+        .ok_or_else(|| format!("`{}` contains no PEM certificate", file.display()))
 }
 
 /// What the protocol has sent again.

@@ -1,17 +1,19 @@
 //! What a step was asked and has answered, as attributes of its span: only where the configuration wants that.
+//! The reason for which a model stopped is always exported.
 //!
 //! Of a conversation each step tells what it adds, as its record does. The words are those of the journal's bodies, where secrets
 //! of programs and tools are left out already.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::request::KeptRequest;
-use anthill_contracts::ports::model::{Message, ModelReply};
+use anthill_contracts::ports::model::{Message, ModelReply, StopReason};
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use opentelemetry_proto::tonic::common::v1::KeyValue;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::spans::text;
+use super::spans::{text, texts};
 
 /// Most characters of one message, argument or result: a document may be as long as a book.
 const CHARS_TOLD: usize = 8_000;
@@ -31,18 +33,47 @@ pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, D
     }
 }
 
+/// Returns the attribute of a model's reply that reveals none of its words.
+pub(super) async fn of_reply(store: &dyn BlobStore, answer: Digest) -> Option<KeyValue> {
+    #[derive(Deserialize)]
+    struct Stopped {
+        #[serde(default)]
+        stop: StopReason,
+    }
+    let answer = store.blob(answer).await.ok()?;
+    let Stopped { stop } = serde_json::from_slice(answer.bytes()).ok()?;
+    Some(finish_reasons(stop))
+}
+
+fn finish_reasons(stop: StopReason) -> KeyValue {
+    texts("gen_ai.response.finish_reasons", &[finish_reason(stop)])
+}
+
+/// Returns the semantic conventions' name for a stop reason.
+const fn finish_reason(stop: StopReason) -> &'static str {
+    match stop {
+        StopReason::End => "stop",
+        StopReason::ToolCalls => "tool_call",
+        StopReason::Length | StopReason::Context => "length",
+        StopReason::Refusal | StopReason::Filtered => "content_filter",
+        StopReason::SchemaFailure | StopReason::Failed => "error",
+    }
+}
+
 fn of_model(request: &KeptRequest, reply: &ModelReply) -> Vec<KeyValue> {
     let (system, asked) = match request {
         KeptRequest::Whole(request) => (request.system.as_str(), &request.messages),
         KeptRequest::Added { messages, .. } => ("", messages),
     };
     let asked: Value = asked.iter().map(message).collect();
-    let answered = json!([said("assistant", &reply.text, &reply.tool_calls)]);
+    let mut answered = said("assistant", &reply.text, &reply.tool_calls);
+    answered["finish_reason"] = finish_reason(reply.stop).into();
     let system = (!system.is_empty()).then(|| json!([part(system)]));
     let system = system.map(|system| text("gen_ai.system_instructions", system.to_string()));
     let messages = [
         text("gen_ai.input.messages", asked.to_string()),
-        text("gen_ai.output.messages", answered.to_string()),
+        text("gen_ai.output.messages", json!([answered]).to_string()),
+        finish_reasons(reply.stop),
     ];
     system.into_iter().chain(messages).collect()
 }

@@ -2,10 +2,11 @@
 //!
 //! A job is a span. Below it stands each task, from its first attempt to its end, and below that each of its steps: a question to
 //! a model or the call of a tool, from its reservation to its record. Names and attributes are those of the semantic conventions
-//! for generative AI, where they have one. Tokens and cost are the journal's, summed at each level.
+//! for generative AI, where they have one. Tokens and cost are the journal's. Backends add up `gen_ai.usage.*` over a trace, so only
+//! steps have it; tasks and jobs carry their sums as `anthill.total.*`.
 //!
 //! A request that went out and got no answer is a failed span `chat`, from its first try until its reservation is given back. The
-//! journal names no model for it, and why it failed stands at its task.
+//! journal names no model for it, so it gets the task's, and its task has the reason for the failure.
 //!
 //! The way rejected was to measure spans while things happen: a crash would lose them, and they could tell another story than
 //! the journal.
@@ -13,7 +14,7 @@
 use std::collections::HashMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, StepId, TaskId};
+use anthill_contracts::id::{JobId, ModelName, StepId, TaskId};
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
@@ -24,10 +25,12 @@ use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::JobStatus;
 use anthill_contracts::trace::{JobTrace, TraceParent};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue};
 use opentelemetry_proto::tonic::trace::v1::span::{Event, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
+
+use crate::config::Sampler;
 
 /// Pauses of a job that its span names; a job may pause each day for years.
 const PAUSES_TOLD: usize = 64;
@@ -71,8 +74,17 @@ struct OpenTask {
 pub(super) struct Finished {
     /// The span.
     pub(super) span: Span,
-    /// The bodies of what a step was asked and has answered, where its words may be told.
-    pub(super) bodies: Option<(Digest, Digest)>,
+    /// The bodies from which it gets further attributes.
+    pub(super) bodies: Option<Bodies>,
+}
+
+/// The bodies of a step that its span describes.
+#[derive(Debug)]
+pub(super) enum Bodies {
+    /// The request and the response, with their content.
+    All(Digest, Digest),
+    /// A model's reply, without its content.
+    Reply(Digest),
 }
 
 /// How a task or a job has ended, and why.
@@ -103,6 +115,14 @@ impl JobSpans {
     /// Whether no lead works on the job: it has ended, or paused.
     pub(super) fn is_at_rest(&self) -> bool {
         self.job.status != JobStatus::Running
+    }
+
+    /// Whether the sampler selects this job.
+    pub(super) const fn is_sampled(&self, sampler: Sampler) -> bool {
+        match self.asked_by {
+            Some(parent) => sampler.keeps_child(parent.trace_id),
+            None => sampler.keeps_root(self.own.trace_id),
+        }
     }
 
     /// Takes in the events of the next frame, and answers the spans that have ended with it.
@@ -182,7 +202,7 @@ impl JobSpans {
                 let lost = Event {
                     time_unix_nano: nanoseconds(at),
                     name: "lost".to_owned(),
-                    attributes: usage(*cost).collect(),
+                    attributes: usage(*cost, OWN_TOKENS).collect(),
                     ..Event::default()
                 };
                 self.tell(*task_id, lost);
@@ -243,6 +263,16 @@ impl JobSpans {
         self.trace.task(task_id, times)
     }
 
+    /// Returns the model that was chosen for a task, else the job's.
+    fn model_of(&self, task_id: TaskId) -> Option<&ModelName> {
+        let chosen = self
+            .job
+            .tasks
+            .get(&task_id)
+            .and_then(|task| task.model.as_deref());
+        chosen.or_else(|| Some(&self.job.spec.as_ref()?.model))
+    }
+
     /// A step that was recorded now.
     fn step(&mut self, (task_id, step): (TaskId, &StepRecord), at: Timestamp) -> Finished {
         self.asked.remove(&step.step_id);
@@ -263,7 +293,7 @@ impl JobSpans {
                 let asked = alias.as_deref().unwrap_or(answered);
                 attributes.extend([
                     text(OPERATION, "chat"),
-                    text("gen_ai.provider.name", provider),
+                    provider_name(provider),
                     text("gen_ai.request.model", asked),
                     text("gen_ai.response.model", answered),
                 ]);
@@ -284,7 +314,7 @@ impl JobSpans {
                 (format!("execute_tool {tool}"), SpanKind::Internal)
             }
         };
-        attributes.extend(usage(step.cost).chain(billing(step.billing())));
+        attributes.extend(usage(step.cost, OWN_TOKENS).chain(billing(step.billing())));
         let has_failed = matches!(step.kind, StepKind::Tool { ok: false, .. });
         let span = Span {
             name,
@@ -293,7 +323,11 @@ impl JobSpans {
             status: has_failed.then(|| failed(String::new())),
             ..begun(self.trace.step(step.step_id), Some(self.span_of(task_id)), times)
         };
-        let bodies = self.content.then_some((step.request, step.answer));
+        let bodies = match step.kind {
+            _ if self.content => Some(Bodies::All(step.request, step.answer)),
+            StepKind::Model { .. } => Some(Bodies::Reply(step.answer)),
+            StepKind::Tool { .. } => None,
+        };
         Finished { span, bodies }
     }
 
@@ -302,10 +336,21 @@ impl JobSpans {
         let asked = self.asked.remove(&step_id)?;
         let own = self.trace.unanswered(self.job.job_id, self.unanswered);
         self.unanswered += 1;
+        let model = self.model_of(task_id);
+        let mut attributes = vec![text(OPERATION, "chat"), text(ERROR, "no_answer")];
+        attributes.extend(model.map(|model| provider_name(model.provider())));
+        // The request may have been a critic's, if that has a model of its own.
+        let has_one_model = self
+            .job
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.review.model.is_none());
+        let requested = model.filter(|_| has_one_model).map(ModelName::name);
+        attributes.extend(requested.map(|name| text("gen_ai.request.model", name)));
         let span = Span {
-            name: "chat".to_owned(),
+            name: requested.map_or_else(|| "chat".to_owned(), |name| format!("chat {name}")),
             kind: SpanKind::Client.into(),
-            attributes: vec![text(OPERATION, "chat"), text(ERROR, "no_answer")],
+            attributes,
             status: Some(failed(String::new())),
             ..begun(own, Some(self.span_of(task_id)), (asked, at))
         };
@@ -327,6 +372,10 @@ impl JobSpans {
         let mut attributes = vec![text("anthill.task.id", task_id.to_string())];
         if is_agent {
             attributes.extend([text(OPERATION, "invoke_agent"), text("gen_ai.agent.name", worker)]);
+            attributes.extend(
+                self.model_of(task_id)
+                    .map(|model| provider_name(model.provider())),
+            );
         }
         attributes.extend(node.map(|node| text("anthill.node", &node.id)));
         if let Some(task) = task {
@@ -334,7 +383,7 @@ impl JobSpans {
                 "anthill.attempts",
                 task.attempt.saturating_sub(task.base().attempt).into(),
             ));
-            attributes.extend(usage(task.spent.minus(task.base().spent)));
+            attributes.extend(usage(task.spent.minus(task.base().spent), TOTAL_TOKENS));
             let item = task.item.as_ref().filter(|_| self.content);
             attributes.extend(item.map(|item| text("anthill.item", &item.label)));
         }
@@ -368,10 +417,10 @@ impl JobSpans {
             ]);
             attributes.extend(self.content.then(|| text("anthill.goal", &spec.goal)));
         }
-        attributes.extend(usage(self.job.spent.minus(self.told)));
+        attributes.extend(usage(self.job.spent.minus(self.told), TOTAL_TOKENS));
         let span = Span {
             name,
-            kind: SpanKind::Server.into(),
+            kind: SpanKind::Internal.into(),
             events: std::mem::take(&mut self.pauses),
             ..begun(self.own, self.asked_by, (self.began, at))
         };
@@ -402,6 +451,22 @@ const OPERATION: &str = "gen_ai.operation.name";
 
 /// The attribute that says why a span has failed.
 const ERROR: &str = "error.type";
+
+/// The attributes for the input and output tokens of one model call.
+const OWN_TOKENS: [&str; 2] = ["gen_ai.usage.input_tokens", "gen_ai.usage.output_tokens"];
+
+/// The attributes for the sums of these over a task or a job.
+const TOTAL_TOKENS: [&str; 2] = ["anthill.total.input_tokens", "anthill.total.output_tokens"];
+
+/// Returns the attribute that names a provider, by the conventions' name if that differs.
+fn provider_name(provider: &str) -> KeyValue {
+    let name = if provider == "gemini" {
+        "gcp.gemini"
+    } else {
+        provider
+    };
+    text("gen_ai.provider.name", name)
+}
 
 /// A span with its place in the trace, and when it was under way.
 fn begun(own: TraceParent, parent: Option<TraceParent>, (began, ended): (Timestamp, Timestamp)) -> Span {
@@ -439,10 +504,10 @@ const fn nanoseconds(at: Timestamp) -> u64 {
 }
 
 /// Tokens and cost, where there are any.
-fn usage(cost: Amount) -> impl Iterator<Item = KeyValue> {
+fn usage(cost: Amount, [input, output]: [&str; 2]) -> impl Iterator<Item = KeyValue> {
     let counts = [
-        ("gen_ai.usage.input_tokens", cost.tokens_in),
-        ("gen_ai.usage.output_tokens", cost.tokens_out),
+        (input, cost.tokens_in),
+        (output, cost.tokens_out),
         ("anthill.usage.usd_micro", cost.usd_micro),
     ];
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
@@ -468,6 +533,15 @@ fn billing(billing: Billing) -> impl Iterator<Item = KeyValue> {
 /// An attribute that is a text.
 pub(super) fn text(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
+}
+
+/// An attribute that is a list of texts.
+pub(super) fn texts(key: &str, values: &[&str]) -> KeyValue {
+    let values = values
+        .iter()
+        .filter_map(|value| text(key, *value).value)
+        .collect();
+    attribute(key, Value::ArrayValue(ArrayValue { values }))
 }
 
 fn number(key: &str, value: u64) -> KeyValue {

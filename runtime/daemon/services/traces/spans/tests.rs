@@ -219,8 +219,8 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
         [
             ("chat large", agent, [1_300, 1_800], [10, 5]),
             ("execute_tool add", agent, [9_000, 9_500], [0, 0]),
-            (agent, job, [1_200, 9_600], [10, 5]),
-            (job, "", [1_000, 9_600], [10, 5]),
+            (agent, job, [1_200, 9_600], [0, 0]),
+            (job, "", [1_000, 9_600], [0, 0]),
         ]
     );
     for (key, model) in [
@@ -229,6 +229,16 @@ fn a_journal_is_one_tree_with_its_times_and_its_tokens() {
     ] {
         assert!(spans[0].attributes.contains(&text(key, model)), "{:?}", spans[0]);
     }
+    for span in &spans[2..] {
+        assert_eq!(
+            TOTAL_TOKENS.map(|key| int_of(span, key)),
+            [10, 5],
+            "{}",
+            span.name
+        );
+        assert_eq!(span.kind(), SpanKind::Internal);
+    }
+    assert!(spans[2].attributes.contains(&provider_name("builtin")));
     let root = spans.last().expect("it has ended");
     assert_eq!(root.parent_span_id, ASKED_BY.span_id.to_be_bytes());
     assert_eq!(int_of(&spans[2], "anthill.attempts"), 2);
@@ -254,11 +264,12 @@ fn each_request_without_an_answer_is_a_failed_span_and_one_that_never_went_out_i
         (span.name.as_str(), times, span.status.is_some())
     });
     let expected = [
-        ("chat", [2, 3], true),
-        ("chat", [5, 6], true),
+        ("chat extract", [2, 3], true),
+        ("chat extract", [5, 6], true),
         ("chat large", [6, 7], false),
     ];
     assert_eq!(told.collect::<Vec<_>>(), expected);
+    assert!(spans[0].attributes.contains(&provider_name("builtin")));
     let ids: HashSet<_> = spans.iter().map(|span| &span.span_id).collect();
     assert_eq!(ids.len(), 3);
 }
@@ -295,7 +306,7 @@ fn what_was_begun_anew_after_the_end_is_told_as_further_spans() {
     assert_eq!(second.start_time_unix_nano, 20_000 * 1_000_000);
     assert_eq!(task.parent_span_id, second.span_id);
     for span in [task, second] {
-        let tokens = int_of(span, "gen_ai.usage.input_tokens");
+        let tokens = int_of(span, TOTAL_TOKENS[0]);
         assert_eq!(tokens, 0, "{} has asked nothing since", span.name);
     }
 }
