@@ -23,6 +23,7 @@ mod operations;
 mod pages;
 mod problem;
 mod rates;
+mod redaction;
 mod repeats;
 mod route;
 mod server;

@@ -23,8 +23,8 @@ use serde_json::{Map, Value, json};
 
 use crate::extract::Session;
 use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
-use crate::repeats;
 use crate::wire::{IDEMPOTENCY_KEY, OCTETS, TAR};
+use crate::{redaction, repeats};
 
 /// Most bytes of a body of JSON: a job with a list of some ten thousand items fits.
 pub(crate) const JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -326,7 +326,9 @@ pub(crate) fn router(routes: &[Route]) -> Router {
         };
         let limited: MethodRouter = serve.layer(DefaultBodyLimit::max(route.bytes_max));
         let demanded = (route.least, route.takes);
-        let guarded = limited.route_layer(middleware::from_fn_with_state(demanded, demand));
+        let guarded = limited
+            .route_layer(middleware::from_fn(redaction::redact))
+            .route_layer(middleware::from_fn_with_state(demanded, demand));
         router.route(route.path, guarded)
     })
 }

@@ -17,6 +17,9 @@ pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header with the number of the last frame that a client of a stream has seen.
 pub(crate) const LAST_EVENT_ID: &str = "last-event-id";
 
+/// The header of a response in which paths of the daemon were replaced. A body with it does not match its hash.
+pub(crate) const REDACTED: &str = "anthill-redacted";
+
 /// The name of an event that holds a [`Frame`](anthill_contracts::job::event::Frame); its id is the frame's number.
 pub(crate) const FRAME_EVENT: &str = "frame";
 

@@ -22,6 +22,7 @@ use crate::document;
 mod degrade;
 mod fleet;
 mod knowledge;
+mod listed;
 mod live;
 mod oidc;
 mod policy;
@@ -32,12 +33,13 @@ mod traces;
 pub use degrade::DegradeConfig;
 pub use fleet::{FleetConfig, reachable};
 pub use knowledge::KnowledgeConfig;
+pub use listed::Listed;
 pub use live::LiveConfig;
 pub use oidc::OidcConfig;
 pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};
 pub use tenants::{KeepConfig, TenantConfig};
-pub use traces::{HEADERS, TracesConfig, service_name, traceparent};
+pub use traces::{ExportOptions, Sampler, TracesConfig, traceparent};
 
 /// Where a daemon answers questions on its health where no address for metrics is given.
 const HEALTH_PORT: u16 = 7701;

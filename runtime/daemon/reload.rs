@@ -4,7 +4,7 @@
 //! configurations, so a key that is added later is in one of them without being named here. A file that is wrong changes
 //! nothing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::prices;
@@ -118,6 +118,11 @@ impl Reloader {
                 parts: None,
             }),
         }
+    }
+
+    /// Returns the configuration file, if one was named.
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
     }
 
     /// What runs, for a daemon that is about to open its stores. Until the answer is dropped nothing is read anew.

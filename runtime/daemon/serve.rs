@@ -26,7 +26,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::info;
 
-use crate::config::{Config, ServeConfig};
+use crate::config::{Config, Listed, ServeConfig};
 use crate::reload::Reloader;
 use crate::reload::Startup;
 use crate::services::answers::KeptAnswers;
@@ -296,14 +296,22 @@ const fn any_port(usual: SocketAddr) -> SocketAddr {
 /// What callers would look for in vain now. It is no reason not to serve the others: it may come, as a disk does that is
 /// mounted later, and until then a job that names it is refused.
 fn missing(config: &Config) -> Vec<String> {
-    let folders = config.serve.folders.iter().filter_map(|(name, path)| {
-        let error = fs::metadata(path).err()?;
-        Some(format!("`serve.folders.{name}`: `{}`: {error}", path.display()))
-    });
-    let listed = config.serve.bundles.iter().filter_map(|(name, path)| {
-        let problem = bundles::open(path).err()?;
-        Some(format!("`serve.bundles.{name}`: {}", problem.message))
-    });
+    let folders = config
+        .serve
+        .folders
+        .iter()
+        .filter_map(|(name, Listed { path, .. })| {
+            let error = fs::metadata(path).err()?;
+            Some(format!("`serve.folders.{name}`: `{}`: {error}", path.display()))
+        });
+    let listed = config
+        .serve
+        .bundles
+        .iter()
+        .filter_map(|(name, Listed { path, .. })| {
+            let problem = bundles::open(path).err()?;
+            Some(format!("`serve.bundles.{name}`: {}", problem.message))
+        });
     folders.chain(listed).collect()
 }
 

@@ -14,6 +14,7 @@ pub mod intake;
 pub mod jobs;
 pub mod keys;
 pub mod knowledge;
+pub(crate) mod private_paths;
 pub mod tenants;
 pub mod traces;
 mod trail;

@@ -208,7 +208,11 @@ impl Exchange {
 
     /// Sends a request, and reads the bytes that come back.
     pub(super) async fn answer_bytes(&self, request: RequestBuilder) -> Result<Vec<u8>, UserError> {
-        let response = self.send(request).await?;
+        self.bytes_of(self.send(request).await?).await
+    }
+
+    /// Reads the whole body of a response.
+    pub(super) async fn bytes_of(&self, response: Response) -> Result<Vec<u8>, UserError> {
         self.whole(response, ANSWER_BYTES_MAX).await
     }
 

@@ -30,8 +30,8 @@ use serde_json::json;
 use super::exchange::Exchange;
 use super::watch;
 use crate::wire::{
-    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, Judgement, Reply, RowsQuery,
-    Submitted, WalkQuery,
+    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, Judgement, REDACTED, Reply,
+    RowsQuery, Submitted, WalkQuery,
 };
 
 /// Rows of a list of jobs where no limit is given.
@@ -217,8 +217,10 @@ impl JobReads for Jobs {
     fn body(&self, job_id: JobId, digest: Digest) -> Answer<'_, Blob> {
         Box::pin(async move {
             let path = format!("/v1/jobs/{job_id}/bodies/{digest}");
-            let blob = Blob::new(self.0.answer_bytes(self.0.request(Method::GET, &path)).await?);
-            if blob.digest() == digest {
+            let response = self.0.send(self.0.request(Method::GET, &path)).await?;
+            let is_redacted = response.headers().contains_key(REDACTED);
+            let blob = Blob::new(self.0.bytes_of(response).await?);
+            if is_redacted || blob.digest() == digest {
                 Ok(blob)
             } else {
                 Err(self

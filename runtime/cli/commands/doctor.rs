@@ -28,7 +28,8 @@ use crate::call::Call;
 use crate::commands::{Common, DoctorArguments, prices};
 use crate::config::Config;
 use crate::console::{Console, Failure};
-use crate::{boot, open_files, own_output, words};
+use crate::services::keys;
+use crate::{blocking, boot, open_files, own_output, words};
 
 pub(super) mod daemon;
 mod model;
@@ -116,6 +117,9 @@ pub(super) fn doctor(
         host_lists(anthill_programs::check_host_lists()),
     ];
     checks.extend(data((config, &setting.call), &clock));
+    checks.extend(open_entries(config));
+    let ignored = config.telemetry.traces.options.warnings.iter();
+    checks.extend(ignored.map(|warning| Check::new("traces", Verdict::Warning, warning)));
     checks.extend(providers(config, &clock));
     if let Some(model) = &arguments.model {
         checks.extend(model::probe(config, model)?);
@@ -268,6 +272,17 @@ fn data((config, call): (&Config, &Call), clock: &Arc<dyn Clock>) -> Vec<Check> 
         Err(problem) => Check::failed("data directory", problem),
     };
     vec![opened, disk(dir, clock)]
+}
+
+/// Warns of folders and bundles that several tenants share because they name none.
+fn open_entries(config: &Config) -> Option<Check> {
+    let (dir, serve) = (&config.data.dir, &config.serve);
+    let has_entries = !serve.folders.is_empty() || !serve.bundles.is_empty();
+    let reading = async { Ok(keys::tenants_in(dir).await?) };
+    // A directory that cannot be read fails a check of its own.
+    let with_keys = (has_entries && dir.exists()).then(|| blocking::block_on(reading).ok());
+    let warning = serve.open_entries_warning(with_keys.flatten().unwrap_or_default())?;
+    Some(Check::new("tenants", Verdict::Warning, warning))
 }
 
 fn existing_parent(dir: &Path) -> PathBuf {

@@ -3,7 +3,7 @@
 //! A caller names a folder or a bundle by a word of these tables and never by a path: what lies beside them on the
 //! machine stays out of reach, however a path is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use anthill_store::UploadFolder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DegradeConfig, KeepConfig, OidcConfig, TenantConfig, oidc};
+use super::{DegradeConfig, KeepConfig, Listed, OidcConfig, TenantConfig, oidc};
 
 /// The word that stands for no address.
 const OFF: &str = "off";
@@ -54,11 +54,11 @@ pub struct ServeConfig {
     /// Time allowed for in-flight model calls and programs to finish when the daemon stops. Since 0.1.
     pub drain: Millis,
     /// Directories that jobs may read, keyed by the name that callers use. Paths are relative to the configuration
-    /// file. Since 0.1.
-    pub folders: BTreeMap<String, PathBuf>,
+    /// file. An entry is open to all tenants unless it names some. Since 0.1.
+    pub folders: BTreeMap<String, Listed>,
     /// Bundle directories that jobs may use, keyed by the name that callers use. Paths are relative to the
-    /// configuration file. Since 0.1.
-    pub bundles: BTreeMap<String, PathBuf>,
+    /// configuration file. An entry is open to all tenants unless it names some. Since 0.1.
+    pub bundles: BTreeMap<String, Listed>,
     /// Maximum number of concurrent agents; further agents are queued, except for the first agents of some tenants that
     /// have none running. Since 0.1.
     pub agents_max: usize,
@@ -136,10 +136,65 @@ impl ServeConfig {
     pub(super) fn place(&mut self, folder: &Path) {
         let tls = self.tls.iter_mut();
         let tls = tls.flat_map(|files| [&mut files.certificate, &mut files.key]);
-        let listed = self.folders.values_mut().chain(self.bundles.values_mut());
-        for path in listed.chain(tls) {
+        for path in tls {
             *path = folder.join(&*path);
         }
+        for entry in self.folders.values_mut().chain(self.bundles.values_mut()) {
+            entry.place(folder);
+        }
+    }
+
+    /// Returns all folders and bundles, each with its key in the file.
+    fn entries(&self) -> impl Iterator<Item = (String, &Listed)> {
+        let tables = [("folders", &self.folders), ("bundles", &self.bundles)];
+        tables.into_iter().flat_map(|(table, entries)| {
+            let entries = entries.iter();
+            entries.map(move |(name, entry)| (format!("`serve.{table}.{name}`"), entry))
+        })
+    }
+
+    /// Returns a warning about the entries that name no tenants, if there are several tenants: these, and those that the
+    /// configuration names or admits.
+    pub fn open_entries_warning(&self, mut tenants: BTreeSet<TenantId>) -> Option<String> {
+        tenants.extend(self.tenants.keys().cloned());
+        tenants.extend(
+            self.entries()
+                .flat_map(|(_, entry)| entry.tenants.iter().flatten().cloned()),
+        );
+        let mut admits_any = false;
+        for provider in self.oidc.values() {
+            tenants.extend(provider.tenant.iter().chain(provider.tenants.values()).cloned());
+            admits_any |= provider.tenant_claim.is_some() && provider.tenants.is_empty();
+        }
+        let open = self.entries().filter(|(_, entry)| entry.tenants.is_none());
+        let open: Vec<String> = open.map(|(key, _)| key).collect();
+        ((admits_any || tenants.len() > 1) && !open.is_empty()).then(|| {
+            format!(
+                "every tenant can use {}: name an entry's tenants, as in `{{ path = \"docs\", tenants = [\"web\"] }}`",
+                open.join(", ")
+            )
+        })
+    }
+
+    /// Rejects a list of tenants that would not have the effect that it suggests.
+    fn check_access(&self) -> Result<(), UserError> {
+        for (key, entry) in self.entries() {
+            let why = if entry.tenants.as_ref().is_some_and(BTreeSet::is_empty) {
+                "`tenants` is empty: name at least one, or omit it to allow all".to_owned()
+            } else if let Some((name, _)) = self.folders.iter().find(|(_, folder)| folder.exposes(entry)) {
+                format!(
+                    "other tenants could read it through `serve.folders.{name}`, which contains it: move it, or limit \
+                     `{name}` to the same tenants"
+                )
+            } else {
+                continue;
+            };
+            return Err(UserError::new(
+                &codes::SPEC_VALUE,
+                format!("invalid {key}: {why}"),
+            ));
+        }
+        Ok(())
     }
 
     /// Refuses values with which no daemon could work.
@@ -170,6 +225,7 @@ impl ServeConfig {
                 "invalid name `{UPLOADS}` in `serve.folders`: this name is reserved for uploads"
             ));
         }
+        self.check_access()?;
         self.check_shares()?;
         oidc::check(&self.oidc)?;
         self.degrade.check()?;

@@ -54,7 +54,7 @@ fn a_running_daemon_takes_over_what_it_can_change() {
             let provider = ProviderConfig::new(ProviderKind::Openai);
             read.models.providers.insert(name(), provider);
             read.models.scripts.insert(name(), path.clone());
-            read.serve.folders.insert(name(), path);
+            read.serve.folders.insert(name(), path.into());
             read.serve.jobs_max = 7;
             read.serve.connections_max = 7;
             read.data.journal_bytes_max = Some(7);

@@ -48,6 +48,7 @@ use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::{Probed, Vitals};
 use crate::services::intake::Intake;
 use crate::services::keys::{Keys, KeysAndTokens};
+use crate::services::private_paths::PrivatePaths;
 use crate::services::upkeep::UpkeepService;
 use crate::shares::Shares;
 use crate::{bundles, degrade, learning};
@@ -224,7 +225,9 @@ impl Incarnation {
             keys: ground.keys.clone(),
             holds,
             tenants: tenants.clone(),
+            private_paths: PrivatePaths::new(config, ground.reloader.file()),
             upkeep: UpkeepService {
+                serve: ground.live.clone(),
                 vitals: ground.vitals.clone(),
                 jobs: jobs.clone(),
                 reloader: Arc::clone(&ground.reloader),

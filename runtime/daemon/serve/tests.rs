@@ -6,7 +6,7 @@ use super::*;
 fn what_is_listed_and_missing_is_named() {
     let mut config = Config::default();
     assert_eq!(missing(&config), [""; 0]);
-    let nowhere = || PathBuf::from("no/such/folder");
+    let nowhere = || PathBuf::from("no/such/folder").into();
     config.serve.folders.insert("docs".to_owned(), nowhere());
     config.serve.bundles.insert("todo".to_owned(), nowhere());
     let told = missing(&config);

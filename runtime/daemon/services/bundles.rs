@@ -325,10 +325,21 @@ impl BundleDesk {
         }
     }
 
+    /// Returns the directories of the operator's bundles that the caller can see, by name.
+    fn listed(&self) -> BTreeMap<String, PathBuf> {
+        let serve = self.shared.serve.now();
+        let tenant = self.caller.tenant.as_ref();
+        let bundles = serve.bundles.iter();
+        let visible = bundles.filter(|(_, entry)| tenant.is_none_or(|tenant| entry.is_for(tenant)));
+        visible
+            .map(|(name, entry)| (name.clone(), entry.path.clone()))
+            .collect()
+    }
+
     /// Refuses a new bundle under a name that would not lead to it, or for which there is no room.
     fn demand_room(&self, name: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::BUNDLE_INVALID, message));
-        if self.shared.serve.now().bundles.contains_key(name) {
+        if self.listed().contains_key(name) {
             return refused(format!(
                 "the name `{name}` is taken by a bundle that the operator has configured: choose another name"
             ));
@@ -400,14 +411,14 @@ impl BundleDesk {
 impl BundleControl for BundleDesk {
     fn list(&self) -> Answer<'_, Vec<BundleRow>> {
         Box::pin(async move {
-            let serve = self.shared.serve.now();
-            let listed = serve.bundles.keys().map(|name| BundleRow {
+            let configured = self.listed();
+            let listed = configured.keys().map(|name| BundleRow {
                 name: name.clone(),
                 version: None,
                 is_in_use: true,
             });
             let known = self.shared.known();
-            let own = of_tenant(&known, &self.tenant).filter(|(name, _)| !serve.bundles.contains_key(*name));
+            let own = of_tenant(&known, &self.tenant).filter(|(name, _)| !configured.contains_key(*name));
             let pushed = own.flat_map(|(name, Known { record, .. })| {
                 let in_use = record.used.last();
                 record.versions.iter().rev().map(move |version| BundleRow {
@@ -422,7 +433,7 @@ impl BundleControl for BundleDesk {
 
     fn show(&self, name: String) -> Answer<'_, Bundle> {
         Box::pin(async move {
-            let listed = self.shared.serve.now().bundles.get(&name).cloned();
+            let listed = self.listed().remove(&name);
             let place = listed.or_else(|| self.shared.place(&self.tenant, &name));
             let place = place.ok_or_else(|| {
                 UserError::new(&codes::BUNDLE_NOT_FOUND, format!("no such bundle `{name}`"))

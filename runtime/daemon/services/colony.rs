@@ -21,6 +21,7 @@ use crate::services::bundles::{PushedBundles, RunsOn};
 use crate::services::fleet::FleetService;
 use crate::services::intake;
 use crate::services::keys::Keys;
+use crate::services::private_paths::PrivatePaths;
 use crate::services::upkeep::UpkeepService;
 
 /// The services of a daemon.
@@ -47,6 +48,8 @@ pub(crate) struct LocalGate {
     pub(crate) upkeep: UpkeepService,
     /// The other daemons that share what they learn.
     pub(crate) fleet: FleetService,
+    /// The paths that callers must not see.
+    pub(crate) private_paths: PrivatePaths,
 }
 
 impl ColonyGate for LocalGate {
@@ -76,7 +79,7 @@ impl ColonyGate for LocalGate {
             tenants: self.tenants.reads(caller),
             upkeep: self.upkeep.of(caller),
             fleet: self.fleet.of(caller),
-            private_paths: Arc::default(),
+            private_paths: self.private_paths.of(caller, &self.serve.now()),
         })
     }
 }

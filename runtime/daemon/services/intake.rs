@@ -3,7 +3,7 @@
 //! The owner of a process can read what it can, so its paths stand as they are. Another caller names a folder or a bundle
 //! by the word under which the operator has listed it, or an upload of its tenant. Its paths are never joined to one of
 //! this machine before each part of them is looked at, and the result must lie where it began, links included. What it is
-//! told names what it has asked for, and no path of this machine.
+//! told names what it has asked for, and no path of this machine. An entry for other tenants is treated as if it did not exist.
 //!
 //! What an operator has set for a tenant, such as its models, holds for each of its jobs, also where the owner hands them
 //! in.
@@ -35,7 +35,7 @@ use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
-use crate::config::LiveConfig;
+use crate::config::{Listed, LiveConfig};
 use crate::{boot, bundles, notices, words};
 
 /// The provider whose models are files with answers.
@@ -107,9 +107,43 @@ impl Admission for Intake {
         Ok(spec)
     }
 
+    fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
+        let (serve, tenant) = (self.serve.now(), &spec.tenant);
+        let is_folder_lost = |input: &InputSpec| {
+            let holds = |folder: &&Listed| {
+                folder
+                    .path
+                    .canonicalize()
+                    .is_ok_and(|root| input.path.starts_with(root))
+            };
+            !self.uploads.holds(&input.path) && are_for_others(serve.folders.values().filter(holds), tenant)
+        };
+        // A job records its bundle's own name, which need not be the one in the configuration.
+        let is_bundle_lost = |name: &str| {
+            let has_name =
+                |entry: &&Listed| bundles::open(&entry.path).is_ok_and(|roles| roles.bundle().name == name);
+            name != bundles::own().bundle().name
+                && (self.pushed)(tenant, name).is_none()
+                && are_for_others(serve.bundles.values().filter(has_name), tenant)
+        };
+        let bundle = spec.bundle.as_ref().and_then(BundleRef::name);
+        if !spec.inputs.iter().any(is_folder_lost) && !bundle.is_some_and(is_bundle_lost) {
+            return Ok(());
+        }
+        let message = format!(
+            "the job's inputs or bundle are no longer available to tenant `{tenant}`: ask the operator for access"
+        );
+        Err(UserError::new(&codes::CALLER_REFUSED, message))
+    }
+
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
         self.serve.now().tenant(tenant).jobs_max
     }
+}
+
+/// Whether there are entries, and a tenant may use none of them.
+fn are_for_others<'a>(entries: impl Iterator<Item = &'a Listed>, tenant: &TenantId) -> bool {
+    entries.map(|entry| entry.is_for(tenant)).max() == Some(false)
 }
 
 /// Whether a path is taken as it is.
@@ -118,14 +152,14 @@ fn may_stand(caller: &Caller, path: &Path) -> bool {
 }
 
 impl Intake {
-    /// The folder or file that an input means.
+    /// The folder or file that an input means. The first tenant is the job's; an upload may be the second one's.
     fn input(&self, path: &Path, tenants: [&TenantId; 2]) -> Result<PathBuf, UserError> {
         let serve = self.serve.now();
         let refused = || {
             let message = format!(
                 "invalid input `{}`: expected an upload, or a path in one of these directories: {}",
                 shown(path),
-                listed(&serve.folders)
+                listed(&serve.folders, tenants[0])
             );
             UserError::new(&codes::INPUT_MISSING, message)
         };
@@ -141,7 +175,10 @@ impl Intake {
                 })?;
                 (root, below)
             }
-            [name, ref below @ ..] => (serve.folders.get(name).ok_or_else(refused)?.clone(), below),
+            [name, ref below @ ..] => {
+                let folder = serve.folders.get(name).filter(|folder| folder.is_for(tenants[0]));
+                (folder.ok_or_else(refused)?.path.clone(), below)
+            }
             [] => return Err(refused()),
         };
         // A listed folder may hold the data directory, and with it what every tenant has sent.
@@ -161,7 +198,7 @@ impl Intake {
             let message = format!(
                 "invalid bundle `{}`: expected one that the tenant has pushed, or one of these: {}",
                 shown(name),
-                listed(&serve.bundles)
+                listed(&serve.bundles, tenant)
             );
             Err(UserError::new(&codes::BUNDLE_INVALID, message))
         };
@@ -181,8 +218,11 @@ impl Intake {
     /// The bundle that the operator has listed under a name, else the one that the tenant has pushed.
     fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Option<PathBuf> {
         let name = name.to_str()?;
-        let listed = self.serve.now().bundles.get(name).cloned();
-        listed.or_else(|| (self.pushed)(tenant, name))
+        let serve = self.serve.now();
+        let listed = serve.bundles.get(name).filter(|bundle| bundle.is_for(tenant));
+        listed
+            .map(|bundle| bundle.path.clone())
+            .or_else(|| (self.pushed)(tenant, name))
     }
 
     /// Refuses models that the tenant may not use, and scripts but for those that are listed: a script is a file of this
@@ -260,9 +300,10 @@ fn shown(path: &Path) -> String {
     words::shortened(&path.to_string_lossy(), SHOWN_CHARS_MAX)
 }
 
-/// The names of a table, for a person.
-fn listed(table: &BTreeMap<String, PathBuf>) -> String {
-    let names: Vec<String> = table.keys().map(|name| format!("`{name}`")).collect();
+/// The names in a table that a tenant may use, for a person.
+fn listed(table: &BTreeMap<String, Listed>, tenant: &TenantId) -> String {
+    let own = table.iter().filter(|(_, entry)| entry.is_for(tenant));
+    let names: Vec<String> = own.map(|(name, _)| format!("`{name}`")).collect();
     if names.is_empty() {
         "none configured".to_owned()
     } else {

@@ -668,5 +668,11 @@ pub async fn offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> 
     Ok(keys.control(&Caller::owner()))
 }
 
+/// Returns the tenants that have keys in a data directory. It only reads, so it works beside a daemon.
+pub async fn tenants_in(dir: &Path) -> Result<BTreeSet<TenantId>, UserError> {
+    let keys = Keys::open(Arc::new(ControlDb::open(dir)?), boot::clock(), geteuid().as_raw()).await?;
+    Ok(keys.tenants().borrow().clone())
+}
+
 #[cfg(test)]
 mod tests;

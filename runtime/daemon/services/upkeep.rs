@@ -17,6 +17,7 @@ use anthill_policy::periods::nearly_spent;
 use anthill_store::ControlDb;
 
 use crate::certificate::DaemonCertificate;
+use crate::config::LiveConfig;
 use crate::reload::Reloader;
 use crate::services::bundles::PushedBundles;
 use crate::services::gc::Collector;
@@ -26,6 +27,8 @@ use crate::services::keys::{Keys, KeysAndTokens};
 /// The parts that do the work. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct UpkeepService {
+    /// The current `[serve]` settings.
+    pub(crate) serve: LiveConfig,
     /// How the process is.
     pub(crate) vitals: Vitals,
     /// The jobs that run.
@@ -87,7 +90,10 @@ impl UpkeepService {
             format!("requests to the provider `{name}`{way} have been failing since {from}: {why}")
         });
         let certificate = self.certificate.as_ref().map(DaemonCertificate::warnings);
+        let mut tenants = self.keys.tenants().borrow().clone();
+        tenants.extend(self.accounts.statements().await.unwrap_or_default().into_keys());
         keys.chain(bundles)
+            .chain(self.serve.now().open_entries_warning(tenants))
             .chain(certificate.unwrap_or_default())
             .chain(budget)
             .chain(providers)

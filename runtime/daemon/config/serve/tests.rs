@@ -98,7 +98,7 @@ fn limits_of_a_level_can_be_reached_and_need_not_be() {
 #[test]
 fn callers_name_folders_by_plain_words() {
     let with = |name: &str| ServeConfig {
-        folders: [(name.to_owned(), PathBuf::from("documents"))].into(),
+        folders: [(name.to_owned(), PathBuf::from("documents").into())].into(),
         ..ServeConfig::default()
     };
     assert_eq!(with("docs").check(), Ok(()));
@@ -112,8 +112,59 @@ fn callers_name_folders_by_plain_words() {
     let mut placed = with("docs");
     placed
         .bundles
-        .insert("todo".to_owned(), PathBuf::from("/srv/todo"));
+        .insert("todo".to_owned(), PathBuf::from("/srv/todo").into());
     placed.place(Path::new("team"));
-    assert_eq!(placed.folders["docs"], Path::new("team/documents"));
-    assert_eq!(placed.bundles["todo"], Path::new("/srv/todo"));
+    assert_eq!(placed.folders["docs"].path, Path::new("team/documents"));
+    assert_eq!(placed.bundles["todo"].path, Path::new("/srv/todo"));
+}
+
+fn parsed(text: &str) -> ServeConfig {
+    toml::from_str(text).expect("it parses")
+}
+
+#[test]
+fn a_list_of_tenants_must_restrict_its_entry() {
+    let wrong = toml::from_str::<ServeConfig>("folders.hr = { path = 'hr', tenant = 'a' }");
+    assert!(wrong.is_err_and(|error| error.message().contains("unknown field `tenant`")));
+    check(
+        &parsed("bundles.pay = { path = 'pay', tenants = [] }"),
+        "AH0104 invalid `serve.bundles.pay`: `tenants` is empty: name at least one, or omit it to allow all",
+    );
+    let beside = |other: &str| {
+        parsed(&format!(
+            "folders.hr = {{ path = '/s/hr', tenants = ['a'] }}\nfolders.b = {other}"
+        ))
+    };
+    for wider in ["'/s'", "{ path = '/s', tenants = ['a', 'b'] }"] {
+        let message = beside(wider).check().expect_err("it exposes `hr`").message;
+        assert!(message.contains("read it through `serve.folders.b`"), "{message}");
+    }
+    for harmless in [
+        "'/s/h'",
+        "'/s/hr/public'",
+        "{ path = '/s', tenants = ['a'] }",
+        "{ path = '/s/hr', tenants = ['b'] }",
+    ] {
+        assert_eq!(beside(harmless).check(), Ok(()), "{harmless}");
+    }
+}
+
+#[test]
+fn open_entries_are_reported_once_there_are_several_tenants() {
+    let provider = "oidc.corp = { issuer = 'i', audience = 'a', role_claim = 'r', roles = {}, ";
+    for (more, is_reported) in [
+        ("tenants.web = {}".to_owned(), false),
+        ("tenants.shop = {}".to_owned(), true),
+        (
+            "bundles.pay = { path = 'pay', tenants = ['shop'] }".to_owned(),
+            true,
+        ),
+        (format!("{provider} tenant = 'web' }}"), false),
+        (format!("{provider} tenant_claim = 'org' }}"), true),
+    ] {
+        let config = parsed(&format!("folders.wiki = 'wiki'\n{more}"));
+        let warning = config.open_entries_warning(["web".parse().expect("a tenant")].into());
+        let names_it = warning.map(|text| text.starts_with("every tenant can use `serve.folders.wiki`: "));
+        assert_eq!(names_it, is_reported.then_some(true), "{more}");
+    }
 }

@@ -57,7 +57,7 @@ async fn opened(dir: &Path, listed: &[&str]) -> PushedBundles {
     let mut serve = ServeConfig::default();
     let folders = listed
         .iter()
-        .map(|name| ((*name).to_owned(), PathBuf::from("/nowhere")));
+        .map(|name| ((*name).to_owned(), PathBuf::from("/nowhere").into()));
     serve.bundles.extend(folders);
     let control = Arc::new(ControlDb::open(dir).expect("it opens"));
     let uploads = Arc::new(UploadFolder::open(dir).expect("it opens"));

@@ -38,8 +38,8 @@ fn bed() -> Bed {
     let data = path("data");
     fs::create_dir(&data).expect("it can be made");
     let serve = ServeConfig {
-        folders: [("docs".to_owned(), path("served/docs"))].into(),
-        bundles: [("work".to_owned(), path("work"))].into(),
+        folders: [("docs".to_owned(), path("served/docs").into())].into(),
+        bundles: [("work".to_owned(), path("work").into())].into(),
         ..ServeConfig::default()
     };
     let intake = Intake {
@@ -383,7 +383,7 @@ async fn no_listed_folder_leads_to_what_others_have_sent() {
     let sent = bed.send(&json!([{ "path": bed.path("served/docs") }])).await;
     assert_eq!(sent.expect("it is taken in").files, 2);
     bed.set(|serve| {
-        serve.folders.insert("all".to_owned(), bed.path(""));
+        serve.folders.insert("all".to_owned(), bed.path("").into());
     });
     for named in ["all/data/uploads", "all/data/uploads/web"] {
         bed.refuse(&json!({ "inputs": [{ "path": named }] }), &codes::INPUT_MISSING);
@@ -450,4 +450,37 @@ fn wrong_names_are_repeated_up_to_a_bound() {
         shown(Path::new(&format!("{longest}n"))).chars().count(),
         SHOWN_CHARS_MAX
     );
+}
+
+#[test]
+fn a_job_is_not_readmitted_once_its_folder_or_bundle_is_for_other_tenants() {
+    let only = |tenant: &str| Some([tenant.parse().expect("a tenant")].into());
+    for is_bundle in [false, true] {
+        let bed = bed();
+        let admitted = bed.admit(
+            &caller(Some("web")),
+            &json!({ "inputs": [{ "path": "docs/deep" }] }),
+        );
+        let job = JobSpec {
+            bundle: Some(BundleRef::Kept {
+                name: "work".to_owned(),
+                address: anthill_contracts::digest::Digest::of(b"work"),
+            }),
+            ..admitted.expect("the folder is open")
+        };
+        for (tenant, expected) in [("web", None), ("shop", Some(&codes::CALLER_REFUSED))] {
+            bed.set(|serve| {
+                let table = if is_bundle {
+                    &mut serve.bundles
+                } else {
+                    &mut serve.folders
+                };
+                table.values_mut().for_each(|entry| entry.tenants = only(tenant));
+            });
+            assert_eq!(
+                bed.intake.readmit(&job).err().map(|problem| problem.code),
+                expected
+            );
+        }
+    }
 }

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use anthill_contracts::codes::{self, Code};
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::call::{Finding, Resolution, Verdict};
+use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
@@ -31,14 +32,6 @@ use anthill_supervisors::lead::machine::{CallAnswer, CallAnswerKind, JobRequest,
 use anthill_supervisors::metrics;
 use anthill_supervisors::node::JobRun;
 use anthill_supervisors::watch::JobEnd;
-
-/// Codes of what a job reads and who works on it. A job that was admitted names both by their places on this machine.
-static OF_PLACES: [&Code; 4] = [
-    &codes::BUNDLE_INVALID,
-    &codes::INPUT_EMPTY,
-    &codes::INPUT_MISSING,
-    &codes::INPUT_UNREADABLE,
-];
 
 /// A run that has begun, with its room; none where the job was known already.
 type Begun = Option<(JobRun, Room)>;
@@ -408,9 +401,25 @@ impl Acting {
         Ok(admitted)
     }
 
-    /// What the caller is told of a job that cannot begin. Paths of this machine are for its owner, and for the log.
+    /// Rejects resuming a job whose tenant may no longer use its inputs or bundle. The owner may resume any job.
+    async fn readmit(&self, job_id: JobId) -> Result<(), UserError> {
+        if self.caller.is_owner {
+            return Ok(());
+        }
+        let first = self.wall.pass(job_id).await?.frames(1, 1).await?;
+        let admission = Arc::clone(&self.shared.admission);
+        let checking = tokio::task::spawn_blocking(move || {
+            let spec = first.first().and_then(Frame::spec);
+            spec.map_or(Ok(()), |spec| admission.readmit(spec))
+        });
+        checking
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))?
+    }
+
+    /// What the caller is told of a job that cannot begin. Flaws in the operator's files are for the owner, and for the log.
     fn without_places(&self, problem: UserError) -> UserError {
-        if self.caller.is_owner || !OF_PLACES.contains(&problem.code) {
+        if self.caller.is_owner || problem.code != &codes::BUNDLE_INVALID {
             return problem;
         }
         warn!(%problem, "cannot start a submitted job");
@@ -420,6 +429,7 @@ impl Acting {
     async fn resume(&self, job_id: JobId, how: Resumption) -> Result<Begun, UserError> {
         let (shared, Resumption { budget, invalid }) = (&self.shared, how);
         let row = self.wall.row(job_id).await?;
+        self.readmit(job_id).await?;
         let room = shared.room(&self.caller, &row.tenant)?;
         let resumed = match invalid {
             Some(wrong) => {
@@ -458,6 +468,9 @@ impl Acting {
             return Ok(Box::pin(to_the_end(None)));
         }
         let row = self.wall.row(job_id).await?;
+        if !row.status.is_terminal() {
+            self.readmit(job_id).await?;
+        }
         let room = match shared.room(&self.caller, &row.tenant) {
             Err(_) if !shared.permits.is_closed() && goes_on_by_itself(&row) => {
                 if !shared.node.note(&row, request).await? || shared.waiting.has(job_id) {

@@ -1,0 +1,173 @@
+//! Keeps the daemon's paths out of every response to a caller who does not own the daemon.
+//!
+//! Journals record real paths, and programs print them, so responses are filtered on their way out. That also covers jobs that
+//! are already stored, and routes that are added later. A response without such a path is sent unchanged.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::ports::colony::PrivatePath;
+use axum::body::{self, Body, Bytes};
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::Response;
+use futures::TryStreamExt as _;
+use http::HeaderValue;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use serde_json::Value;
+
+use self::paths::{Origin, redacted};
+use crate::extract::Session;
+use crate::problem::{PROBLEM_JSON, Problem};
+use crate::wire::{EVENT_STREAM, REDACTED};
+
+mod paths;
+
+/// The routes that report on the machine, and may name any of its files.
+const MACHINE_ROUTES: [&str; 4] = ["/v1/collect", "/v1/health", "/v1/nodes", "/v1/reload"];
+
+/// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
+const USER_FIELDS: [&str; 9] = [
+    "arguments",
+    "delta",
+    "goal",
+    "output",
+    "params",
+    "quotes",
+    "requested",
+    "system",
+    "user",
+];
+
+/// The start of a job's input that is an absolute path, in JSON.
+const ABSOLUTE_INPUT: &str = r#""path":"/"#;
+
+/// The start of an event's data.
+const DATA: &str = "data: ";
+
+/// Filters the response to a request.
+pub(crate) async fn redact(session: Session, request: Request, next: Next) -> Result<Response, Problem> {
+    let route = request.uri().path();
+    let is_body = route.contains("/bodies/");
+    let origin = if MACHINE_ROUTES.contains(&route) {
+        Origin::Machine
+    } else {
+        Origin::Daemon
+    };
+    let response = next.run(request).await;
+    if session.caller.is_owner {
+        return Ok(response);
+    }
+    let paths = session.colony.private_paths;
+    let kind = response.headers().get(CONTENT_TYPE);
+    match kind.and_then(|kind| kind.to_str().ok()) {
+        Some(EVENT_STREAM) => Ok(response.map(|events| in_events(events, paths))),
+        Some("application/json" | PROBLEM_JSON) => {
+            rewrite(response, |json| in_json(json, &paths, origin)).await
+        }
+        _ if is_body => rewrite(response, |text| in_body(text, &paths)).await,
+        _ => Ok(response),
+    }
+}
+
+/// Replaces a response's text, where `change` returns a new one.
+async fn rewrite(
+    response: Response,
+    change: impl FnOnce(&str) -> Option<String>,
+) -> Result<Response, Problem> {
+    let (mut head, content) = response.into_parts();
+    // The handler has built all of it in memory.
+    let bytes = body::to_bytes(content, usize::MAX).await;
+    let bytes = bytes.map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    let Some(text) = str::from_utf8(&bytes).ok().and_then(change) else {
+        return Ok(Response::from_parts(head, bytes.into()));
+    };
+    head.headers.remove(CONTENT_LENGTH);
+    head.headers.insert(REDACTED, HeaderValue::from_static("true"));
+    Ok(Response::from_parts(head, text.into()))
+}
+
+/// Filters a stream in which each chunk is one event, with its data in the last line.
+fn in_events(events: Body, paths: Arc<[PrivatePath]>) -> Body {
+    Body::from_stream(events.into_data_stream().map_ok(move |event| {
+        let parts = str::from_utf8(&event).ok().and_then(|text| text.split_once(DATA));
+        let filtered = parts.and_then(|(head, json)| {
+            let json = in_json(json.trim_end(), &paths, Origin::Daemon)?;
+            Some(format!("{head}{DATA}{json}\n\n"))
+        });
+        filtered.map_or(event, Bytes::from)
+    }))
+}
+
+/// Returns a job's body without the paths, or `None` if it has none. Every body but the job's bundle is users' text.
+fn in_body(text: &str, paths: &[PrivatePath]) -> Option<String> {
+    if serde_json::from_str::<Bundle>(text).is_ok_and(|bundle| !bundle.roles.is_empty()) {
+        return in_json(text, paths, Origin::Daemon);
+    }
+    changed(redacted(text, paths, Origin::User))
+}
+
+/// Returns a JSON document without the paths, or `None` if it has none.
+fn in_json(json: &str, paths: &[PrivatePath], origin: Origin) -> Option<String> {
+    let as_text = changed(redacted(json, paths, origin));
+    if as_text.is_none() && !json.contains(ABSOLUTE_INPUT) {
+        return None;
+    }
+    // A document that is nested too deeply to parse is filtered as text.
+    let Ok(mut value) = serde_json::from_str(json) else {
+        return as_text;
+    };
+    in_value(&mut value, paths, origin).then(|| value.to_string())
+}
+
+/// Replaces the paths in a value, and returns whether there were any.
+fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
+    let mut has_changed = false;
+    match value {
+        Value::String(text) => {
+            if let Some(new) = changed(redacted(text, paths, origin)) {
+                (*text, has_changed) = (new, true);
+            }
+        }
+        Value::Array(items) => {
+            for item in items {
+                has_changed |= in_value(item, paths, origin);
+            }
+        }
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                let is_users = origin == Origin::User || USER_FIELDS.contains(&name.as_str());
+                has_changed |= in_value(field, paths, if is_users { Origin::User } else { origin });
+                has_changed |= !is_users && name == "inputs" && in_inputs(field);
+            }
+        }
+        _ => {}
+    }
+    has_changed
+}
+
+/// Shortens the inputs of a job that are still absolute: the owner submitted them, or their folder is no longer listed.
+fn in_inputs(inputs: &mut Value) -> bool {
+    let mut has_changed = false;
+    for input in inputs.as_array_mut().into_iter().flatten() {
+        if let Some(Value::String(path)) = input.get_mut("path")
+            && path.starts_with('/')
+        {
+            (*path, has_changed) = (paths::last_component(path).to_owned(), true);
+        }
+    }
+    has_changed
+}
+
+fn changed(text: Cow<'_, str>) -> Option<String> {
+    match text {
+        Cow::Borrowed(_) => None,
+        Cow::Owned(text) => Some(text),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Finds the daemon's paths in a text, and replaces them with names.
+
+use std::borrow::Cow;
+
+use anthill_contracts::ports::colony::PrivatePath;
+
+/// The words before the path in an error about one input of a job.
+const INPUT: &str = "the input `";
+
+/// The words before the list of paths in an error about all inputs of a job.
+const INPUTS: &str = "no readable document in ";
+
+/// The author of a text, which decides how much of it is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A user, a document or a model: only paths that no one would write are replaced.
+    User,
+    /// The daemon: all private paths are replaced, and the inputs that its errors name.
+    Daemon,
+    /// The daemon, about its machine: every absolute path is replaced.
+    Machine,
+}
+
+/// Returns the text with names in place of paths. Of several private paths that match, the longest applies.
+pub(super) fn redacted<'a>(text: &'a str, paths: &[PrivatePath], origin: Origin) -> Cow<'a, str> {
+    let list_at = text.find(INPUTS).unwrap_or(text.len());
+    let (mut out, mut copied) = (String::new(), 0);
+    for (at, _) in text.match_indices('/') {
+        if at < copied {
+            continue;
+        }
+        let (before, rest) = text.split_at(at);
+        let may_be_common = origin != Origin::User && is_start(before);
+        let candidates = paths.iter().filter(|private| may_be_common || !private.is_common);
+        let known = candidates.filter_map(|private| matched(private, rest));
+        let is_input = before.ends_with(INPUT) || (at > list_at && before.ends_with('`'));
+        let is_any = origin == Origin::Machine && !before.ends_with([':', '/']);
+        let other = || (may_be_common && (is_input || is_any)).then(|| unlisted(before, rest));
+        if let Some((length, name)) = known.max_by_key(|(length, _)| *length).or_else(other) {
+            out.push_str(&text[copied..at]);
+            out.push_str(&name);
+            copied = at + length;
+        }
+    }
+    if copied == 0 {
+        return Cow::Borrowed(text);
+    }
+    Cow::Owned(out + &text[copied..])
+}
+
+/// Returns the name of the file or directory at the end of a path.
+pub(super) fn last_component(path: &str) -> &str {
+    path.rsplit('/').find(|name| !name.is_empty()).unwrap_or(".")
+}
+
+/// Returns the length and the replacement of a private path at the start of a text.
+fn matched(private: &PrivatePath, text: &str) -> Option<(usize, String)> {
+    let literal = private.path.trim_end_matches("/*");
+    let mut rest = text.strip_prefix(literal)?;
+    let mut component = "";
+    for _ in private.path[literal.len()..].matches('*') {
+        let below = rest.strip_prefix('/')?;
+        (component, rest) = below.split_at(name_length(below));
+    }
+    (name_length(rest) == 0).then(|| (text.len() - rest.len(), private.name.replace('*', component)))
+}
+
+/// Returns the length and the replacement of any path at the start of `rest`.
+fn unlisted(before: &str, rest: &str) -> (usize, String) {
+    let is_quoted = before.ends_with('`');
+    let is_end = |letter: char| matches!(letter, '`' | '"' | '\\') || (!is_quoted && letter.is_whitespace());
+    let path = &rest[..rest.find(is_end).unwrap_or(rest.len())];
+    (path.len(), last_component(path).to_owned())
+}
+
+/// Whether a path can start after this text, which may be JSON with escaped line breaks.
+fn is_start(before: &str) -> bool {
+    !before.ends_with(is_in_name)
+        || ["\\n", "\\r", "\\t"]
+            .iter()
+            .any(|escape| before.ends_with(escape))
+}
+
+/// Returns the length of the file name at the start of a text, without a full stop after it.
+fn name_length(text: &str) -> usize {
+    let end = text.find(|letter| !is_in_name(letter)).unwrap_or(text.len());
+    text[..end].trim_end_matches('.').len()
+}
+
+fn is_in_name(letter: char) -> bool {
+    letter.is_alphanumeric() || matches!(letter, '-' | '_' | '.')
+}

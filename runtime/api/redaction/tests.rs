@@ -1,0 +1,89 @@
+//! The paths that are replaced, and the text that is left alone.
+
+use anthill_contracts::ports::sources::SourceError;
+use serde_json::json;
+
+use super::*;
+
+fn private() -> Vec<PrivatePath> {
+    let paths = [
+        ("/srv/hill", "[data]", true),
+        ("/srv/hill/uploads/*/*", "upload/b3:*", false),
+        ("/srv/hill/programs/*", "[program]", false),
+        ("/mnt/team wiki", "wiki", true),
+    ];
+    let entry = |(path, name, is_common): (&str, &str, bool)| PrivatePath {
+        path: path.to_owned(),
+        name: name.to_owned(),
+        is_common,
+    };
+    paths.map(entry).into()
+}
+
+#[test]
+fn whole_components_are_replaced_by_the_longest_match() {
+    for (text, expected) in [
+        ("`/mnt/team wiki/a.md`, /mnt/team wiki.", "`wiki/a.md`, wiki."),
+        ("/srv/hill/uploads/web/0af3/x", "upload/b3:0af3/x"),
+        (
+            "at file:///srv/hill/programs/77/run.js:3",
+            "at file://[program]/run.js:3",
+        ),
+        ("/srv/hill/uploads", "[data]/uploads"),
+        (
+            "/srv/hillside, /old/srv/hill, /claims/0",
+            "/srv/hillside, /old/srv/hill, /claims/0",
+        ),
+    ] {
+        assert_eq!(redacted(text, &private(), Origin::Daemon), expected);
+    }
+}
+
+#[test]
+fn errors_name_an_unlisted_input_by_its_last_component() {
+    let path = || "/home/ops/old notes".to_owned();
+    for error in [
+        SourceError::Missing { path: path() },
+        SourceError::DescriptorsExhausted { path: path() },
+        SourceError::Unreadable {
+            path: path(),
+            detail: String::new(),
+        },
+        SourceError::NoDocuments {
+            inputs: format!("`wiki`, `{}`", path()),
+            skipped: 1,
+            own: 0,
+            causes: String::new(),
+        },
+    ] {
+        let text = error.to_string();
+        assert_eq!(
+            redacted(&text, &[], Origin::Daemon),
+            text.replace("/home/ops/", "")
+        );
+    }
+}
+
+#[test]
+fn reports_on_the_machine_lose_every_path_but_no_url() {
+    let text = "/etc/hill/a.toml: cannot read `/opt/my rules/p.toml` for https://id.example/keys and/or more";
+    let expected = "a.toml: cannot read `p.toml` for https://id.example/keys and/or more";
+    assert_eq!(redacted(text, &[], Origin::Machine), expected);
+}
+
+#[test]
+fn fields_that_users_wrote_keep_paths_that_users_may_know() {
+    let document = |input: &str, detail: &str, program: &str| {
+        json!({
+            "spec": { "goal": "What is in /srv/hill?", "params": { "inputs": [{ "path": "/a/b" }] }, "inputs": [{ "path": input }] },
+            "arguments": { "remove": "/mnt/team wiki/a.md", "from": program },
+            "detail": format!("failed:\n{detail}"),
+        })
+    };
+    let stored = document("/home/ops/notes", "/srv/hill/lock", "/srv/hill/programs/77");
+    let sent = in_json(&stored.to_string(), &private(), Origin::Daemon).expect("it has paths");
+    assert_eq!(sent, document("notes", "[data]/lock", "[program]").to_string());
+    assert_eq!(in_json(&sent, &private(), Origin::Daemon), None);
+    let only_after_a_line_break = json!({ "detail": "failed:\n/srv/hill" }).to_string();
+    assert!(in_json(&only_after_a_line_break, &private(), Origin::Daemon).is_some());
+}

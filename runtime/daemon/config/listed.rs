@@ -1,0 +1,114 @@
+//! The entries of `[serve.folders]` and `[serve.bundles]`: a directory, and the tenants that may use it.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::id::TenantId;
+use schemars::JsonSchema;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// A directory that callers use by name: a path, or a table with `path` and `tenants`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(with = "Written")]
+pub struct Listed {
+    /// The directory.
+    pub path: PathBuf,
+    /// The tenants that may use it; `None` for all.
+    pub tenants: Option<BTreeSet<TenantId>>,
+    /// Its absolute path without symbolic links, as of when the configuration was read.
+    #[serde(skip)]
+    pub resolved: PathBuf,
+}
+
+/// A directory that callers use by name.
+#[derive(JsonSchema)]
+#[schemars(untagged)]
+enum Written {
+    /// A path; all tenants may use it.
+    Path(PathBuf),
+    /// A path and its tenants.
+    Table(ListedTable),
+}
+
+/// A directory, and the tenants that may use it.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ListedTable {
+    /// The directory, relative to the configuration file. Since 0.1.
+    path: PathBuf,
+    /// The tenants that may use it. All by default. Since 0.1.
+    #[serde(default)]
+    tenants: Option<BTreeSet<TenantId>>,
+}
+
+impl Listed {
+    /// Whether a tenant may use it.
+    pub fn is_for(&self, tenant: &TenantId) -> bool {
+        self.tenants
+            .as_ref()
+            .is_none_or(|tenants| tenants.contains(tenant))
+    }
+
+    /// Whether it contains another entry's directory, and so opens that to a tenant that the other does not name.
+    pub(super) fn exposes(&self, inner: &Self) -> bool {
+        let is_wider = match &self.tenants {
+            Some(tenants) => !tenants.iter().all(|tenant| inner.is_for(tenant)),
+            None => inner.tenants.is_some(),
+        };
+        is_wider && inner.resolved != self.resolved && inner.resolved.starts_with(&self.resolved)
+    }
+
+    /// Resolves a relative path against the directory of the configuration file. Blocks on the disk.
+    pub(super) fn place(&mut self, folder: &Path) {
+        self.path = folder.join(&self.path);
+        let resolved = self
+            .path
+            .canonicalize()
+            .or_else(|_| std::path::absolute(&self.path));
+        self.resolved = resolved.unwrap_or_else(|_| self.path.clone());
+    }
+}
+
+impl From<PathBuf> for Listed {
+    fn from(path: PathBuf) -> Self {
+        Self {
+            resolved: path.clone(),
+            path,
+            tenants: None,
+        }
+    }
+}
+
+// Not derived: an untagged enum would hide which key of a table is wrong.
+impl<'de> Deserialize<'de> for Listed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match deserializer.deserialize_any(WrittenVisitor)? {
+            Written::Path(path) => path.into(),
+            Written::Table(ListedTable { path, tenants }) => Self {
+                tenants,
+                ..path.into()
+            },
+        })
+    }
+}
+
+struct WrittenVisitor;
+
+impl<'de> Visitor<'de> for WrittenVisitor {
+    type Value = Written;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a path, or a table such as `{ path = \"docs\", tenants = [\"web\"] }`")
+    }
+
+    fn visit_str<E: de::Error>(self, path: &str) -> Result<Written, E> {
+        Ok(Written::Path(path.into()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, table: A) -> Result<Written, A::Error> {
+        ListedTable::deserialize(MapAccessDeserializer::new(table)).map(Written::Table)
+    }
+}
