@@ -109,7 +109,9 @@ pub(super) fn scan_extracted(
     let (original, extracted) = (Digest::of(&file), extraction.extractor.extract(path, &file));
     drop(file);
     let scanned = extracted.and_then(|extracted| {
-        let scan = cut_up(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| Format::Text)?;
+        let scan = cut_up(extracted.text.as_bytes(), Encoding::Utf8, chunk, |_| {
+            Format::Extracted
+        })?;
         Ok((extracted, scan))
     });
     let (extracted, mut scan) = match scanned {
