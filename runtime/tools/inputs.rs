@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped, Structure};
+use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
 use anthill_contracts::job::extracted::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
 use anthill_contracts::ports::extractor::Extractor;
@@ -471,7 +471,7 @@ fn passages_of(path: &str, decoded: &Decoded, rendering: &Rendering) -> Vec<Pass
             end,
             text: text.to_owned(),
             heading: rendering.heading.as_deref().map(str::to_owned),
-            structure: Structure::default(),
+            structure: rendering.structure(),
         }
     };
     rendering.pieces().into_iter().map(passage).collect()

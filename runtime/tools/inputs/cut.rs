@@ -1,14 +1,15 @@
 //! Where long documents are cut.
 //!
 //! A document is read in segments, each parsed by itself, so that a file of any length costs the memory of one
-//! segment. Segments end between paragraphs where they can, else between lines, else between words. What holds no
+//! segment. Segments end between paragraphs where they can, else between lines, else between words. A table row that fits into a segment is never cut. What holds no
 //! passages and cannot be cut (a script, an image inside a tag) may lie between two segments.
 
 use std::sync::Arc;
 
 use super::format::Format;
 use super::parse::html::{Begins, Dialect, Outline};
-use super::parse::{Inside, markdown};
+use super::parse::values::{self, Cells, Edges, Resume};
+use super::parse::{Inside, lines, markdown};
 use super::render::Range;
 
 /// How far before a cut the end of a line is looked for, with the hyphen before it.
@@ -42,7 +43,7 @@ pub(super) fn segments(format: Format, text: &str, chunk: usize) -> Vec<Piece> {
         }];
     }
     match format {
-        Format::Markdown => markdown_segments(text, cutter),
+        Format::Markdown | Format::Mdx => markdown_segments(text, cutter),
         Format::Html => page_segments(text, Dialect::Html, cutter),
         Format::Component => page_segments(text, Dialect::Component, cutter),
         Format::Xml => page_segments(text, Dialect::Xml, cutter),
@@ -50,17 +51,13 @@ pub(super) fn segments(format: Format, text: &str, chunk: usize) -> Vec<Piece> {
             mark_values(text, &mut cutter);
             plain(cutter.finish())
         }
-        Format::Table => {
-            mark_rows(text, &mut cutter);
+        Format::Table => values_segments(text, cutter),
+        Format::Text | Format::AsciiDoc | Format::Extracted => {
+            mark_lines(text, &mut |mark, line| cutter.offer_line(mark, line));
             plain(cutter.finish())
         }
-        Format::Source(_)
-        | Format::Settings(_)
-        | Format::Subtitles
-        | Format::Log
-        | Format::Listing
-        | Format::Text => {
-            mark_lines(text, &mut cutter);
+        Format::Source(_) | Format::Settings(_) | Format::Subtitles | Format::Log | Format::Listing => {
+            mark_lines(text, &mut |mark, _| cutter.offer(mark));
             plain(cutter.finish())
         }
     }
@@ -81,6 +78,8 @@ struct Cutter<'a> {
     start: usize,
     block: Option<usize>,
     line: Option<usize>,
+    /// The start of the open table row, unless the segment starts there or later.
+    row: Option<usize>,
     /// End of the last opaque range: words are looked for only after it.
     clear: usize,
     done: Vec<Range>,
@@ -96,6 +95,7 @@ impl<'a> Cutter<'a> {
             start: 0,
             block: None,
             line: None,
+            row: None,
             clear: 0,
             done: Vec::new(),
         }
@@ -104,7 +104,12 @@ impl<'a> Cutter<'a> {
     fn offer(&mut self, mark: Mark) {
         match mark {
             Mark::Block(at) => {
+                // A row of this size arranges a page, and is cut between its paragraphs.
+                self.row.take_if(|row| at - *row >= self.chunk);
                 self.reach(at);
+                if self.row.is_some() {
+                    return;
+                }
                 if at - self.start >= self.chunk {
                     self.cut(at, at);
                 } else if at - self.start >= self.min {
@@ -113,12 +118,15 @@ impl<'a> Cutter<'a> {
             }
             Mark::Line(at) => {
                 self.reach(at);
-                if at - self.start >= self.min && !self.parts_word(at) {
+                if self.row.is_none() && at - self.start >= self.min && !self.parts_word(at) {
                     self.line = Some(at);
                 }
             }
             Mark::Opaque((from, until)) => {
                 self.offer(Mark::Line(from));
+                if let Some(row) = self.row.filter(|_| until - self.start > self.max) {
+                    self.cut(row, row);
+                }
                 if until - self.start > self.max {
                     self.cut(from, until);
                 } else {
@@ -129,10 +137,38 @@ impl<'a> Cutter<'a> {
         }
     }
 
+    /// Offers the start of a line, which may be a table row. A rule stays with the row above it.
+    fn offer_line(&mut self, mark: Mark, line: &str) {
+        let (Mark::Block(at) | Mark::Line(at) | Mark::Opaque((at, _))) = mark;
+        if self.row.is_some_and(|row| at - row < self.min) && continues_row(line) {
+            return;
+        }
+        self.end_row(at);
+        self.offer(mark);
+        if starts_row(line) {
+            self.start_row(at);
+        }
+    }
+
+    fn start_row(&mut self, at: usize) {
+        self.row = Some(at).filter(|at| *at > self.start);
+    }
+
+    fn end_row(&mut self, at: usize) {
+        if self.row.is_some() {
+            self.reach(at);
+            self.row = None;
+        }
+    }
+
     /// Cuts until what lies before `at` fits into one segment.
     fn reach(&mut self, at: usize) {
         while at - self.start > self.max {
-            let place = self.block.or(self.line).unwrap_or_else(|| self.word_end(at));
+            let place = self
+                .block
+                .or(self.row)
+                .or(self.line)
+                .unwrap_or_else(|| self.word_end(at));
             self.cut(place, place);
         }
     }
@@ -144,6 +180,7 @@ impl<'a> Cutter<'a> {
         self.start = next;
         self.block = None;
         self.line = None;
+        self.row.take_if(|row| *row <= next);
     }
 
     /// Whether a hyphen at the end of a line stands right before, and the word goes on.
@@ -183,38 +220,58 @@ impl<'a> Cutter<'a> {
     }
 }
 
-/// Starts of lines with the lines themselves.
-fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let mut start = 0;
-    text.split_inclusive('\n').map(move |line| {
-        let at = start;
-        start += line.len();
-        (at, line)
-    })
+/// Whether a line looks like the start of a table row.
+fn starts_row(line: &str) -> bool {
+    let content = line.trim_start();
+    line.contains('|') || content.starts_with("* - ") || content.starts_with("<tr")
 }
 
-fn mark_lines(text: &str, cutter: &mut Cutter<'_>) {
+/// Whether a line belongs to the row above it: a rule, or a cell of a list table or of HTML.
+fn continues_row(line: &str) -> bool {
+    let content = line.trim_start();
+    let is_item = content.len() < line.len() && content.starts_with("- ");
+    is_item || lines::is_rule(line) || ["<td", "<th", "</t"].iter().any(|tag| content.starts_with(tag))
+}
+
+fn mark_lines(text: &str, offer: &mut dyn FnMut(Mark, &str)) {
     let mut after_blank = false;
-    for (at, line) in lines(text) {
+    for (at, line) in lines::of(text) {
         let blank = line.trim_ascii().is_empty();
-        cutter.offer(if after_blank && !blank {
+        let mark = if after_blank && !blank {
             Mark::Block(at)
         } else {
             Mark::Line(at)
-        });
+        };
+        offer(mark, line);
         after_blank = blank;
     }
 }
 
-/// Rows end where a line ends outside of quotes.
-fn mark_rows(text: &str, cutter: &mut Cutter<'_>) {
-    let mut quotes = 0_usize;
-    for (at, line) in lines(text) {
-        if quotes.is_multiple_of(2) {
-            cutter.offer(Mark::Line(at));
-        }
-        quotes += line.matches('"').count();
+/// Separated values are cut between rows. If a row is too long for that, the next segment resumes inside of it.
+fn values_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
+    let delimiter = values::delimiter(text);
+    let cells = || Cells::new(text, 0, delimiter, Edges::default());
+    for cell in cells().filter(|cell| cell.ends_row) {
+        cutter.end_row(cell.end);
+        cutter.offer(Mark::Line(cell.end));
+        cutter.start_row(cell.end);
     }
+    let (mut cells, mut column) = (cells().peekable(), 0);
+    let mut resume = Resume::new(delimiter);
+    let with_position = |range: Range| {
+        while let Some(cell) = cells.next_if(|cell| cell.end <= range.1) {
+            column = if cell.ends_row { 0 } else { column + 1 };
+        }
+        let is_quoted = cells
+            .peek()
+            .is_some_and(|cell| cell.is_quoted && (cell.content.0..=cell.content.1).contains(&range.1));
+        resume.edges.ends_quoted = is_quoted;
+        let inside = Some(Inside::Values(resume));
+        resume.column = column;
+        resume.edges.starts_quoted = is_quoted;
+        Piece { range, inside }
+    };
+    cutter.finish().into_iter().map(with_position).collect()
 }
 
 /// Values of JSON end with a comma or a line outside of strings.
@@ -239,7 +296,7 @@ fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     let mut fence: Option<(usize, &str)> = None;
     // A marker may be as long as a line, and is kept once for all segments of its listing.
     let mut listings: Vec<(Range, Arc<str>)> = Vec::new();
-    for (at, line) in lines(text) {
+    for (at, line) in lines::of(text) {
         let is_closing = fence.is_some_and(|(_, marker)| markdown::closes(line, marker));
         if let Some((from, marker)) = fence.filter(|_| is_closing) {
             listings.push(((from, at + line.len()), Arc::from(marker)));
@@ -251,8 +308,11 @@ fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
         let content = line.trim_ascii();
         let at_margin = line.starts_with(|letter: char| !letter.is_ascii_whitespace());
         if fence.is_none() && at_margin && (after_blank || content.starts_with('#')) {
-            cutter.offer(Mark::Block(at));
+            cutter.offer_line(Mark::Block(at), line);
+        } else if fence.is_none() {
+            cutter.offer_line(Mark::Line(at), line);
         } else {
+            cutter.end_row(at);
             cutter.offer(Mark::Line(at));
         }
         if fence.is_none()
@@ -281,8 +341,15 @@ fn page_segments(text: &str, dialect: Dialect, mut cutter: Cutter<'_>) -> Vec<Pi
     let mut done = 0;
     outline.for_each_markup(&mut |range, begins| {
         mark_text(&text[done..range.0], done, &mut cutter);
-        if begins == Begins::Passage {
-            cutter.offer(Mark::Block(range.0));
+        match begins {
+            Begins::Passage => cutter.offer(Mark::Block(range.0)),
+            Begins::Row => {
+                cutter.end_row(range.0);
+                cutter.offer(Mark::Block(range.0));
+                cutter.start_row(range.0);
+            }
+            Begins::AfterRow => cutter.end_row(range.0),
+            Begins::Nothing => {}
         }
         cutter.offer(Mark::Opaque(range));
         done = range.1;

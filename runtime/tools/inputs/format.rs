@@ -61,6 +61,8 @@ const PERCENT: Comments = Comments {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Markdown,
+    /// Markdown with components, in which indentation does not mark code.
+    Mdx,
     Html,
     /// A page in parts, which a program puts together.
     Component,
@@ -78,7 +80,11 @@ pub(super) enum Format {
     Log,
     /// Text whose line ends are the writer's own: a source file without a comment in it.
     Listing,
+    /// Plain text and reStructuredText.
     Text,
+    AsciiDoc,
+    /// The text that was extracted from a PDF, Office or mail file.
+    Extracted,
 }
 
 impl Format {
@@ -113,18 +119,26 @@ impl Format {
 
     /// Whether the parser of one segment tells what it leaves open for the next; else the cut tells.
     pub(super) const fn hands_on(self) -> bool {
-        !matches!(self, Self::Markdown | Self::Html | Self::Component | Self::Xml)
+        !matches!(
+            self,
+            Self::Markdown | Self::Mdx | Self::Html | Self::Component | Self::Xml | Self::Table
+        )
     }
 
     /// The word that other parts know it by.
     pub(super) const fn kind(self) -> DocumentKind {
         match self {
-            Self::Markdown => DocumentKind::Markdown,
+            Self::Markdown | Self::Mdx => DocumentKind::Markdown,
             Self::Html | Self::Component | Self::Xml => DocumentKind::Html,
             Self::Source(_) | Self::Listing => DocumentKind::Source,
-            Self::Json | Self::Settings(_) | Self::Table | Self::Subtitles | Self::Log | Self::Text => {
-                DocumentKind::Text
-            }
+            Self::Json
+            | Self::Settings(_)
+            | Self::Table
+            | Self::Subtitles
+            | Self::Log
+            | Self::Text
+            | Self::AsciiDoc
+            | Self::Extracted => DocumentKind::Text,
         }
     }
 }
@@ -140,13 +154,14 @@ fn by_whole_name(name: &str) -> Option<Format> {
 
 fn by_extension(extension: &str) -> Option<Format> {
     let format = match extension {
-        "md" | "markdown" | "mdown" | "mkd" | "mdx" | "qmd" | "rmd" => Format::Markdown,
+        "md" | "markdown" | "mdown" | "mkd" | "qmd" | "rmd" => Format::Markdown,
+        "mdx" => Format::Mdx,
         "html" | "htm" | "xhtml" | "shtml" | "mhtml" | "php" | "phtml" => Format::Html,
         "vue" | "svelte" => Format::Component,
         "xml" | "svg" | "rss" | "atom" | "xsd" | "xsl" | "xslt" | "opml" | "dita" | "docbook" | "tei"
         | "xlf" | "xliff" | "kml" | "gpx" | "plist" => Format::Xml,
-        "txt" | "text" | "rst" | "adoc" | "asciidoc" | "org" | "tex" | "eml" | "mbox" | "textile"
-        | "wiki" | "man" => Format::Text,
+        "adoc" | "asciidoc" => Format::AsciiDoc,
+        "txt" | "text" | "rst" | "org" | "tex" | "eml" | "mbox" | "textile" | "wiki" | "man" => Format::Text,
         "json" | "jsonc" | "json5" | "jsonl" | "ndjson" | "ipynb" | "geojson" | "har" | "webmanifest"
         | "topojson" => Format::Json,
         "yaml" | "yml" => Format::Settings(Dialect::Yaml),

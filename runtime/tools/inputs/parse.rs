@@ -1,4 +1,4 @@
-//! Segments of documents as passages: paragraphs, items and cells with their places and headings.
+//! Segments of documents as passages: paragraphs, items and table rows with their places and headings.
 //!
 //! A segment is parsed by itself. What it inherits from the text before it is in its [`Context`], which the parser
 //! of one segment hands to the next; so any segment can be read alone, in any order, with the same result.
@@ -8,19 +8,25 @@ use std::sync::Arc;
 
 use anthill_text::script;
 
+use self::headings::Headings;
+use self::table::Tables;
 use super::format::Format;
-use super::render::{Builder, Rendering};
+use super::render::{Builder, Rendering, Role};
 
+mod extracted;
 mod fields;
+mod headings;
 pub(super) mod html;
 pub(super) mod json;
-mod lines;
+pub(super) mod lines;
 pub(super) mod markdown;
 mod plain;
+mod prose;
 pub(super) mod settings;
 mod source;
 mod subtitles;
 mod table;
+pub(super) mod values;
 
 /// What a segment inherits from the text before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,6 +37,10 @@ pub(super) struct Context {
     pub(super) place: Position,
     /// What the text before it left open.
     pub(super) inside: Option<Inside>,
+    headings: Headings,
+    tables: Tables,
+    merged: html::Merged,
+    markdown: markdown::Open,
 }
 
 /// What one segment leaves open for the next one.
@@ -46,6 +56,12 @@ pub(super) enum Inside {
     String(json::OpenString),
     /// A text of several lines in settings.
     Text(settings::OpenText),
+    /// A file of separated values.
+    Values(values::Resume),
+    /// Code or a table in plain text.
+    Prose(prose::Block),
+    /// A block of extracted text.
+    Extracted(extracted::Block),
 }
 
 /// Where in its document a segment stands.
@@ -75,6 +91,11 @@ pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
         renderings: Vec::new(),
         current: Builder::default(),
         heading: context.heading.clone(),
+        headings: context.headings.clone(),
+        tables: context.tables.clone(),
+        merged: context.merged.clone(),
+        markdown: context.markdown,
+        is_code: format == Format::Listing,
         unreported: None,
         work: text.len() as u64,
     };
@@ -87,6 +108,10 @@ pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
             heading: page.heading,
             place: Position::Later,
             inside,
+            headings: page.headings,
+            tables: page.tables,
+            merged: page.merged,
+            markdown: page.markdown,
         },
         work: page.work,
     }
@@ -95,7 +120,10 @@ pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
 fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> Option<Inside> {
     let inside = context.inside.as_ref();
     match format {
-        Format::Markdown => {
+        Format::Markdown | Format::Mdx => {
+            if format == Format::Mdx {
+                page.markdown.indented = markdown::Indented::Prose;
+            }
             let fence = match inside {
                 Some(Inside::Listing(fence)) => Some(&**fence),
                 _ => None,
@@ -135,13 +163,40 @@ fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> O
             };
             return settings::parse(dialect, text, open, page).map(Inside::Text);
         }
-        Format::Table => table::parse(text, page),
+        Format::Table => {
+            let resume = match inside {
+                Some(Inside::Values(resume)) => Some(*resume),
+                _ => None,
+            };
+            values::parse(text, resume, page);
+        }
         Format::Subtitles => subtitles::parse(text, page),
         Format::Log => plain::parse(text, lines::Style::Records, page),
         Format::Listing => plain::parse(text, lines::Style::Listing, page),
-        Format::Text => plain::parse(text, lines::Style::Prose, page),
+        Format::Text => return parse_prose(text, prose::Dialect::Plain, inside, page),
+        Format::AsciiDoc => return parse_prose(text, prose::Dialect::AsciiDoc, inside, page),
+        Format::Extracted => {
+            let open = match inside {
+                Some(Inside::Extracted(block)) => Some(*block),
+                _ => None,
+            };
+            return extracted::parse(text, open, page).map(Inside::Extracted);
+        }
     }
     None
+}
+
+fn parse_prose(
+    text: &str,
+    dialect: prose::Dialect,
+    inside: Option<&Inside>,
+    page: &mut Page,
+) -> Option<Inside> {
+    let open = match inside {
+        Some(Inside::Prose(block)) => Some(block.clone()),
+        _ => None,
+    };
+    prose::parse(text, dialect, open, page).map(Inside::Prose)
 }
 
 /// The text with a line feed for every line end, of the same length: carriage returns alone, NEL, and the separators
@@ -182,6 +237,12 @@ struct Page {
     renderings: Vec<Rendering>,
     current: Builder,
     heading: Option<Arc<str>>,
+    headings: Headings,
+    tables: Tables,
+    merged: html::Merged,
+    markdown: markdown::Open,
+    /// Whether the current text is code.
+    is_code: bool,
     /// The last heading while no text stands under it: if none comes, it is all that is said there.
     unreported: Option<Rendering>,
     work: u64,
@@ -190,20 +251,53 @@ struct Page {
 impl Page {
     /// Ends the current passage.
     fn end_block(&mut self) {
-        if let Some(rendering) = self.current.take(self.heading.as_ref()) {
+        self.end_passage(None);
+    }
+
+    /// Ends the current passage, which has a header if it is a table row.
+    fn end_passage(&mut self, header: Option<Arc<str>>) {
+        if let Some(mut rendering) = self.current.take(self.heading.as_ref()) {
+            rendering.role = Role {
+                headings: self.headings.titles(),
+                is_code: self.is_code,
+                header,
+            };
             self.unreported = None;
             self.renderings.push(rendering);
         }
     }
 
-    /// Ends the current text as a heading instead of a passage.
-    fn end_heading(&mut self) {
-        if let Some(rendering) = self.current.take(None) {
-            let text = &rendering.text;
-            self.heading = Some(Arc::from(&text[..text.floor_char_boundary(HEADING_BYTES_MAX)]));
-            self.renderings.extend(self.unreported.replace(rendering));
+    /// Marks the passages that `read` adds as code.
+    fn code(&mut self, read: impl FnOnce(&mut Self)) {
+        self.end_block();
+        let outside = std::mem::replace(&mut self.is_code, true);
+        read(self);
+        self.end_block();
+        self.is_code = outside;
+    }
+
+    /// Ends the current text as a heading of this level, from 1, instead of a passage.
+    fn end_heading(&mut self, level: usize) {
+        if self.current.text().contains(char::is_alphanumeric) {
+            self.headings.close(level);
+        }
+        if let Some(title) = self.end_title() {
+            self.headings.open(level, title);
         }
     }
+
+    /// Ends the current text as the nearest heading, without changing the outline. Returns that heading.
+    fn end_title(&mut self) -> Option<Arc<str>> {
+        let mut rendering = self.current.take(None)?;
+        rendering.role.headings = self.headings.titles();
+        self.heading = Some(heading(&rendering.text));
+        self.renderings.extend(self.unreported.replace(rendering));
+        self.heading.clone()
+    }
+}
+
+fn heading(text: &str) -> Arc<str> {
+    Arc::from(&text[..text.floor_char_boundary(HEADING_BYTES_MAX)])
 }
 
 #[cfg(test)]

@@ -5,22 +5,34 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::job::document::Structure;
 use anthill_text::fold::Folded;
 use anthill_text::{script, sentence};
 
 /// Longest text of one passage, in bytes; longer paragraphs become several passages.
 pub(super) const PASSAGE_BYTES_MAX: usize = 4 * 1024;
 
+/// The text between two cells of a row.
+pub(super) const CELL_SEPARATOR: &str = " | ";
+
+/// Each passage gets its own copy of the outline and the header, so the copies are limited: each heading to this many
+/// bytes, and a header to a multiple of the row's size that a row with all of its columns rarely reaches.
+const OUTER_HEADING_BYTES_MAX: usize = 150;
+const HEADER_BYTES_MIN: usize = 512;
+const HEADER_BYTES_PER_ROW_BYTE: usize = 32;
+
 /// A half-open range of bytes of the decoded text.
 pub(super) type Range = (usize, usize);
 
-/// One paragraph, list item or cell as people read it.
+/// One paragraph, list item or table row as people read it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rendering {
     /// The readable text; never empty, no white space at its ends.
     pub(super) text: String,
     /// The nearest heading above.
     pub(super) heading: Option<Arc<str>>,
+    /// Its role in the document.
+    pub(super) role: Role,
     /// Where each character of `text` came from, in order.
     places: Vec<Range>,
     /// Ranges of inline markup, such as bold words and links, with their markers.
@@ -29,7 +41,38 @@ pub(super) struct Rendering {
     line_ends: Vec<u32>,
 }
 
+/// The role of a rendering, in a form that renderings can share.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Role {
+    /// The open headings, outermost first. The last one may be the nearest heading.
+    pub(super) headings: Arc<[Arc<str>]>,
+    pub(super) is_code: bool,
+    pub(super) header: Option<Arc<str>>,
+}
+
 impl Rendering {
+    /// Returns the structure of its passages.
+    pub(super) fn structure(&self) -> Structure {
+        let mut outline: Vec<&str> = self.role.headings.iter().map(|title| &**title).collect();
+        // A document's title is often repeated as its first heading.
+        outline.dedup();
+        outline.pop_if(|last| Some(*last) == self.heading.as_deref());
+        let header_bytes = HEADER_BYTES_MIN.max(self.text.len() * HEADER_BYTES_PER_ROW_BYTE);
+        let copy = |text: &str, bytes_max| text[..text.floor_char_boundary(bytes_max)].to_owned();
+        Structure {
+            outline: outline
+                .into_iter()
+                .map(|title| copy(title, OUTER_HEADING_BYTES_MAX))
+                .collect(),
+            is_code: self.role.is_code,
+            header: self
+                .role
+                .header
+                .as_deref()
+                .map(|header| copy(header, header_bytes)),
+        }
+    }
+
     /// The text as it is compared; the places are numbers of characters.
     pub(super) fn fold_into(&self, folded: &mut Folded, first: usize) {
         let mut line_ends = self.line_ends.iter().peekable();
@@ -120,6 +163,8 @@ impl Rendering {
             first += piece.chars().count() + after[..gap].chars().count();
             rest = &after[gap..];
         }
+        // A long run of empty cells has no place in the file.
+        pieces.retain(|(_, (start, end))| start < end);
         pieces
     }
 }
@@ -223,6 +268,45 @@ impl Builder {
         }
     }
 
+    /// Adds text that the file does not have here. Its place is the end of the text so far, or `start` if there is none.
+    pub(super) fn push_unplaced(&mut self, text: &str, start: usize) {
+        let (text, at) = match self.places.last() {
+            Some((_, end)) => (text, *end),
+            None => (text.trim_start(), start),
+        };
+        self.text.push_str(text);
+        self.places.extend(text.chars().map(|_| (at, at)));
+    }
+
+    /// Takes the text so far as a table cell. A `|` that would look like a separator becomes a broken bar.
+    pub(super) fn take_cell(&mut self) -> Self {
+        let mut cell = std::mem::take(self);
+        self.shift = cell.shift;
+        if cell.text.contains('|') {
+            let words = cell
+                .text
+                .split(' ')
+                .map(|word| if word == "|" { "\u{a6}" } else { word });
+            cell.text = words.collect::<Vec<_>>().join(" ");
+        }
+        cell
+    }
+
+    /// Adds a cell.
+    pub(super) fn append(&mut self, mut cell: Self) {
+        let before = u32::try_from(self.places.len()).unwrap_or(u32::MAX);
+        let line_ends = cell.line_ends.iter().map(|at| at.saturating_add(before));
+        self.line_ends.extend(line_ends);
+        self.text.push_str(&cell.text);
+        self.places.append(&mut cell.places);
+        self.inline.append(&mut cell.inline);
+    }
+
+    /// Returns the place of the first character.
+    pub(super) fn start(&self) -> Option<usize> {
+        self.places.first().map(|(start, _)| *start)
+    }
+
     /// Remembers a range of inline markup.
     pub(super) fn mark_inline(&mut self, range: Range) {
         self.inline.push(self.shifted(range));
@@ -257,6 +341,7 @@ impl Builder {
         built.text.contains(char::is_alphanumeric).then(|| Rendering {
             text: built.text,
             heading: heading.cloned(),
+            role: Role::default(),
             places: built.places,
             inline: built.inline,
             line_ends: built.line_ends,

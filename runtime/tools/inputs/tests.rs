@@ -14,6 +14,7 @@ mod example;
 mod fuzz;
 mod hostile;
 mod properties;
+mod structure;
 
 /// A folder with these files, as the one input of a job.
 struct Folder {

@@ -136,7 +136,8 @@ pub(super) fn is_prose(text: &str) -> bool {
     word::count(text) >= PROSE_WORDS
 }
 
-fn is_blob(text: &str) -> bool {
+/// Whether a text is a long run of encoded data.
+pub(super) fn is_blob(text: &str) -> bool {
     text.len() >= BLOB_CHARS && text.is_ascii() && !text.contains(char::is_whitespace)
 }
 

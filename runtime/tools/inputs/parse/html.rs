@@ -14,16 +14,31 @@ use crate::inputs::render::Range;
 mod element;
 mod mask;
 mod outline;
+mod rows;
 mod tree;
 
 pub(super) use self::element::{Element, raised};
 pub(in crate::inputs) use self::mask::is_program;
-use self::outline::Kind;
 pub(in crate::inputs) use self::outline::{Around, Begins, Dialect, Outline};
+use self::outline::{Item, Kind};
+pub(super) use self::rows::Merged;
+use self::rows::{OpenRow, Section};
 use self::tree::Place;
 
 /// Most inline elements that are remembered as open at once.
 const OPEN_MAX: usize = 64;
+
+/// The texts of the links that site generators append to headings.
+const PERMALINKS: [&str; 8] = [
+    "#",
+    "\u{b6}",
+    "&para;",
+    "&#182;",
+    "\u{a7}",
+    "\u{200b}",
+    "\u{f0c1}",
+    "\u{1f517}",
+];
 
 /// Parses a page, or a part of one.
 pub(super) fn parse(text: &str, dialect: Dialect, around: Option<&Around>, page: &mut Page) {
@@ -36,11 +51,18 @@ pub(super) fn parse(text: &str, dialect: Dialect, around: Option<&Around>, page:
         place: Place::default(),
         lines: Lines::new(Style::Listing),
         is_raised: false,
+        row: None,
+        section: Section::Body,
     };
-    for item in outline.items() {
+    let mut items = outline.items();
+    while let [item, rest @ ..] = items {
+        reader.follow_table(item, rest);
         reader.take(&item.kind, item.range, outline.place(item));
+        items = rest;
     }
+    reader.end_row();
     reader.end_block();
+    page.is_code = false;
     page.work += outline.work;
 }
 
@@ -54,6 +76,9 @@ struct Reader<'a> {
     lines: Lines,
     /// Whether the text that is read stands above the line.
     is_raised: bool,
+    /// The open row of data. Its cells are single lines of text.
+    row: Option<OpenRow>,
+    section: Section,
 }
 
 /// An inline element that is open.
@@ -65,16 +90,63 @@ struct Inline {
 }
 
 impl Reader<'_> {
+    /// Starts and ends tables, rows and cells. `rest` follows the item.
+    fn follow_table(&mut self, item: &Item, rest: &[Item]) {
+        match &item.kind {
+            Kind::Open(name) if rows::is_cell(name) => {
+                if let Some(row) = &mut self.row {
+                    row.start_cell(item.span, self.page);
+                }
+            }
+            Kind::Open(name) if rows::is_row(name) => {
+                self.end_row();
+                self.end_block();
+                self.row = OpenRow::start(rest, self.outline, self.section, self.page);
+                self.place = Place::default();
+                self.page.is_code = false;
+            }
+            Kind::Open(name) | Kind::Close(name) if rows::ends_row(name) => {
+                self.end_row();
+                let is_start = matches!(item.kind, Kind::Open(_));
+                match (&**name, is_start) {
+                    ("table", true) => self.page.tables.open(),
+                    ("table", false) => self.page.tables.close(),
+                    _ => {}
+                }
+                if !rows::is_row(name) {
+                    let is_head = is_start && &**name == "thead";
+                    self.section = if is_head { Section::Head } else { Section::Body };
+                    self.page.merged = Merged::default();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn end_row(&mut self) {
+        if let Some(row) = self.row.take() {
+            row.end(self.page);
+        }
+    }
+
+    /// Whether a text is the link to the heading that it is in.
+    fn is_permalink(&self, range: Range, place: Place) -> bool {
+        let is_link = self.text[range.1..].starts_with("</a>");
+        place.heading.is_some() && is_link && PERMALINKS.contains(&self.text[range.0..range.1].trim())
+    }
+
     fn take(&mut self, kind: &Kind, range: Range, place: Place) {
         match kind {
             Kind::Open(name) => self.open(name, range),
             Kind::Close(name) => self.close(name, range),
             Kind::White => self.text(range),
-            Kind::Text if self.outline.is_shown(place) => {
+            Kind::Text if self.outline.is_shown(place) && self.row.is_some() => self.text(range),
+            Kind::Text if self.outline.is_shown(place) && !self.is_permalink(range, place) => {
                 if place.block != self.place.block || place.keeps_lines != self.place.keeps_lines {
                     self.end_block();
                 }
                 self.place = place;
+                self.page.is_code = place.keeps_lines;
                 self.text(range);
             }
             // A comment and a reading may stand inside of a sentence; other text that is not seen parts passages by
@@ -97,7 +169,7 @@ impl Reader<'_> {
             Element::Break => self.line_break(range),
             Element::Reading => {}
             _ if self.is_inline_by_place(range.0) => self.open_inline(name, range),
-            _ => self.end_block(),
+            _ => self.part(range),
         }
     }
 
@@ -129,6 +201,16 @@ impl Reader<'_> {
             }
             self.page.current.mark_inline((start, range.1));
         } else if Element::of(name).parts_passages() {
+            self.part(range);
+        }
+    }
+
+    /// Takes a tag that ends a passage or, in a row, a word.
+    fn part(&mut self, range: Range) {
+        if self.row.is_some() {
+            self.open.clear();
+            self.page.current.push(' ', range);
+        } else {
             self.end_block();
         }
     }
@@ -136,10 +218,9 @@ impl Reader<'_> {
     fn end_block(&mut self) {
         self.open.clear();
         self.lines.finish(self.page);
-        if self.place.is_heading {
-            self.page.end_heading();
-        } else {
-            self.page.end_block();
+        match self.place.heading {
+            Some(level) => self.page.end_heading(level.into()),
+            None => self.page.end_block(),
         }
     }
 

@@ -7,6 +7,7 @@
 use anthill_text::sentence;
 
 use super::Page;
+use super::headings::Underline;
 use crate::inputs::render::Range;
 
 /// Longest line that can be a title, in bytes.
@@ -18,11 +19,16 @@ const UNDERLINE_SHORT_BY: usize = 2;
 /// A line of a listing from this many characters on may have been broken to fit, and goes on in the next one.
 const FULL_LINE_CHARS: usize = 45;
 
+/// A line with its line end, and the position at which it starts.
+pub(in crate::inputs) type Line<'a> = (usize, &'a str);
+
 /// What a line end means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
     /// White space: lines of a paragraph belong together.
     Prose,
+    /// The same in a whole document, whose titles form its outline.
+    Document,
     /// As in prose behind long lines of words, else it is kept.
     Listing,
     /// The end of a passage: each line says something of its own, lines that are set in go on with it.
@@ -37,6 +43,8 @@ pub(super) struct Lines {
     paragraph: usize,
     /// Where the line before ended, and whether it goes on.
     end: Option<(Range, Goes)>,
+    /// The sign of the rule directly above the paragraph.
+    overline: Option<char>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +60,7 @@ impl Lines {
             line: Vec::new(),
             paragraph: 0,
             end: None,
+            overline: None,
         }
     }
 
@@ -91,12 +100,9 @@ impl Lines {
             page.end_block();
             self.paragraph = 0;
             self.end = None;
+            self.overline = None;
         } else if is_underline(content) {
-            if self.paragraph == 1 && is_title(page.current.text(), content.len()) {
-                page.end_heading();
-            } else {
-                page.end_block();
-            }
+            self.rule(content[0].0, content.len(), page);
             self.paragraph = 0;
             self.end = None;
         } else {
@@ -106,6 +112,19 @@ impl Lines {
         // The room is used again.
         self.line = line;
         self.line.clear();
+    }
+
+    fn rule(&mut self, sign: char, length: usize, page: &mut Page) {
+        let has_overline = self.overline.take() == Some(sign);
+        if self.paragraph != 1 || !is_title(page.current.text(), length) {
+            page.end_block();
+            self.overline = Some(sign);
+        } else if self.style == Style::Document {
+            let level = page.headings.level_of(Underline { sign, has_overline });
+            page.end_heading(level);
+        } else {
+            page.end_title();
+        }
     }
 
     fn content(&mut self, content: &[(char, Range)], indent: usize, page: &mut Page) {
@@ -126,6 +145,24 @@ impl Lines {
         }
         self.paragraph += 1;
     }
+}
+
+/// Returns the lines of a text.
+pub(in crate::inputs) fn of(text: &str) -> impl Iterator<Item = Line<'_>> {
+    let mut start = 0;
+    text.split_inclusive('\n').map(move |line| {
+        let at = start;
+        start += line.len();
+        (at, line)
+    })
+}
+
+/// Whether a line is a horizontal rule of a drawn table.
+pub(in crate::inputs) fn is_rule(line: &str) -> bool {
+    let is_stroke = |sign: char| matches!(sign, '-' | '=' | '\u{2500}' | '\u{2501}' | '\u{2550}');
+    let is_joint =
+        |sign: char| matches!(sign, '|' | '+' | ':' | '\u{2500}'..='\u{257f}') || sign.is_whitespace();
+    line.chars().all(|sign| is_stroke(sign) || is_joint(sign)) && line.matches(is_stroke).count() >= 2
 }
 
 /// Whether a line looks broken to fit: long, of words, and with nothing that ends a line of a program.

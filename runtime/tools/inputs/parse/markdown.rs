@@ -1,4 +1,4 @@
-//! Markdown: paragraphs, list items, quotes, table cells, listings and blocks of HTML become passages; images are left
+//! Markdown: paragraphs, list items, quotes, table rows, listings and blocks of HTML become passages; images are left
 //! out.
 //!
 //! People write it loosely, and programs wrap what they write: a report that stands whole between fences is read
@@ -9,42 +9,84 @@ use std::ops;
 
 use pulldown_cmark::{CodeBlockKind, CowStr, Event, MetadataBlockKind, Options, Parser, Tag, TagEnd};
 
+use super::headings::TITLE_LEVEL;
 use super::html::{self, Dialect, Element, raised};
-use super::lines::{Lines, Style};
-use super::settings;
-use super::{Page, Position};
+use super::lines::Style;
+use super::table::{self, Row, RowKind};
+use super::{Page, Position, plain, settings};
+
+mod extensions;
+
+pub(super) use self::extensions::{Indented, is_admonition};
 
 /// How often Markdown is read inside of Markdown.
 const NESTED_MAX: usize = 2;
+
+/// The blocks that a segment leaves open for the next one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::inputs) struct Open {
+    /// The number of columns of the open table.
+    columns: Option<usize>,
+    pub(super) indented: Indented,
+}
 
 /// Parses one segment that begins in a listing if `fence` is open.
 pub(super) fn parse(text: &str, (place, fence): (Position, Option<&str>), page: &mut Page) {
     let listing = fence.map_or(0, |fence| listing_end(text, fence));
     if listing > 0 {
-        super::plain::parse(without_fence(&text[..listing]), Style::Listing, page);
-        page.end_block();
+        page.code(|page| plain::parse(without_fence(&text[..listing]), Style::Listing, page));
     }
-    parse_at((text, listing), place, page, 0);
+    page.markdown = parse_at((text, listing), (place, page.markdown), page, 0);
 }
 
-/// Parses what stands from a place on.
-fn parse_at((text, from): (&str, usize), place: Position, page: &mut Page, nested: usize) {
+/// Parses the text from a position on, and returns the blocks that it leaves open.
+fn parse_at(
+    (text, from): (&str, usize),
+    (place, open): (Position, Open),
+    page: &mut Page,
+    nested: usize,
+) -> Open {
     page.current.shift_by(from);
     let bare = unwrapped(&text[from..]);
+    let rewritten = extensions::rewrite(&bare, open);
     let mut reader = Reader {
-        text: &bare,
+        text: &rewritten.text,
+        title_ends: &rewritten.title_ends,
         page,
         images: 0,
         block: None,
         nested,
         inline: Inline::Plain,
+        row: Row::default(),
+        columns: open.columns,
     };
-    for (event, range) in Parser::new_ext(&bare, options(place)).into_offset_iter() {
+    // The parser needs a header to continue a table. Its events are skipped.
+    let header = open
+        .columns
+        .map_or_else(String::new, |columns| empty_header(columns, &bare));
+    let source = [header.as_str(), &rewritten.text].concat();
+    for (event, range) in Parser::new_ext(&source, options(place)).into_offset_iter() {
         reader.page.work += 1;
-        reader.take(event, range);
+        let is_table_end = event == Event::End(TagEnd::Table);
+        if range.start >= header.len() || is_table_end {
+            let [start, end] = [range.start, range.end].map(|at| at.saturating_sub(header.len()));
+            reader.take(event, start..end);
+        }
     }
+    let columns = reader.columns;
     page.end_block();
     page.current.shift_back(from);
+    Open {
+        columns,
+        indented: rewritten.next,
+    }
+}
+
+/// Returns the header of a table that these rows can continue.
+fn empty_header(columns: usize, rows: &str) -> String {
+    let quote = if rows.starts_with('>') { "> " } else { "" };
+    let [labels, rule] = [" |", "-|"].map(|cell| cell.repeat(columns));
+    format!("{quote}|{labels}\n{quote}|{rule}\n")
 }
 
 fn options(place: Position) -> Options {
@@ -156,12 +198,17 @@ enum BlockKind {
 
 struct Reader<'a> {
     text: &'a str,
+    /// The ends of lines that also end a passage.
+    title_ends: &'a [usize],
     page: &'a mut Page,
     /// How many images are open.
     images: usize,
     block: Option<Gathered>,
     nested: usize,
     inline: Inline,
+    row: Row,
+    /// The number of columns of the open table.
+    columns: Option<usize>,
 }
 
 /// What tags inside of a sentence say of the text behind them.
@@ -178,7 +225,7 @@ impl Reader<'_> {
     fn take(&mut self, event: Event<'_>, range: ops::Range<usize>) {
         match event {
             Event::Start(tag) => self.start(&tag, &range),
-            Event::End(tag) => self.end(tag),
+            Event::End(tag) => self.end(tag, range.end),
             Event::Rule => self.page.end_block(),
             Event::Text(_) | Event::Html(_) if self.block.is_some() => {
                 if let Some(block) = &mut self.block {
@@ -194,9 +241,16 @@ impl Reader<'_> {
                 self.page.current.mark_inline((range.start, range.end));
                 self.words(&words, range.start + inside, &range);
             }
+            Event::SoftBreak | Event::HardBreak if self.ends_title(range.end) => self.page.end_block(),
             Event::SoftBreak | Event::HardBreak => self.page.current.push_line_end((range.start, range.end)),
             _ => {}
         }
+    }
+
+    /// Whether the line break that ends here follows the title of an admonition.
+    fn ends_title(&self, end: usize) -> bool {
+        let line_end = self.text[..end].trim_end().len();
+        self.title_ends.binary_search(&line_end).is_ok()
     }
 
     /// Takes a tag inside of a sentence.
@@ -253,6 +307,11 @@ impl Reader<'_> {
             Tag::MetadataBlock(MetadataBlockKind::YamlStyle) => self.gather(BlockKind::Yaml, range),
             Tag::MetadataBlock(MetadataBlockKind::PlusesStyle) => self.gather(BlockKind::Toml, range),
             Tag::Image { .. } => self.images += 1,
+            Tag::Table(columns) => {
+                self.page.end_block();
+                self.page.tables.open();
+                self.columns = Some(columns.len());
+            }
             Tag::Emphasis
             | Tag::Strong
             | Tag::Strikethrough
@@ -272,7 +331,7 @@ impl Reader<'_> {
         });
     }
 
-    fn end(&mut self, tag: TagEnd) {
+    fn end(&mut self, tag: TagEnd, end: usize) {
         match tag {
             TagEnd::CodeBlock | TagEnd::HtmlBlock | TagEnd::MetadataBlock(_) => {
                 if let Some(block) = self.block.take() {
@@ -281,7 +340,15 @@ impl Reader<'_> {
                 }
             }
             TagEnd::Image => self.images = self.images.saturating_sub(1),
-            TagEnd::Heading(_) => self.page.end_heading(),
+            TagEnd::Heading(level) => self.page.end_heading(level as usize),
+            TagEnd::TableCell => self.row.end_cell(self.page),
+            TagEnd::TableHead => table::end_row(std::mem::take(&mut self.row), RowKind::Header, self.page),
+            TagEnd::TableRow => table::end_row(std::mem::take(&mut self.row), RowKind::Data, self.page),
+            // A table that reaches the end of the segment may continue in the next one.
+            TagEnd::Table if end < self.text.len() || self.nested > 0 => {
+                self.page.tables.close();
+                self.columns = None;
+            }
             TagEnd::Emphasis
             | TagEnd::Strong
             | TagEnd::Strikethrough
@@ -302,7 +369,9 @@ impl Reader<'_> {
         let is_closed = block.rsplit_once('\n').is_some_and(|(_, last)| {
             opened.is_some_and(|opened| closes(last.trim_start_matches(['>', ' ']), opened))
         });
-        let is_markdown = is_markdown(info) || !is_closed;
+        let directive = info.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+        let is_note = directive.is_some_and(|(name, _)| is_admonition(name));
+        let is_markdown = is_markdown(info) || is_note || !is_closed;
         if is_markdown && self.nested < NESTED_MAX {
             BlockKind::Markdown
         } else {
@@ -323,7 +392,9 @@ impl Reader<'_> {
             Cow::Owned(pieces_alone(text, &block.pieces, start..end))
         };
         if block.kind == BlockKind::Markdown {
-            return parse_at((&text[..end], start), Position::Later, self.page, self.nested + 1);
+            let position = (Position::Later, Open::default());
+            parse_at((&text[..end], start), position, self.page, self.nested + 1);
+            return;
         }
         self.page.current.shift_by(start);
         match block.kind {
@@ -331,14 +402,23 @@ impl Reader<'_> {
             BlockKind::Yaml => drop(settings::parse(settings::Dialect::Yaml, &source, None, self.page)),
             BlockKind::Toml => drop(settings::parse(settings::Dialect::Toml, &source, None, self.page)),
             BlockKind::Listing | BlockKind::Markdown => {
-                let mut lines = Lines::new(Style::Listing);
-                lines.push_str(&source, 0, self.page);
-                lines.finish(self.page);
+                self.page.code(|page| plain::parse(&source, Style::Listing, page));
             }
         }
         self.page.end_block();
         self.page.current.shift_back(start);
+        if let (BlockKind::Yaml | BlockKind::Toml, Some(title)) = (block.kind, front_matter_title(&source)) {
+            self.page.headings.open(TITLE_LEVEL, super::heading(title));
+        }
     }
+}
+
+/// Returns the value of the key `title` in YAML or TOML.
+fn front_matter_title(source: &str) -> Option<&str> {
+    let value = source
+        .lines()
+        .find_map(|line| line.strip_prefix("title")?.trim_start().strip_prefix([':', '=']))?;
+    Some(value.trim().trim_matches(['"', '\''])).filter(|title| title.contains(char::is_alphanumeric))
 }
 
 /// A stretch of text in which all but these pieces is white space of the same length.

@@ -99,7 +99,7 @@ impl Reader<'_> {
             self.fields.end_name(self.page);
             self.end_record();
             self.page.current.push_str(section, at + 1);
-            self.page.end_heading();
+            self.page.end_title();
             if !behind.is_empty() {
                 let at = at + content.len() - behind.len();
                 self.line(behind, at, next);

@@ -145,7 +145,7 @@ impl Reader<'_> {
         } else if remark.kind == RemarkKind::Title && self.comments.line.contains(&"//") {
             self.page.end_block();
             self.page.current.push_str(remark.text, at);
-            self.page.end_heading();
+            self.page.end_title();
         } else {
             if remark.kind == RemarkKind::Item {
                 self.page.end_block();

@@ -19,8 +19,59 @@ fn check(path: &str, text: &str, expected: &[(&str, &str)]) {
     assert_eq!(found, expected, "{path}: {text}");
 }
 
+/// Returns the passages of a document as `outline > heading: {header} text`, with code in backticks.
+pub(super) fn described(format: Format, text: &str) -> Vec<String> {
+    let renderings = parse(format, text, &Context::default()).renderings;
+    renderings.iter().map(describe).collect()
+}
+
+fn describe(rendering: &Rendering) -> String {
+    let mut structure = rendering.structure();
+    structure
+        .outline
+        .extend(rendering.heading.as_deref().map(str::to_owned));
+    let mut line = structure.outline.join(" > ");
+    if !line.is_empty() {
+        line.push_str(": ");
+    }
+    line.extend(structure.header.map(|header| format!("{{{header}}} ")));
+    let marker = if structure.is_code { "`" } else { "" };
+    line + marker + &rendering.text + marker
+}
+
+/// Checks the described passages of a file, with both kinds of line ends.
+#[track_caller]
+pub(super) fn check_structure(path: &str, text: &str, expected: &[&str]) {
+    for text in [text.to_owned(), text.replace('\n', "\r\n")] {
+        let found = described(Format::of(path, text.as_bytes()), &text);
+        assert_eq!(found, expected, "{path}: {text}");
+    }
+}
+
 #[test]
-fn markdown_gives_paragraphs_items_quotes_and_cells() {
+fn extracted_text_has_headings_tables_and_no_other_markup() {
+    let text = "# Lease\n\n### Fees\n\n| Room | Rent | Due |\n| Attic |  | May |\n|  |  |  |\n|  | 40 | a \u{a6} b |\n\n \
+        # not *a* heading\n| nor a row\n\n## End\n\n | neither |\n\n| One |\n| 1 |";
+    let expected = [
+        "Lease",
+        "Lease > Fees: Room | Rent | Due",
+        "Lease > Fees: {Room | Rent | Due} Attic |  | May",
+        "Lease > Fees: {Room | Rent | Due} | 40 | a \u{a6} b",
+        "Lease > Fees: # not *a* heading | nor a row",
+        "Lease > End: | neither |",
+        "Lease > End: One",
+        "Lease > End: {One} 1",
+    ];
+    assert_eq!(described(Format::Extracted, text), expected);
+}
+
+#[test]
+fn a_source_file_without_comments_is_code() {
+    assert_eq!(described(Format::Listing, "dig();\n"), ["`dig();`"]);
+}
+
+#[test]
+fn markdown_gives_paragraphs_items_quotes_and_rows() {
     check(
         "a.md",
         "# The *nest*\r\n\r\nFirst **bold** line\r\nand [a link](http://x).\r\n\r\n- one\n- two\n  more\n\n> said\n\n| a | b |\n|---|---|\n| c1 | c2 |\n",
@@ -29,10 +80,8 @@ fn markdown_gives_paragraphs_items_quotes_and_cells() {
             ("The nest", "one"),
             ("The nest", "two more"),
             ("The nest", "said"),
-            ("The nest", "a"),
-            ("The nest", "b"),
-            ("The nest", "c1"),
-            ("The nest", "c2"),
+            ("The nest", "a | b"),
+            ("The nest", "c1 | c2"),
         ],
     );
 }
@@ -185,7 +234,7 @@ fn every_line_end_ends_lines() {
         "// One remark.\rcode();\r// Another.\r",
         &[("", "One remark."), ("", "Another.")],
     );
-    check("a.csv", "a,b\rc,d\r", &[("", "a, b"), ("", "c, d")]);
+    check("a.csv", "a,b\rc,d\r", &[("", "a | b"), ("", "c | d")]);
 }
 
 #[test]
@@ -231,8 +280,7 @@ fn html_in_markdown_is_read() {
             ("Food", "Ants follow trails & find food."),
             ("Food", "A note."),
             ("Food", "In a quote."),
-            ("Food", "x"),
-            ("Food", "y"),
+            ("Food", "x | y"),
             ("Food", "Markdown inside."),
         ],
     );
@@ -327,14 +375,12 @@ fn tables_subtitles_and_logs_give_their_lines() {
         "a.csv",
         "id,text\n1,\"Ants find food, they say \"\"often\"\".\n\nAgain and again.\"\n2,short\n",
         &[
-            ("", "id, text"),
-            ("", "1,"),
-            ("", "Ants find food, they say \"often\"."),
-            ("", "Again and again."),
-            ("", "2, short"),
+            ("", "id | text"),
+            ("", "1 | Ants find food, they say \"often\". Again and again."),
+            ("", "2 | short"),
         ],
     );
-    check("a.tsv", "a\tb\nc\td e\n", &[("", "a, b"), ("", "c, d e")]);
+    check("a.tsv", "a\tb\nc\td e\n", &[("", "a | b"), ("", "c | d e")]);
     check(
         "a.srt",
         "1\n00:00:01,000 --> 00:00:02,000\nAnts find food\n\n2\n00:00:03,000 --> 00:00:04,000\n<i>by trails.</i> Or not.\n\n3\n00:00:05,000 --> 00:00:06,000\nThe end\n",

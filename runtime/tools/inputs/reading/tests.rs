@@ -35,6 +35,11 @@ fn work_grows_with_the_text() {
         ("a.json", "\"\\u"),
         ("a.yaml", "- - a: b\n"),
         ("a.csv", "\"\","),
+        ("a.html", "<tr><th colspan=9 rowspan=9>x"),
+        ("a.html", "<table><tr><td>x<td>"),
+        ("a.md", "!!! note\n    "),
+        ("a.rst", "| a | b |\n"),
+        ("a.adoc", "|===\n|a|b\n"),
         ("a.srt", "<<<"),
         ("a.txt", "a\n"),
     ] {

@@ -155,6 +155,16 @@ fn markdown() {
     });
 }
 
+#[test]
+fn text() {
+    bolero::check!().for_each(|bytes: &[u8]| {
+        for name in ["a.rst", "a.adoc", "a.csv", "a.mdx"] {
+            check_reading(name, &String::from_utf8_lossy(bytes));
+            check_reading(name, &composed(bytes));
+        }
+    });
+}
+
 /// The first byte says how much of the rest is the quotation; the others are the document.
 #[test]
 fn quotations() {
@@ -194,5 +204,10 @@ fn check_finding(quote: &str, text: &str) {
 
 fn letters(text: &str) -> Vec<char> {
     let folded = Folded::of(text).text();
-    folded.chars().filter(|letter| letter.is_alphanumeric()).collect()
+    let letters = folded.chars().filter(|letter| letter.is_alphanumeric());
+    // The first letter may differ in case. The dotless i has the same capital as the dotted one.
+    letters
+        .flat_map(char::to_uppercase)
+        .flat_map(char::to_lowercase)
+        .collect()
 }

@@ -37,3 +37,8 @@ fn a_tag_that_is_opened_again_and_again_is_read_over_once() {
 fn quotation_marks_around_nothing_are_read_over_once() {
     check("quotes.csv", "\" ", 1_000_000);
 }
+
+#[test]
+fn cells_that_are_never_closed_are_read_over_once() {
+    check("open.csv", "\"a\"b\"c,", 60_000);
+}

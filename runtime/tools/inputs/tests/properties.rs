@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::inputs::scan::scan;
 
-const NAMES: [&str; 15] = [
+const NAMES: [&str; 17] = [
     "a.md", "a.html", "a.rs", "a.py", "a.txt", "a", "a.sql", "a.xml", "a.json", "a.yaml", "a.toml", "a.csv",
-    "a.srt", "a.log", "a.ini",
+    "a.srt", "a.log", "a.ini", "a.adoc", "a.mdx",
 ];
 
 /// Pieces of documents that parsers trip over, together.
@@ -94,6 +94,23 @@ const FRAGMENTS: &[&str] = &[
     "\u{8682}\u{8681}\u{3002}",
     "<textarea>",
     "<table>",
+    "<tr><th colspan=2>Kind<th>Food<tr><td rowspan=3>",
+    "<tr><td>one<td>two",
+    "</table>",
+    "+---+---+\n",
+    "===  ===\n",
+    "|===\n",
+    "| x | y |\n",
+    "== Title\n",
+    "----\n",
+    "Example::\n\n",
+    ".. list-table::\n\n",
+    "   * - cell\n",
+    "!!! note \"Box\"\n",
+    ":::tip ",
+    "<Tab>\n",
+    "\"",
+    ",",
     "<title>",
     "<plaintext>",
     "<template>",

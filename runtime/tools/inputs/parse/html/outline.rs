@@ -19,6 +19,7 @@ use html5gum::{Emitter, ForwardingEmitter, Span, State, Tokenizer};
 
 use super::element::Element;
 use super::mask::{self, masked};
+use super::rows::{self, Span as CellSpan};
 use super::tree::{self, Finished, NOWHERE, Node, Place, Shown, Tree};
 use crate::inputs::render::Range;
 
@@ -71,6 +72,8 @@ pub(in crate::inputs) struct Around {
 pub(super) struct Item {
     pub(super) kind: Kind,
     pub(super) range: Range,
+    /// The columns and rows that it covers, if it starts a table cell.
+    pub(super) span: CellSpan,
     node: Node,
     /// Whether a bold word, a link or their kin stands around it that is not to be seen.
     is_hidden: bool,
@@ -237,6 +240,8 @@ impl<'a> Outline<'a> {
             }
             let begins = match &item.kind {
                 Kind::Text => continue,
+                Kind::Open(name) if rows::is_row(name) => Begins::Row,
+                Kind::Close(name) if rows::ends_row(name) => Begins::AfterRow,
                 Kind::Open(name) if Element::of(name).parts_passages() => Begins::Passage,
                 _ => Begins::Nothing,
             };
@@ -252,6 +257,10 @@ impl<'a> Outline<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::inputs) enum Begins {
     Passage,
+    /// A table row.
+    Row,
+    /// Whatever follows a table row.
+    AfterRow,
     Nothing,
 }
 
@@ -334,6 +343,7 @@ impl<'a> Feed<'a> {
         self.items.push(Item {
             kind,
             range,
+            span: CellSpan::ONE,
             node,
             is_hidden: false,
         });
@@ -490,7 +500,13 @@ impl Callback<(), usize> for &mut Feed<'_> {
             CallbackEvent::AttributeName { name } => {
                 self.wants_value = matches!(
                     name,
-                    b"hidden" | b"style" | b"encoding" | b"type" | b"shadowrootmode"
+                    b"hidden"
+                        | b"style"
+                        | b"encoding"
+                        | b"type"
+                        | b"shadowrootmode"
+                        | b"colspan"
+                        | b"rowspan"
                 );
                 if let Some((tag, _)) = self.started.as_mut().filter(|_| self.wants_value) {
                     tag.attrs.push(Attribute {
@@ -552,6 +568,10 @@ impl Feed<'_> {
             }
         }
         let name = started.name.clone();
+        let span = CellSpan {
+            columns: count(&started.attrs, "colspan"),
+            rows: count(&started.attrs, "rowspan"),
+        };
         let node = if is_opened_again(&name) {
             self.open_inline(started);
             NOWHERE
@@ -559,6 +579,9 @@ impl Feed<'_> {
             self.process(started)
         };
         self.note(Kind::Open(name.clone()), range, node);
+        if let Some(item) = self.items.last_mut() {
+            item.span = span;
+        }
         // Browsers do not know elements that close themselves; people who write them do.
         if self_closing && matches!(Element::of(&name), Element::LeftOut | Element::Chrome) && &*name != "svg"
         {
@@ -566,6 +589,13 @@ impl Feed<'_> {
             self.next_state = None;
         }
     }
+}
+
+/// Returns the value of an attribute that counts from 1.
+fn count(attributes: &[Attribute], name: &str) -> u16 {
+    let attribute = attributes.iter().find(|attribute| &*attribute.name.local == name);
+    let value = attribute.and_then(|attribute| attribute.value.trim().parse().ok());
+    value.unwrap_or(1).max(1)
 }
 
 /// Marks the pieces in these stretches, which may overlap.

@@ -46,7 +46,8 @@ pub(super) struct Place {
     /// The same outside of readings above characters.
     around: Shown,
     pub(super) keeps_lines: bool,
-    pub(super) is_heading: bool,
+    /// The level of the heading that it is in.
+    pub(super) heading: Option<u8>,
 }
 
 /// Whether readers see something.
@@ -267,7 +268,10 @@ fn place(entry: &Entry, node: Node, is_revealed: bool, above: Place) -> Place {
         shown,
         around,
         keeps_lines: above.keeps_lines || element == Element::Lines,
-        is_heading: above.is_heading || element == Element::Heading,
+        heading: above.heading.or_else(|| {
+            let is_heading = element == Element::Heading;
+            is_heading.then(|| entry.name.local.as_bytes()[1] - b'0')
+        }),
     }
 }
 

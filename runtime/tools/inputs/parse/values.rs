@@ -1,0 +1,79 @@
+//! Separated values: CSV, TSV and their variants.
+//!
+//! The `csv` crate is not used because every character must keep its position, and because a stray quotation mark must
+//! not swallow the rest of the file.
+
+use super::Page;
+use super::fields::is_blob;
+use super::table::{self, Row, RowKind};
+
+mod cells;
+mod layout;
+
+pub(in crate::inputs) use self::cells::{Cell, Cells, Edges};
+pub(in crate::inputs) use self::layout::delimiter;
+
+/// The position in a file at which a segment starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::inputs) struct Resume {
+    pub(in crate::inputs) delimiter: u8,
+    /// The column of the segment's first cell.
+    pub(in crate::inputs) column: usize,
+    pub(in crate::inputs) edges: Edges,
+}
+
+impl Resume {
+    /// Returns the position at the start of a row.
+    pub(in crate::inputs) fn new(delimiter: u8) -> Self {
+        Self {
+            delimiter,
+            column: 0,
+            edges: Edges::default(),
+        }
+    }
+}
+
+/// Parses one segment.
+pub(super) fn parse(text: &str, resume: Option<Resume>, page: &mut Page) {
+    let resume = resume.unwrap_or_else(|| Resume::new(delimiter(text)));
+    let (mut start, mut table_start) = (0, 0);
+    if !page.tables.is_open() {
+        start = layout::declaration(text).map_or(0, |(_, length)| length);
+        table_start = layout::table_start(text, start, resume.delimiter);
+    }
+    let mut row = Row::at(resume.column);
+    for cell in Cells::new(text, start, resume.delimiter, resume.edges) {
+        push(text, &cell, page);
+        row.end_cell(page);
+        if cell.ends_row && cell.start < table_start {
+            std::mem::take(&mut row).end(page);
+        } else if cell.ends_row {
+            table::end_row(std::mem::take(&mut row), RowKind::Unmarked, page);
+        }
+    }
+}
+
+fn push(text: &str, cell: &Cell, page: &mut Page) {
+    let (start, end) = cell.content;
+    let content = &text[start..end];
+    if is_blob(content.trim()) {
+        return;
+    }
+    if !cell.is_quoted {
+        return page.current.push_str(content, start);
+    }
+    page.current.mark_inline(cell.written);
+    let mut letters = content.char_indices().peekable();
+    while let Some((at, letter)) = letters.next() {
+        let is_escape = |(_, next): &(usize, char)| matches!(letter, '"' | '\\') && *next == '"';
+        match letters.next_if(is_escape) {
+            Some(_) => page.current.push('"', (start + at, start + at + 2)),
+            None => page
+                .current
+                .push(letter, (start + at, start + at + letter.len_utf8())),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
