@@ -8,6 +8,7 @@
 //! the writer. The way rejected was to update the tables within the append: it halves the rate and ties the format of
 //! what people see to the format of what must last.
 
+mod archive;
 mod bundles;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
@@ -21,6 +22,7 @@ mod sqlite;
 mod testing;
 mod uploads;
 
+pub use archive::{Archive, ArchiveEntry, ArchiveLimits};
 pub use bundles::BundleFolder;
 pub use encoding::{decode_events, encode_events};
 pub use memory::MemoryKnowledge;

@@ -1,17 +1,16 @@
 //! Documents that callers have sent: each upload a folder below the data directory, apart for each tenant.
 //!
-//! Nothing of an archive is believed. Its names are taken apart, and only files and folders are made of it, with modes of
-//! our own; `Archive::unpack` was rejected, because it makes links as well. What is unpacked lies apart until all of it is
-//! durable: a refused archive leaves nothing behind, and a killed process only what the next one removes.
+//! Only regular files and directories are created from an [archive](crate::archive), with fixed modes. They stay in a draft
+//! directory until all of them are durable, so a rejected archive leaves nothing behind, and the next start removes the draft
+//! of a killed process.
 //!
 //! An upload is called by the hash of its files, so that the same documents have the same name, however they were packed.
 //! Hidden files are left out: no job reads them, and they are where keys and repositories lie.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Read, Write as _};
-use std::path::{Component, Path, PathBuf};
+use std::io::{self, Read, Seek, Write as _};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
@@ -22,30 +21,18 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::Upload;
 use anthill_contracts::ports::store::StoreError;
-use tar::{Archive, Entry, EntryType};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::archive::{Archive, ArchiveLimits, invalid, invalid_name};
 use crate::bundles::BundleFolder;
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, stopped};
-
-/// Most files and folders of an upload.
-const ENTRIES_MAX: usize = 100_000;
-
-/// Most bytes of their names together, which are held in memory.
-const NAMES_BYTES_MAX: usize = 16 * 1024 * 1024;
-
-/// Longest name with the folders around it, in bytes.
-const PATH_BYTES_MAX: usize = 1024;
 
 /// Most bytes of the files of an archive together.
 const ARCHIVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// Most bytes of one file; a job reads none that is longer unless it says so.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
-
-/// Most bytes between two files: long names and other attributes, which the reader of archives holds in memory.
-const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 
 /// Most archives that come in at once; each holds a file open, and in the end a thread.
 const UPLOADS_MAX: usize = 16;
@@ -195,19 +182,19 @@ impl UploadFolder {
         Ok(file)
     }
 
-    /// Takes in a tar archive of files and folders, and answers when all of it is durable. An archive that cannot be taken
+    /// Stores the files of an archive, and returns when all of them are durable. An archive that cannot be taken
     /// is [`StoreError::Invalid`], and one with which the tenant would keep more than `bytes_max` [`StoreError::TenantFull`].
     /// Blocks on the disk and on the archive.
     pub fn take(
         &self,
         tenant: &TenantId,
-        archive: &mut dyn Read,
+        archive: &mut (impl Read + Seek),
         bytes_max: Option<u64>,
     ) -> Result<Upload, StoreError> {
         let draft = Draft(self.next_unfinished()?);
         let unpacked = Unpacked::of(archive, &draft.0)?;
         if unpacked.files.is_empty() {
-            return Err(refused("it contains no file that a job can read"));
+            return Err(invalid("it contains no file that a job can read"));
         }
         let digest = unpacked.digest();
         let place = self.place(tenant, digest);
@@ -342,140 +329,57 @@ struct Unpacked {
     folders: BTreeSet<PathBuf>,
     /// Bytes of the files that were made.
     bytes: u64,
-    /// Bytes of all files of the archive.
-    archived_bytes: u64,
-    names_bytes: usize,
 }
 
 impl Unpacked {
-    /// Unpacks an archive into a folder, which is made.
-    fn of(archive: &mut dyn Read, root: &Path) -> Result<Self, StoreError> {
-        let mut unpacked = Self::default();
-        unpacked.make_folder(Path::new(""), root)?;
-        unpacked.take_all(archive, root)?;
-        // An archive ends with two blocks of zeros, and its reader stops behind the first one.
-        match io::copy(archive, &mut io::sink()) {
-            Ok(0) => Err(refused("it is truncated")),
-            Ok(_) => Ok(unpacked),
-            Err(error) => Err(broken(&error)),
-        }
-    }
-
-    fn take_all(&mut self, archive: &mut dyn Read, root: &Path) -> Result<(), StoreError> {
-        let allowed = Cell::new(ATTRIBUTES_BYTES_MAX);
-        let mut reader = Archive::new(Metered {
-            archive,
-            allowed: &allowed,
-        });
-        for entry in reader.entries().map_err(|error| broken(&error))? {
-            let mut entry = entry.map_err(|error| broken(&error))?;
-            allowed.set(entry.size());
-            self.take(&mut entry, root)?;
-            allowed.set(ATTRIBUTES_BYTES_MAX);
-        }
-        Ok(())
-    }
-
-    fn take<R: Read>(&mut self, entry: &mut Entry<'_, R>, root: &Path) -> Result<(), StoreError> {
-        let kind = entry.header().entry_type();
-        if kind == EntryType::XGlobalHeader {
-            // Attributes of all files: who packed them, and when.
-            return Ok(());
-        }
-        let path = entry.path().map_err(|error| broken(&error))?.into_owned();
-        let Some(name) = plain(&path) else {
-            return Err(refused_name(&path, "points outside its directory"));
+    /// Unpacks the visible files of an archive into a new directory.
+    fn of(source: &mut (impl Read + Seek), root: &Path) -> Result<Self, StoreError> {
+        let limits = ArchiveLimits {
+            bytes_max: ARCHIVE_BYTES_MAX,
+            file_bytes_max: FILE_BYTES_MAX,
         };
-        if name.as_os_str().len() > PATH_BYTES_MAX {
-            return Err(refused_name(
-                &name,
-                &format!("is longer than {PATH_BYTES_MAX} bytes"),
-            ));
+        let mut archive = Archive::new(source, limits);
+        let mut entries = archive.list()?;
+        entries.retain(|entry| !entry.is_hidden());
+        if let Some(entry) = entries.iter().find(|entry| entry.is_repeated()) {
+            return Err(invalid_name(&entry.name, "appears twice"));
         }
-        self.archived_bytes = self.archived_bytes.saturating_add(entry.size());
-        if self.archived_bytes > ARCHIVE_BYTES_MAX {
-            let detail = format!("its files total more than {ARCHIVE_BYTES_MAX} bytes");
-            return Err(refused(detail));
-        }
-        if is_hidden(&name) {
-            let passed_over = io::copy(entry, &mut io::sink());
-            return passed_over.map(|_| ()).map_err(|error| broken(&error));
-        }
-        match kind {
-            EntryType::Directory => self.make_folder(&name, root),
-            EntryType::Regular | EntryType::Continuous => self.make_file(name, entry, root),
-            _ => Err(refused_name(&name, "is neither a file nor a directory")),
-        }
+        let mut unpacked = Self::default();
+        archive.extract(&entries, |names, content| {
+            let Some((first, others)) = names.split_first() else {
+                return Ok(());
+            };
+            unpacked.make_file(first, content, root)?;
+            // These are copies, because not every file system has hard links.
+            others.iter().try_for_each(|name| {
+                let mut original = File::open(root.join(first)).map_err(|error| failure(first, &error))?;
+                unpacked.make_file(name, &mut original, root)
+            })
+        })?;
+        Ok(unpacked)
     }
 
-    /// Makes a folder and those around it, as far as they are missing.
-    fn make_folder(&mut self, name: &Path, root: &Path) -> Result<(), StoreError> {
-        if self.folders.contains(name) {
-            return Ok(());
+    fn make_file(&mut self, name: &Path, content: &mut dyn Read, root: &Path) -> Result<(), StoreError> {
+        let folder = name.parent().unwrap_or(Path::new(""));
+        if !self.folders.contains(folder) {
+            let made = directory::private_folders()
+                .recursive(true)
+                .create(root.join(folder));
+            made.map_err(|error| failure(folder, &error))?;
+            self.folders.extend(folder.ancestors().map(Path::to_owned));
         }
-        for folder in name.ancestors() {
-            if self.folders.contains(folder) {
-                break;
-            }
-            self.make_room(folder)?;
-            self.folders.insert(folder.to_owned());
-        }
-        let made = directory::private_folders()
-            .recursive(true)
-            .create(root.join(name));
-        made.map_err(|error| failure(name, &error))
-    }
-
-    fn make_file<R: Read>(
-        &mut self,
-        name: PathBuf,
-        entry: &mut Entry<'_, R>,
-        root: &Path,
-    ) -> Result<(), StoreError> {
-        let bytes = entry.size();
-        if bytes > FILE_BYTES_MAX {
-            return Err(refused_name(
-                &name,
-                &format!("has more than {FILE_BYTES_MAX} bytes"),
-            ));
-        }
-        self.make_folder(name.parent().unwrap_or(Path::new("")), root)?;
-        self.make_room(&name)?;
-        let made = directory::private().create_new(true).open(root.join(&name));
-        let mut file = made.map_err(|error| failure(&name, &error))?;
-        let (mut hasher, mut taken) = (blake3::Hasher::new(), 0);
+        let made = directory::private().create_new(true).open(root.join(name));
+        let mut file = made.map_err(|error| failure(name, &error))?;
+        let mut hasher = blake3::Hasher::new();
         let mut window = [0; 16 * 1024];
-        loop {
-            let read = entry.read(&mut window).map_err(|error| broken(&error))?;
-            if read == 0 {
-                break;
-            }
-            taken += read as u64;
+        while let read @ 1.. = content.read(&mut window).map_err(invalid)? {
             hasher.update(&window[..read]);
             let written = file.write_all(&window[..read]);
-            written.map_err(|error| failure(&name, &error))?;
+            written.map_err(|error| failure(name, &error))?;
         }
-        if taken < bytes {
-            return Err(refused_name(&name, "is truncated"));
-        }
-        self.bytes += bytes;
-        let content = Digest::from_bytes(*hasher.finalize().as_bytes());
-        self.files.insert(name, content);
-        Ok(())
-    }
-
-    /// Refuses one more name where there are too many.
-    fn make_room(&mut self, name: &Path) -> Result<(), StoreError> {
-        self.names_bytes += name.as_os_str().len();
-        if self.files.len() + self.folders.len() >= ENTRIES_MAX {
-            return Err(refused(format!(
-                "it has more than {ENTRIES_MAX} files and directories"
-            )));
-        }
-        if self.names_bytes > NAMES_BYTES_MAX {
-            let detail = format!("its file names total more than {NAMES_BYTES_MAX} bytes");
-            return Err(refused(detail));
-        }
+        self.bytes += hasher.count();
+        let digest = Digest::from_bytes(*hasher.finalize().as_bytes());
+        self.files.insert(name.to_owned(), digest);
         Ok(())
     }
 
@@ -492,27 +396,6 @@ impl Unpacked {
     fn paths(&self, root: &Path) -> Vec<PathBuf> {
         let names = self.files.keys().chain(&self.folders);
         names.map(|name| root.join(name)).collect()
-    }
-}
-
-/// An archive of which no more is read at once than is allowed: its reader would hold names of any length.
-struct Metered<'a> {
-    archive: &'a mut dyn Read,
-    allowed: &'a Cell<u64>,
-}
-
-impl Read for Metered<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let allowed = self.allowed.get();
-        if allowed == 0 && !into.is_empty() {
-            return Err(io::Error::other(format!(
-                "a name or an attribute has more than {ATTRIBUTES_BYTES_MAX} bytes"
-            )));
-        }
-        let most = usize::try_from(allowed).unwrap_or(usize::MAX).min(into.len());
-        let read = self.archive.read(&mut into[..most])?;
-        self.allowed.set(allowed - read as u64);
-        Ok(read)
     }
 }
 
@@ -538,23 +421,6 @@ fn is_older(folder: &Path, moment: Timestamp) -> bool {
     changed.is_ok_and(|changed| changed < moment)
 }
 
-/// A path below a folder, without the dots that stand for the folder itself; nothing where it may lead elsewhere.
-fn plain(path: &Path) -> Option<PathBuf> {
-    let mut names = PathBuf::new();
-    for part in path.components() {
-        match part {
-            Component::CurDir => {}
-            Component::Normal(name) => names.push(name),
-            Component::ParentDir | Component::RootDir | Component::Prefix(_) => return None,
-        }
-    }
-    Some(names)
-}
-
-fn is_hidden(name: &Path) -> bool {
-    name.iter().any(|part| part.as_encoded_bytes().starts_with(b"."))
-}
-
 /// Makes files and folders durable, several at once.
 fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
     let share = paths.len().div_ceil(SYNCS).max(1);
@@ -578,26 +444,12 @@ fn sync(paths: &[PathBuf]) -> Result<(), StoreError> {
 fn failure(name: &Path, error: &io::Error) -> StoreError {
     match error.kind() {
         io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory | io::ErrorKind::IsADirectory => {
-            refused_name(name, "appears twice")
+            invalid_name(name, "appears twice")
         }
         io::ErrorKind::InvalidFilename | io::ErrorKind::InvalidInput => {
-            refused_name(name, "is not a valid file name")
+            invalid_name(name, "is not a valid file name")
         }
         _ => io_failure(name, error),
-    }
-}
-
-fn refused_name(name: &Path, why: &str) -> StoreError {
-    refused(format!("`{}` {why}", name.display()))
-}
-
-fn broken(error: &io::Error) -> StoreError {
-    refused(error.to_string())
-}
-
-fn refused(detail: impl Into<String>) -> StoreError {
-    StoreError::Invalid {
-        detail: detail.into(),
     }
 }
 

@@ -1,7 +1,9 @@
 //! Archives of callers become folders, and hostile ones become nothing.
 
+use std::io::Cursor;
+
 use anthill_contracts::digest::Blob;
-use tar::{Builder, Header};
+use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;
 
 use super::*;
@@ -22,15 +24,20 @@ fn bed() -> Bed {
 
 impl Bed {
     fn take(&self, archive: &[u8]) -> Result<Upload, StoreError> {
-        self.take_from(archive)
+        self.take_from(Cursor::new(archive))
     }
 
-    fn take_from(&self, mut archive: impl Read) -> Result<Upload, StoreError> {
+    fn take_from(&self, mut archive: impl Read + Seek) -> Result<Upload, StoreError> {
         self.uploads.take(&tenant("web"), &mut archive, None)
     }
 
     #[track_caller]
-    fn refuse(&self, archive: impl Read, why: &str) {
+    fn refuse(&self, archive: &[u8], why: &str) {
+        self.refuse_from(Cursor::new(archive), why);
+    }
+
+    #[track_caller]
+    fn refuse_from(&self, archive: impl Read + Seek, why: &str) {
         let refused = self.take_from(archive);
         let Err(StoreError::Invalid { detail }) = refused else {
             panic!("{refused:?}")
@@ -187,18 +194,14 @@ fn an_upload_goes_that_was_not_used_for_long() {
 fn a_hostile_archive_leaves_nothing_behind() {
     let bed = bed();
     let good: Raw<'_> = (FILE, "good.md", b"good");
-    let check = |bad: Raw<'_>, why: &str| bed.refuse(&*archive(&[good, bad]), why);
+    let check = |bad: Raw<'_>, why: &str| bed.refuse(&archive(&[good, bad]), why);
     for path in ["../out.md", "a/../../out.md", "/etc/out.md", ".."] {
         check((FILE, path, b"out"), "points outside its directory");
         check((FOLDER, path, b""), "points outside its directory");
     }
-    for kind in [
-        EntryType::Symlink,
-        EntryType::Link,
-        EntryType::Char,
-        EntryType::Block,
-        EntryType::Fifo,
-    ] {
+    check((EntryType::Symlink, "link", b""), "is a symbolic link");
+    check((EntryType::Link, "link", b""), "is a hard link");
+    for kind in [EntryType::Char, EntryType::Block, EntryType::Fifo] {
         check((kind, "link", b""), "is neither a file nor a directory");
     }
     check(good, "appears twice");
@@ -207,11 +210,11 @@ fn a_hostile_archive_leaves_nothing_behind() {
     check((FOLDER, "good.md", b""), "appears twice");
     check((FILE, "", b"nameless"), "appears twice");
     bed.refuse(
-        &*archive(&[(FOLDER, "a", b""), (FILE, ".b", b"b")]),
+        &archive(&[(FOLDER, "a", b""), (FILE, ".b", b"b")]),
         "it contains no file",
     );
-    bed.refuse(&b"<html>"[..], "");
-    bed.refuse(&[7; 4096][..], "");
+    bed.refuse(b"<html>", "");
+    bed.refuse(&[7; 4096], "");
 }
 
 #[test]
@@ -236,18 +239,11 @@ fn a_bomb_does_not_go_off() {
     sparse.set_cksum();
     bed.refuse(sparse.as_bytes().as_slice(), "total more than 1073741824 bytes");
 
-    let bytes = ATTRIBUTES_BYTES_MAX * 1000;
     for kind in [EntryType::GNULongName, EntryType::XHeader] {
-        let name = header((kind, "long", bytes));
-        let mut endless = io::repeat(b'a').take(bytes);
-        bed.refuse(
-            name.as_bytes().as_slice().chain(&mut endless),
-            "more than 65536 bytes",
-        );
-        assert!(
-            endless.limit() > bytes - 2 * ATTRIBUTES_BYTES_MAX,
-            "it was not read"
-        );
+        let mut endless = zeros(&[(kind, "long", FILE_BYTES_MAX)]);
+        bed.refuse_from(&mut endless, "more than 65536 bytes");
+        let read = endless.stream_position().expect("a position");
+        assert!(read < 2 * 65536, "{read} bytes were read");
     }
 }
 
@@ -258,10 +254,10 @@ fn long_names_are_taken_up_to_their_bound() {
         let folders = format!("{}/", "n".repeat(99)).repeat(10);
         archive_of(&(folders + &"m".repeat(length - 1000)))
     };
-    bed.refuse(&*named(PATH_BYTES_MAX + 1), "is longer than 1024 bytes");
+    bed.refuse(&named(1025), "is longer than 1024 bytes");
     // No disk takes this one.
-    bed.refuse(&*archive_of(&"n".repeat(300)), "is not a valid file name");
-    bed.take(&named(PATH_BYTES_MAX)).expect("it is taken in");
+    bed.refuse(&archive_of(&"n".repeat(300)), "is not a valid file name");
+    bed.take(&named(1024)).expect("it is taken in");
 }
 
 /// A file of any name, as packers write it.
@@ -274,47 +270,29 @@ fn archive_of(name: &str) -> Vec<u8> {
     builder.into_inner().expect("it is whole")
 }
 
-#[test]
-fn there_is_a_bound_on_names_and_their_number() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut unpacked = Unpacked {
-        folders: (1..ENTRIES_MAX).map(|number| number.to_string().into()).collect(),
-        ..Unpacked::default()
-    };
-    unpacked
-        .make_folder(Path::new(""), folder.path())
-        .expect("there is room for one");
-    let refused = unpacked.make_folder(Path::new("more"), folder.path());
-    assert!(matches!(refused, Err(StoreError::Invalid { .. })), "{refused:?}");
-
-    let mut unpacked = Unpacked {
-        names_bytes: NAMES_BYTES_MAX - 4,
-        ..Unpacked::default()
-    };
-    unpacked
-        .make_folder(Path::new("four"), folder.path())
-        .expect("it fits");
-    let refused = unpacked.make_folder(Path::new("x"), folder.path());
-    assert!(matches!(refused, Err(StoreError::Invalid { .. })), "{refused:?}");
-}
-
-/// Zeros of some length, as the file of this name.
-fn zeros(path: &str, bytes: u64) -> impl Read {
-    let header = header((FILE, path, bytes));
-    let padding = bytes.next_multiple_of(512) - bytes;
-    io::Cursor::new(header.as_bytes().to_vec()).chain(io::repeat(0).take(bytes + padding))
+/// Returns an archive whose members consist of zeros. It takes no space on disk.
+fn zeros(members: &[(EntryType, &str, u64)]) -> File {
+    let mut file = tempfile::tempfile().expect("a file");
+    let mut end = 0;
+    for member in members {
+        file.seek(io::SeekFrom::Start(end)).expect("a position");
+        file.write_all(header(*member).as_bytes()).expect("it is written");
+        end += 512 + member.2.next_multiple_of(512);
+    }
+    file.set_len(end + 1024).expect("it grows");
+    file
 }
 
 #[test]
 fn there_is_a_bound_on_the_bytes_of_a_file_and_of_all_together() {
     let bed = bed();
-    bed.refuse(zeros("a", FILE_BYTES_MAX + 1), "`a` has more than 67108864 bytes");
+    let large = zeros(&[(FILE, "a", FILE_BYTES_MAX + 1)]);
+    bed.refuse_from(large, "`a` has more than 67108864 bytes");
+    let many = zeros(&[(FILE, "b", 1), (FILE, ".a", ARCHIVE_BYTES_MAX)]);
+    bed.refuse_from(many, "total more than 1073741824 bytes");
     // Hidden files take no room on the disk.
-    let hidden = zeros(".a", ARCHIVE_BYTES_MAX);
-    bed.refuse(hidden.chain(zeros("b", 1)), "total more than 1073741824 bytes");
-    let hidden = zeros(".a", ARCHIVE_BYTES_MAX - FILE_BYTES_MAX);
-    let end = io::repeat(0).take(1024);
-    let upload = bed.take_from(hidden.chain(zeros("b", FILE_BYTES_MAX)).chain(end));
+    let hidden = (FILE, ".a", ARCHIVE_BYTES_MAX - FILE_BYTES_MAX);
+    let upload = bed.take_from(zeros(&[hidden, (FILE, "b", FILE_BYTES_MAX)]));
     assert_eq!(upload.expect("both are at their bounds").bytes, FILE_BYTES_MAX);
 }
 
@@ -323,7 +301,9 @@ fn a_tenant_keeps_documents_up_to_its_bound() {
     let bed = bed();
     let take = |name: &str, text: &[u8], bytes_max: u64| {
         let bytes = archive(&[(FILE, "a", text)]);
-        let taken = bed.uploads.take(&tenant(name), &mut &*bytes, Some(bytes_max));
+        let taken = bed
+            .uploads
+            .take(&tenant(name), &mut Cursor::new(bytes), Some(bytes_max));
         taken.map(|upload| upload.bytes)
     };
     assert_eq!(take("web", b"ten bytes.", 10), Ok(10));

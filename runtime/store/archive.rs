@@ -1,0 +1,176 @@
+//! Reads the archives that callers send: tar, tar.gz and zip.
+//!
+//! An archive is untrusted, and is read twice. The first pass writes nothing: it checks names and sizes and resolves links
+//! against the archive's own names, never against a disk. The second pass delivers the content of the files that the caller
+//! selected. Callers therefore create only regular files, and a link can precede its target or point to a hidden file.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Seek};
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::ports::store::StoreError;
+
+use self::members::Kind;
+use self::tree::Tree;
+
+mod members;
+mod sparse;
+mod tree;
+
+/// Maximum number of members, including hidden ones.
+const MEMBERS_MAX: usize = 1_000_000;
+
+/// Limits on unpacked sizes.
+#[derive(Debug, Clone, Copy)]
+pub struct ArchiveLimits {
+    /// Maximum total size of the files, in bytes.
+    pub bytes_max: u64,
+    /// Maximum size of one file that is not hidden, in bytes.
+    pub file_bytes_max: u64,
+}
+
+/// An archive in any supported format. Every problem with it is a [`StoreError::Invalid`].
+pub struct Archive<R> {
+    source: R,
+    limits: ArchiveLimits,
+}
+
+/// A name in an archive that is not a directory.
+#[derive(Debug, Clone)]
+pub struct ArchiveEntry {
+    /// The relative path, without `.` or `..`. A caller may change it before extracting.
+    pub name: PathBuf,
+    /// The content, or the reason why there is none.
+    content: Result<Content, &'static str>,
+}
+
+/// The member that holds a file's bytes.
+#[derive(Debug, Clone, Copy)]
+struct Content {
+    member: usize,
+    bytes: u64,
+    /// Whether it replaced an earlier file of the same name.
+    is_repeated: bool,
+}
+
+impl ArchiveEntry {
+    /// Returns whether a part of the name starts with a dot, like `.git`, `.DS_Store` and the `._NAME` files of macOS.
+    pub fn is_hidden(&self) -> bool {
+        tree::is_hidden(self.name.as_os_str().as_encoded_bytes())
+    }
+
+    /// Returns whether several files have this name. The content is that of the last one.
+    pub(crate) fn is_repeated(&self) -> bool {
+        self.content.is_ok_and(|content| content.is_repeated)
+    }
+}
+
+impl<R: Read + Seek> Archive<R> {
+    /// Wraps a source, whose format is detected from its first bytes.
+    pub const fn new(source: R, limits: ArchiveLimits) -> Self {
+        Self { source, limits }
+    }
+
+    /// Lists the entries. A link to a directory is replaced by the files in that directory.
+    pub fn list(&mut self) -> Result<Vec<ArchiveEntry>, StoreError> {
+        let limits = self.limits;
+        let (mut tree, mut total) = (Tree::default(), 0_u64);
+        members::each(&mut self.source, limits.bytes_max, &mut |number, member| {
+            if number >= MEMBERS_MAX {
+                return Err(invalid(format!("it has more than {MEMBERS_MAX} entries")));
+            }
+            let name = tree::normalized(&member.name)?;
+            if let Kind::File { bytes } = member.kind {
+                total = total.saturating_add(bytes);
+                limits.check_total(total)?;
+                if bytes > limits.file_bytes_max && !tree::is_hidden(&name) {
+                    return Err(limits.too_large(tree::path(&name)));
+                }
+            }
+            tree.insert(name, member.kind, number)
+        })?;
+        tree.entries()
+    }
+
+    /// Calls `store` once for each distinct content of these entries, with all of its names. `store` must read the content to
+    /// its end, where a truncated or damaged one fails. Limits are checked first, and count every name.
+    pub fn extract(
+        &mut self,
+        entries: &[ArchiveEntry],
+        mut store: impl FnMut(&[&Path], &mut dyn Read) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut wanted: BTreeMap<usize, Vec<&Path>> = BTreeMap::new();
+        let mut total = 0_u64;
+        for entry in entries {
+            let content = entry.content.map_err(|why| invalid_name(&entry.name, why))?;
+            if content.bytes > self.limits.file_bytes_max {
+                return Err(self.limits.too_large(&entry.name));
+            }
+            total = total.saturating_add(content.bytes);
+            wanted.entry(content.member).or_default().push(&entry.name);
+        }
+        self.limits.check_total(total)?;
+        members::each(&mut self.source, self.limits.bytes_max, &mut |number, member| {
+            let (Some(names), Kind::File { bytes }) = (wanted.get(&number), member.kind) else {
+                return Ok(());
+            };
+            let mut content = Exact {
+                inner: member.content,
+                left: bytes,
+                name: names[0],
+            };
+            store(names, &mut content)
+        })
+    }
+}
+
+impl ArchiveLimits {
+    fn check_total(self, bytes: u64) -> Result<(), StoreError> {
+        if bytes > self.bytes_max {
+            let detail = format!("its files total more than {} bytes when unpacked", self.bytes_max);
+            return Err(invalid(detail));
+        }
+        Ok(())
+    }
+
+    fn too_large(self, name: &Path) -> StoreError {
+        invalid_name(name, &format!("has more than {} bytes", self.file_bytes_max))
+    }
+}
+
+/// A content that must have exactly the size that the archive declared, since the limits were checked against that.
+struct Exact<'a> {
+    inner: &'a mut dyn Read,
+    left: u64,
+    name: &'a Path,
+}
+
+impl Read for Exact<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let name = self.name.display();
+        let damaged = |why: &str| io::Error::other(format!("`{name}` is damaged: {why}"));
+        let read = self
+            .inner
+            .read(into)
+            .map_err(|error| damaged(&error.to_string()))?;
+        if read == 0 && self.left > 0 && !into.is_empty() {
+            return Err(damaged("it is truncated"));
+        }
+        let left = self.left.checked_sub(read as u64);
+        self.left = left.ok_or_else(|| damaged("it is larger than declared"))?;
+        Ok(read)
+    }
+}
+
+pub(crate) fn invalid_name(name: &Path, why: &str) -> StoreError {
+    invalid(format!("`{}` {why}", name.display()))
+}
+
+pub(crate) fn invalid(detail: impl std::fmt::Display) -> StoreError {
+    StoreError::Invalid {
+        detail: detail.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

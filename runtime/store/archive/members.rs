@@ -1,0 +1,288 @@
+//! Detects the format of an archive and walks its members in order.
+
+use std::cell::Cell;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+
+use anthill_contracts::ports::store::StoreError;
+use flate2::bufread::GzDecoder;
+use tar::EntryType;
+use zip::unstable::read::ZipIterable;
+use zip::{CompressionMethod, ZipReadOptions};
+
+use super::sparse::Sparse;
+use super::{invalid, invalid_name, tree};
+
+/// The size of a tar header.
+pub(super) const BLOCK: u64 = 512;
+
+/// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
+pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
+
+/// The signatures of formats that are recognized only to be named in an error.
+const UNSUPPORTED: [(&[u8], &str); 7] = [
+    (b"BZh", "bzip2"),
+    (b"\xfd7zXZ\0", "xz"),
+    (b"\x28\xb5\x2f\xfd", "zstd"),
+    (b"\x04\x22\x4d\x18", "lz4"),
+    (b"\x1f\x9d", "compress"),
+    (b"7z\xbc\xaf\x27\x1c", "7z"),
+    (b"Rar!\x1a\x07", "RAR"),
+];
+
+const GZIP: &[u8] = b"\x1f\x8b";
+
+const EXPECTED: &str = "expected a tar, tar.gz or zip archive";
+
+/// One member of an archive.
+pub(super) struct Member<'a> {
+    pub(super) name: Vec<u8>,
+    pub(super) kind: Kind,
+    pub(super) content: &'a mut dyn Read,
+}
+
+/// The type of a member.
+pub(super) enum Kind {
+    /// A file with its declared unpacked size.
+    File {
+        bytes: u64,
+    },
+    Directory,
+    /// A further name for an earlier member.
+    HardLink(Vec<u8>),
+    SymbolicLink(Vec<u8>),
+    /// A device or a pipe.
+    Special,
+}
+
+/// Receives each member with its position in the archive.
+type Visit<'a> = dyn FnMut(usize, Member<'_>) -> Result<(), StoreError> + 'a;
+
+/// Visits the members of an archive whose files may total `bytes_max`.
+pub(super) fn each(
+    source: &mut (impl Read + Seek),
+    bytes_max: u64,
+    visit: &mut Visit<'_>,
+) -> Result<(), StoreError> {
+    source.rewind().map_err(invalid)?;
+    let head = block(source)?;
+    if head.is_empty() {
+        return Ok(());
+    }
+    if starts_tar(&head) {
+        return each_in_tar(head, &mut BufReader::new(source), visit);
+    }
+    if head.starts_with(b"PK") {
+        return each_in_zip(source, visit);
+    }
+    if !head.starts_with(GZIP) {
+        let known = UNSUPPORTED.iter().find(|(start, _)| head.starts_with(start));
+        return Err(invalid(match known {
+            Some((_, format)) => format!("{format} compression is not supported; {EXPECTED}"),
+            None => format!("unknown format; {EXPECTED}"),
+        }));
+    }
+    source.rewind().map_err(invalid)?;
+    // Headers and padding are not files, but take time to decompress. They may be as large as the files.
+    let mut unpacked = Gunzip(Some(GzDecoder::new(BufReader::new(source)))).take(2 * bytes_max);
+    let head = block(&mut unpacked)?;
+    if !starts_tar(&head) {
+        let detail = format!("it is compressed with gzip but contains no tar archive; {EXPECTED}");
+        return Err(invalid(detail));
+    }
+    let walked = each_in_tar(head, &mut BufReader::new(&mut unpacked), visit);
+    if unpacked.limit() == 0 {
+        return Err(invalid(format!(
+            "it totals more than {bytes_max} bytes when unpacked"
+        )));
+    }
+    walked
+}
+
+/// Reads one block, or less at the end.
+fn block(source: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
+    let mut block = Vec::new();
+    source.take(BLOCK).read_to_end(&mut block).map_err(invalid)?;
+    Ok(block)
+}
+
+/// Returns whether a block is a tar header, or the end of an empty archive. The oldest format has only its checksum to show.
+fn starts_tar(block: &[u8]) -> bool {
+    if block.len() as u64 != BLOCK {
+        return false;
+    }
+    let header = tar::Header::from_byte_slice(block);
+    let mut summed = header.clone();
+    summed.set_cksum();
+    is_zero(block) || block[257..].starts_with(b"ustar") || header.cksum().ok() == summed.cksum().ok()
+}
+
+fn is_zero(block: &[u8]) -> bool {
+    block == [0; 512]
+}
+
+/// Visits one tar archive, or several that were concatenated. `head` is the first block.
+fn each_in_tar(mut head: Vec<u8>, rest: &mut dyn Read, visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    let mut number = 0;
+    while starts_tar(&head) {
+        let allowed = Cell::new(ATTRIBUTES_BYTES_MAX);
+        let mut archive = tar::Archive::new(Metered {
+            inner: head.as_slice().chain(&mut *rest),
+            allowed: &allowed,
+        });
+        for entry in archive.entries().map_err(invalid)? {
+            let entry = entry.map_err(invalid)?;
+            let stored = match entry.header().entry_type() {
+                EntryType::GNUSparse => entry.header().entry_size().map_err(invalid)?.min(entry.size()),
+                _ => entry.size(),
+            };
+            allowed.set(stored.saturating_add(ATTRIBUTES_BYTES_MAX));
+            visit_tar_entry(entry, number, visit)?;
+            number += 1;
+        }
+        // An archive ends with two blocks of zeros, and the `tar` crate stops after the first.
+        head = block(rest)?;
+        if head.is_empty() {
+            return Err(invalid("it is truncated"));
+        }
+        while is_zero(&head) {
+            head = block(rest)?;
+        }
+    }
+    // The checksum of a gzip stream is verified at its end.
+    io::copy(rest, &mut io::sink()).map(drop).map_err(invalid)
+}
+
+fn visit_tar_entry(
+    mut entry: tar::Entry<'_, impl Read>,
+    number: usize,
+    visit: &mut Visit<'_>,
+) -> Result<(), StoreError> {
+    let mut name = entry.path_bytes().into_owned();
+    let target = entry.link_name_bytes().unwrap_or_default().into_owned();
+    let kind = match entry.header().entry_type() {
+        EntryType::Directory => Kind::Directory,
+        EntryType::Regular if name.ends_with(b"/") => Kind::Directory,
+        EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
+            if let Some(sparse) = Sparse::of(&mut entry).map_err(invalid)? {
+                name = sparse.name.clone().unwrap_or(name);
+                let kind = Kind::File { bytes: sparse.bytes };
+                let content = &mut sparse.expand(entry);
+                return visit(number, Member { name, kind, content });
+            }
+            Kind::File { bytes: entry.size() }
+        }
+        EntryType::Link => Kind::HardLink(target),
+        EntryType::Symlink => Kind::SymbolicLink(target),
+        // Attributes of the whole archive, such as the commit that `git archive` packed.
+        EntryType::XGlobalHeader if entry.size() <= ATTRIBUTES_BYTES_MAX => return Ok(()),
+        _ => Kind::Special,
+    };
+    let content = &mut entry;
+    visit(number, Member { name, kind, content })
+}
+
+/// Visits a zip archive without loading its directory, which may be as large as the archive.
+fn each_in_zip(source: &mut (impl Read + Seek), visit: &mut Visit<'_>) -> Result<(), StoreError> {
+    let mut left = source.seek(SeekFrom::End(0)).map_err(invalid)?;
+    let mut archive = ZipIterable::try_new(source, zip::read::Config::default()).map_err(invalid)?;
+    let files = archive.files().map_err(invalid)?;
+    let mut number = 0;
+    while let Some(entry) = files.next() {
+        let entry = entry.map_err(invalid)?;
+        // Many programs write UTF-8 without setting its flag, and some on Windows write backslashes.
+        let name = match str::from_utf8(entry.name_raw()) {
+            Ok(name) => name.replace('\\', "/"),
+            Err(_) => entry.name().map_err(invalid)?.replace('\\', "/"),
+        };
+        let name = name.into_bytes();
+        let method = entry.compression();
+        if entry.encrypted() {
+            return Err(invalid_name(
+                tree::path(&name),
+                "is encrypted; pack it without a password",
+            ));
+        }
+        if ![CompressionMethod::STORE, CompressionMethod::DEFLATE].contains(&method) {
+            let why = format!(
+                "uses {} compression; expected deflate or none",
+                method_name(method)
+            );
+            return Err(invalid_name(tree::path(&name), &why));
+        }
+        let rest = left.checked_sub(entry.compressed_size());
+        left = rest.ok_or_else(|| invalid("its entries overlap"))?;
+        let (bytes, is_link) = (entry.size(), entry.is_symlink());
+        let content = entry.with_reader(files.reader_mut(), ZipReadOptions::new());
+        let content = &mut content.map_err(invalid)?;
+        let kind = if is_link {
+            let mut target = Vec::new();
+            let read = content
+                .take(tree::PATH_BYTES_MAX as u64 + 1)
+                .read_to_end(&mut target);
+            read.map_err(invalid)?;
+            Kind::SymbolicLink(target)
+        } else if name.ends_with(b"/") {
+            Kind::Directory
+        } else {
+            Kind::File { bytes }
+        };
+        visit(number, Member { name, kind, content })?;
+        number += 1;
+    }
+    Ok(())
+}
+
+fn method_name(method: CompressionMethod) -> &'static str {
+    let names = [
+        (CompressionMethod::BZIP2, "bzip2"),
+        (CompressionMethod::DEFLATE64, "deflate64"),
+        (CompressionMethod::LZMA, "LZMA"),
+        (CompressionMethod::XZ, "xz"),
+        (CompressionMethod::ZSTD, "zstd"),
+    ];
+    let known = names.into_iter().find(|(known, _)| *known == method);
+    known.map_or("an unknown", |(_, name)| name)
+}
+
+/// Decompresses consecutive gzip members. Unlike `MultiGzDecoder` it accepts the zeros that BSD tar appends in a pipe.
+struct Gunzip<R>(Option<GzDecoder<R>>);
+
+impl<R: BufRead> Read for Gunzip<R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while let Some(member) = &mut self.0 {
+            let read = member.read(into);
+            let read = read.map_err(|error| io::Error::other(format!("damaged gzip data: {error}")))?;
+            if read > 0 || into.is_empty() {
+                return Ok(read);
+            }
+            let has_more = member.get_mut().fill_buf()?.first() == GZIP.first();
+            let ended = self.0.take().filter(|_| has_more);
+            self.0 = ended.map(|member| GzDecoder::new(member.into_inner()));
+        }
+        Ok(0)
+    }
+}
+
+/// Limits how far the `tar` crate reads ahead, since it would hold a name of any length in memory.
+struct Metered<'a, R> {
+    inner: R,
+    allowed: &'a Cell<u64>,
+}
+
+impl<R: Read> Read for Metered<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let allowed = self.allowed.get();
+        if allowed == 0 && !into.is_empty() {
+            return Err(io::Error::other(format!(
+                "a name or an attribute has more than {ATTRIBUTES_BYTES_MAX} bytes"
+            )));
+        }
+        let most = usize::try_from(allowed).unwrap_or(usize::MAX).min(into.len());
+        let read = self.inner.read(&mut into[..most])?;
+        if read == 0 && most > 0 {
+            return Err(io::Error::other("it is truncated"));
+        }
+        self.allowed.set(allowed - read as u64);
+        Ok(read)
+    }
+}
