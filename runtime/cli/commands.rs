@@ -658,7 +658,7 @@ pub enum JobCommand {
 pub enum BundleCommand {
     /// Validate a bundle and report each problem with its file, line and remedy
     Check {
-        /// Bundle directory
+        /// Bundle directory, directory of agent files, or one agent file
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
@@ -689,7 +689,7 @@ pub enum VersionCommand {
     /// programs or uses secrets of the daemon's machine is rejected: an operator must list its directory in
     /// `serve.bundles` instead.
     Push {
-        /// Bundle directory
+        /// Bundle directory, directory of agent files, or one agent file
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
@@ -712,7 +712,7 @@ pub enum VersionCommand {
 pub enum RoleCommand {
     /// Run a role once and print its transcript and result; nothing is stored
     Try {
-        /// Bundle directory
+        /// Bundle directory, directory of agent files, or one agent file
         #[arg(value_name = "BUNDLE")]
         bundle: PathBuf,
         /// Role name
