@@ -1,50 +1,30 @@
 //! The file of a role: front matter between two lines of dashes, then the instructions.
 //!
-//! `name`, `description`, `tools` and `model` mean what they mean in the agent files of coding assistants, so one of those
-//! loads as it stands. All that is ours stands below one key, `anthill`; with it the instructions are a template, without it
-//! they are taken word for word.
+//! The top-level keys are those of the agent files of Claude Code, Copilot and `OpenCode`, so such a file loads unchanged.
+//! All other settings are under one key, `anthill`. With it the instructions are a template; without it they are literal text.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use anthill_contracts::codes;
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::bundle::{CheckSpec, RoleInput, Run};
+use anthill_contracts::job::bundle::{RoleInput, Run};
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::ports::model::{Effort, Temperature, ToolChoice};
-use anthill_contracts::ports::program::{Permits, Program, Speech};
-use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, MapAccess, Visitor};
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde_json::{Map, Value};
 
 use crate::roles::OPINION;
 use crate::written::{self, Format, Misread};
 
+mod keys;
+mod lenient;
+mod work;
+
+pub use self::work::{CheckText, RunText};
+
 /// The line around front matter.
 const DASHES: &str = "---";
-
-/// The keys that mean something at the top.
-const KEYS: [&str; 5] = ["name", "description", "tools", "model", "anthill"];
-
-/// Those that mean something only below `anthill`.
-const OWN_KEYS: [&str; 14] = [
-    "run",
-    "models",
-    "input",
-    "takes",
-    "output",
-    "proposes",
-    "answer",
-    "compose",
-    "checks",
-    "rounds",
-    "verified",
-    "scope",
-    "strategies",
-    "user",
-];
 
 /// The front matter that precedes a role's instructions.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -54,15 +34,35 @@ pub struct FrontMatter {
     pub name: Option<String>,
     /// A one-sentence description of the role.
     pub description: Option<String>,
-    /// The tools that the role may call: a list, or comma-separated names.
-    pub tools: Option<Names>,
+    /// The tools that the role may call. Default: the built-in tools that read or, with an `anthill` key, none.
+    pub tools: Option<Tools>,
+    /// Tools that the role may not call, even if `tools` grants them.
+    #[serde(
+        rename = "disallowedTools",
+        alias = "disallowed-tools",
+        alias = "disallowed_tools"
+    )]
+    pub disallowed_tools: Option<Names>,
     /// Settings specific to anthill.
     pub anthill: Option<Own>,
 }
 
+/// The tools of a role.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(
+    untagged,
+    expecting = "expected a list of names, or names with `true` or `false`"
+)]
+pub enum Tools {
+    /// Only these tools.
+    Names(Names),
+    /// Tools to add to the default ones (`true`) or to remove from them (`false`).
+    Switches(BTreeMap<String, bool>),
+}
+
 /// A list of names.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a list of names")]
 pub enum Names {
     /// Comma-separated names.
     Line(String),
@@ -71,16 +71,24 @@ pub enum Names {
 }
 
 impl Names {
-    /// Each of them.
+    /// Returns each name. Commas, semicolons and spaces separate names, except inside parentheses, as in `Bash(git diff:*)`.
     pub fn each(&self) -> Vec<String> {
-        match self {
-            Self::List(names) => names.clone(),
-            Self::Line(names) => names
-                .split(',')
-                .map(|name| name.trim().to_owned())
-                .filter(|name| !name.is_empty())
-                .collect(),
+        let texts = match self {
+            Self::Line(text) => std::slice::from_ref(text),
+            Self::List(texts) => texts.as_slice(),
+        };
+        let mut names = Vec::new();
+        for text in texts {
+            let splits_at_spaces = matches!(self, Self::Line(_));
+            let mut depth = 0_usize;
+            let parts = text.split(|letter: char| {
+                depth = (depth + usize::from(letter == '(')).saturating_sub(usize::from(letter == ')'));
+                depth == 0 && (matches!(letter, ',' | ';') || (splits_at_spaces && letter.is_whitespace()))
+            });
+            let parts = parts.map(|name| name.trim().trim_matches(['"', '\'']));
+            names.extend(parts.filter(|name| !name.is_empty()).map(str::to_owned));
         }
+        names
     }
 }
 
@@ -155,170 +163,13 @@ impl Own {
     }
 }
 
-/// The program or native role that does the work.
-#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "RunForm")]
-pub struct RunText(pub Run);
-
-/// The program or native role that does the work.
-#[derive(JsonSchema)]
-#[serde(untagged)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum RunForm {
-    /// A program in the bundle or installed on the machine.
-    Program(Program),
-    /// A native role, compiled into the runtime.
-    Native {
-        /// Its registered name.
-        native: String,
-    },
-}
-
-/// A check on a role's work.
-#[derive(JsonSchema)]
-#[serde(untagged)]
-#[expect(dead_code, reason = "only its schema is used")]
-enum CheckForm {
-    /// A native check, by its registered name: `quotes` verifies every `quote` in the work against its document, and
-    /// `answers` scores the work against known answers.
-    Native(String),
-    /// A program in the bundle or installed on the machine.
-    Program(Program),
-    /// A critic.
-    Opinion {
-        /// Its role.
-        opinion: String,
-    },
-}
-
-/// A check on a role's work.
-#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "CheckForm")]
-pub struct CheckText(pub CheckSpec);
-
-impl<'de> Deserialize<'de> for RunText {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(WorkForms {
-            expected: "`program: [NAME, ARGUMENT..]` or `native: NAME`",
-            take: |work| match work {
-                Work::Program(program) => Some(Self(Run::Program(program))),
-                Work::Native(name) => Some(Self(Run::Native(name))),
-                Work::Opinion(_) | Work::Name(_) => None,
-            },
-        })
-    }
-}
-
-impl<'de> Deserialize<'de> for CheckText {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(WorkForms {
-            expected: "the name of a check, `opinion: ROLE` or `program: [NAME, ARGUMENT..]`",
-            take: |work| match work {
-                Work::Program(program) => Some(Self(CheckSpec::Program(program))),
-                Work::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
-                Work::Name(name) => Some(Self(CheckSpec::Native(name))),
-                Work::Native(_) => None,
-            },
-        })
-    }
-}
-
-/// Who does some work, as one of the forms in which people say it.
-enum Work {
-    /// `program: [NAME, ARGUMENT..]`, with what else is said of it.
-    Program(Program),
-    /// `native: NAME`.
-    Native(String),
-    /// `opinion: ROLE`.
-    Opinion(String),
-    /// A name alone.
-    Name(String),
-}
-
-/// Reads [`Work`] in the forms that have a meaning where it stands. It is read straight from the file: by way of a tree, an
-/// error would lose the path of its key, and with it the line and the key that was meant.
-struct WorkForms<T> {
-    /// These forms, in words.
-    expected: &'static str,
-    take: fn(Work) -> Option<T>,
-}
-
-impl<T> WorkForms<T> {
-    fn taken<E: de::Error>(self, work: Option<Work>) -> Result<T, E> {
-        let taken = work.and_then(self.take);
-        taken.ok_or_else(|| E::custom(format!("expected {}", self.expected)))
-    }
-}
-
-impl<'de, T> Visitor<'de> for WorkForms<T> {
-    type Value = T;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.expected)
-    }
-
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<T, E> {
-        self.taken(Some(Work::Name(name.to_owned())))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
-        let keys = WorkKeys::deserialize(MapAccessDeserializer::new(map))?;
-        match keys.work() {
-            Ok(work) => self.taken(work),
-            Err(flaw) => Err(de::Error::custom(flaw)),
-        }
-    }
-}
-
-/// The keys of all forms; most are those of a [`Program`].
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WorkKeys {
-    program: Option<Vec<String>>,
-    native: Option<String>,
-    opinion: Option<String>,
-    #[serde(default)]
-    env: Vec<String>,
-    seconds_max: Option<u32>,
-    silence_seconds_max: Option<u32>,
-    #[serde(default)]
-    speaks: Speech,
-    #[serde(default)]
-    secrets: BTreeMap<String, SecretRef>,
-    #[serde(default)]
-    may: Permits,
-}
-
-impl WorkKeys {
-    /// Who does the work; nothing where not exactly one is named.
-    fn work(self) -> Result<Option<Work>, String> {
-        let names_program = self.program.is_some();
-        let usual = Program::new(Vec::new());
-        let program = Program {
-            argv: self.program.unwrap_or_default(),
-            env: self.env,
-            seconds_max: self.seconds_max.unwrap_or(usual.seconds_max),
-            silence_seconds_max: self.silence_seconds_max,
-            speaks: self.speaks,
-            secrets: self.secrets,
-            may: self.may,
-        };
-        Ok(match (self.native, self.opinion) {
-            (None, None) if names_program && program.argv.first().is_none_or(String::is_empty) => {
-                return Err("invalid program: expected at least a program name".to_owned());
-            }
-            (None, None) if names_program => Some(Work::Program(program)),
-            // The other keys say more of a program, and there is none.
-            (Some(name), None) if program == usual => Some(Work::Native(name)),
-            (None, Some(role)) if program == usual => Some(Work::Opinion(role)),
-            _ => None,
-        })
-    }
-}
-
 /// A role's file, taken apart.
 pub(crate) struct RoleFile<'a> {
     pub(crate) front: FrontMatter,
+    /// Every top-level key of the front matter.
+    pub(crate) keys: Map<String, Value>,
+    /// The first error in front matter that had to be repaired.
+    repaired: Option<Misread>,
     /// The front matter as text, to find the line of a key.
     pub(crate) head: &'a str,
     pub(crate) body: &'a str,
@@ -326,84 +177,151 @@ pub(crate) struct RoleFile<'a> {
     pub(crate) lines_before: usize,
 }
 
-/// A key that stands where it is not read, with what to say of it.
-fn stray_key(head: &str) -> Option<Misread> {
-    let keys = head.lines().enumerate().filter_map(|(line, text)| {
-        let (key, _) = text.split_once(':')?;
-        (!key.starts_with(char::is_whitespace)).then(|| (line, key.trim_end()))
-    });
-    let told = keys.filter_map(|(line, key)| {
-        let message = if OWN_KEYS.contains(&key) {
-            format!("`{key}` is ignored at the top level; move it under `anthill:`")
-        } else if !KEYS.contains(&key) && KEYS.iter().any(|known| strsim::levenshtein(known, key) <= 2) {
-            let nearest = written::nearest(key, KEYS).unwrap_or("anthill");
-            format!("unknown key `{key}`; did you mean `{nearest}`?")
-        } else {
-            return None;
-        };
-        Some(Misread {
-            code: &codes::SPEC_KEY,
-            line: line + 2,
-            column: 1,
-            message,
-        })
-    });
-    told.into_iter().next()
+/// A warning about front matter.
+pub(crate) struct Note {
+    pub(crate) line: usize,
+    pub(crate) message: String,
+    pub(crate) remedy: &'static str,
+}
+
+impl RoleFile<'_> {
+    /// Whether the file has no `anthill` key, like those written for coding assistants.
+    pub(crate) fn is_agent_file(&self) -> bool {
+        !self.keys.contains_key("anthill")
+    }
+
+    /// Whether the front matter has a key that agents have.
+    pub(crate) fn describes_agent(&self) -> bool {
+        self.keys.keys().any(|key| keys::is_of_agents(key))
+    }
+
+    /// Returns the line of a top-level key in the file, from 1.
+    pub(crate) fn line_of(&self, key: &str) -> usize {
+        line_of(self.head, key)
+    }
+
+    /// Returns the warnings about the front matter, such as keys that have an effect only in a coding assistant.
+    pub(crate) fn notes(&self) -> Vec<Note> {
+        let notes = self.keys.iter().filter_map(|(key, value)| {
+            let (message, remedy) = keys::ignored(key, value)?;
+            let line = self.line_of(key);
+            Some(Note {
+                line,
+                message,
+                remedy,
+            })
+        });
+        let mut notes: Vec<Note> = notes.collect();
+        notes.extend(self.repaired.iter().map(|misread| Note {
+            line: misread.line,
+            message: format!("invalid YAML is read as plain text: {}", misread.message),
+            remedy: "put the value in quotes",
+        }));
+        let has_late_front_matter = self.body.trim_start().starts_with("<!--") && self.body.contains("\n---");
+        if self.lines_before == 0 && has_late_front_matter {
+            notes.push(Note {
+                line: 1,
+                message: "front matter after a comment is read as instructions".to_owned(),
+                remedy: "move the comment below the front matter",
+            });
+        }
+        notes
+    }
 }
 
 /// Takes the file of a role apart. A file without front matter is all instructions.
 pub(crate) fn read(text: &str) -> Result<RoleFile<'_>, Misread> {
-    let Some(rest) = text.strip_prefix(DASHES).and_then(after_line_end) else {
-        let first = text.lines().position(|line| !line.trim().is_empty()).unwrap_or(0);
-        if text.lines().nth(first).is_some_and(|line| line.trim() == DASHES) {
-            return Err(Misread {
-                code: &codes::SPEC_SYNTAX,
-                line: first + 1,
-                column: 1,
-                message: "the front matter must start on the first line, with `---` alone".to_owned(),
-            });
-        }
+    let Some((head, body)) = split(text)? else {
         return Ok(RoleFile {
             front: FrontMatter::default(),
+            keys: Map::new(),
+            repaired: None,
             head: "",
             body: text,
             lines_before: 0,
         });
     };
-    let mut offset = 0;
-    let end = rest.split_inclusive('\n').find_map(|line| {
-        let start = offset;
-        offset += line.len();
-        (line.trim_end() == DASHES).then_some(start)
-    });
-    let Some(end) = end else {
-        return Err(Misread {
-            code: &codes::SPEC_SYNTAX,
-            line: 1,
-            column: 1,
-            message: "unterminated front matter: expected a closing `---` line".to_owned(),
-        });
-    };
-    let (head, body) = (&rest[..end], &rest[offset..]);
-    if let Some(stray) = stray_key(head) {
-        return Err(stray);
-    }
-    let front = if head.trim().is_empty() {
-        FrontMatter::default()
-    } else {
-        written::parse(Format::Yaml, head).map_err(|misread| Misread {
-            line: misread.line + 1,
-            ..misread
-        })?
+    let ((front, keys), repaired) = match parse(head) {
+        Ok(parsed) => (parsed, None),
+        Err(misread) if misread.code == &codes::SPEC_KEY => return Err(misread),
+        Err(misread) => (parse(&lenient::repaired(head))?, Some(misread)),
     };
     Ok(RoleFile {
         front,
+        keys,
+        repaired,
         head,
         body,
         lines_before: head.lines().count() + 2,
     })
 }
 
-fn after_line_end(text: &str) -> Option<&str> {
-    text.strip_prefix("\r\n").or_else(|| text.strip_prefix('\n'))
+/// Splits a file into its front matter and its instructions.
+fn split(text: &str) -> Result<Option<(&str, &str)>, Misread> {
+    let invalid = |line: usize, message: &str| Misread {
+        code: &codes::SPEC_SYNTAX,
+        line,
+        column: 1,
+        message: message.to_owned(),
+    };
+    if text.starts_with("---\r") && !text.contains('\n') {
+        return Err(invalid(
+            1,
+            "lines end in a carriage return alone: expected LF or CR LF line endings",
+        ));
+    }
+    let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
+    if first.trim_end() != DASHES {
+        let mut filled = text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| !line.trim().is_empty());
+        return match filled.next().filter(|(_, line)| line.trim() == DASHES) {
+            Some((index, _)) => Err(invalid(
+                index + 1,
+                "the front matter must start on the first line, with `---` alone",
+            )),
+            None => Ok(None),
+        };
+    }
+    let mut offset = 0;
+    for line in rest.split_inclusive('\n') {
+        if line.trim_end() == DASHES {
+            return Ok(Some((&rest[..offset], &rest[offset + line.len()..])));
+        }
+        offset += line.len();
+    }
+    Err(invalid(
+        1,
+        "unterminated front matter: expected a closing `---` line",
+    ))
+}
+
+/// Parses front matter. Errors have the lines of the whole file.
+fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), Misread> {
+    let in_file = |misread: Misread| Misread {
+        line: misread.line + 1,
+        ..misread
+    };
+    let keys: Option<Map<String, Value>> = written::parse(Format::Yaml, head).map_err(in_file)?;
+    let Some(keys) = keys else {
+        return Ok(Default::default());
+    };
+    if let Some((key, message)) = keys::mistake(&keys) {
+        return Err(Misread {
+            code: &codes::SPEC_KEY,
+            line: line_of(head, key),
+            column: 1,
+            message,
+        });
+    }
+    Ok((written::parse(Format::Yaml, head).map_err(in_file)?, keys))
+}
+
+fn line_of(head: &str, key: &str) -> usize {
+    let is_key = |line: &str| {
+        line.split_once(':')
+            .is_some_and(|(name, _)| name.trim_end() == key)
+    };
+    head.lines().position(is_key).map_or(1, |index| index + 2)
 }

@@ -15,7 +15,7 @@ use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_qu
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, Speech};
-use anthill_contracts::ports::tool::{OwnTool, OwnTools, ToolSpec, json_bytes};
+use anthill_contracts::ports::tool::{OwnTools, ToolSpec, json_bytes};
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 use serde_json::json;
@@ -31,6 +31,10 @@ const MISFITS_MAX: usize = 4;
 
 /// The contract of a critic's opinion, which every bundle has.
 pub const OPINION: &str = "opinion";
+
+/// The built-in tools for source code. Bundles written before them must not change: the wildcard does not grant them, plans do
+/// not call them, and a bundle's own tool may have the same name.
+pub const CODE_TOOLS: [&str; 2] = ["glob", "grep"];
 
 /// Failed to make a bundle ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,8 +79,8 @@ pub struct ReadyRole {
     /// The same for an answer that may hold lessons.
     teaching: Option<Contract>,
     is_told: bool,
-    /// The bundle's tools that write, which the wildcard does not grant.
-    writes: Vec<String>,
+    /// The tools that the wildcard does not grant.
+    named_only: Vec<String>,
 }
 
 /// Whether a role makes something that a plan can use by naming it: a critic gives an opinion, and a tool is named by
@@ -106,7 +110,7 @@ impl ReadyRole {
     pub fn tools<'a>(&'a self, there: &'a [ToolSpec]) -> impl Iterator<Item = &'a ToolSpec> {
         let names = &self.spec.tools;
         there.iter().filter(move |tool| {
-            let is_named_only = tool.name == CLAIM_TOOL || self.writes.contains(&tool.name);
+            let is_named_only = self.named_only.contains(&tool.name);
             let means = |name: &String| *name == tool.name || (name == EVERY_TOOL && !is_named_only);
             names.iter().any(means)
         })
@@ -257,7 +261,8 @@ impl Roles {
     /// The tools that nodes of a plan may call.
     pub fn callable(&self) -> impl Iterator<Item = &ToolSpec> {
         let tools = self.tools.values();
-        tools.filter(|tool| tool.only_reads() || self.bundle.tools.contains_key(&tool.name))
+        let is_shared = |tool: &ToolSpec| tool.only_reads() && !CODE_TOOLS.contains(&tool.name.as_str());
+        tools.filter(move |tool| is_shared(tool) || self.bundle.tools.contains_key(&tool.name))
     }
 
     /// Returns what is wrong with arguments for a tool of the bundle, if anything.
@@ -399,7 +404,7 @@ impl ReadyRole {
             spec: Arc::clone(role),
             teaching: contract.as_ref().and_then(Contract::with_lessons),
             is_told: is_told(role),
-            writes: writes(bundle).map(|(name, _)| name.clone()).collect(),
+            named_only: named_only(bundle).map(str::to_owned).collect(),
             contract,
         }
     }
@@ -418,8 +423,16 @@ fn calling(tool: &ToolSpec) -> RoleSpec {
     }
 }
 
-fn writes(bundle: &Bundle) -> impl Iterator<Item = (&String, &Arc<OwnTool>)> {
-    bundle.tools.iter().filter(|(_, tool)| tool.effect.writes())
+/// Returns the tools that the wildcard does not grant.
+pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
+    let writes = bundle.tools.iter().filter(|(_, tool)| tool.effect.writes());
+    let code = CODE_TOOLS
+        .into_iter()
+        .filter(|name| !bundle.tools.contains_key(*name));
+    writes
+        .map(|(name, _)| name.as_str())
+        .chain(code)
+        .chain([CLAIM_TOOL])
 }
 
 /// Renders the question of an `ask` node, which is a template over these values.

@@ -1,7 +1,11 @@
 //! Folders with mistakes, each told in one line.
 
-use anthill_contracts::job::plan::NodeKind;
+use std::sync::Arc;
 
+use anthill_contracts::job::plan::NodeKind;
+use anthill_contracts::ports::program::Program;
+
+use super::knowledge::LESSONS_MAX;
 use super::*;
 
 const GOOD: [(&str, &str); 4] = [
@@ -14,9 +18,19 @@ const GOOD: [(&str, &str); 4] = [
     ("programs/check", "#!/bin/sh\n"),
 ];
 
-fn known() -> Known {
+pub(super) fn known() -> Known {
     Known {
-        tools: ["search", "read_file", "list_files"].map(str::to_owned).into(),
+        tools: [
+            "search",
+            "read_file",
+            "list_files",
+            "grep",
+            "glob",
+            "post_artifact",
+            "claim",
+        ]
+        .map(str::to_owned)
+        .into(),
         has_program: Some(|name| name == "sh"),
         ..Known::default()
     }
@@ -337,7 +351,7 @@ fn a_role_of_a_coding_assistant_loads_as_it_stands() {
     let reading = reading(&[("roles/reviewer.md", text)]);
     assert_eq!(reading.flaws, []);
     let role = &reading.bundle.roles["reviewer"];
-    assert_eq!(role.tools, ["read_file", "search"]);
+    assert_eq!(role.tools, ["grep", "read_file", "search"]);
     assert!(role.verbatim);
     assert_eq!(role.system, "You review {{ code }} and {% nothing %} else.\n");
     let warned: Vec<_> = reading

@@ -14,7 +14,9 @@ use serde_json::{Map, Value, json};
 
 use self::undo::UndoFile;
 use self::writes::{KeyFile, ProbeFile};
-use super::{Reader, is_host, line_of};
+use super::programs::is_host;
+use super::{Reader, line_of};
+use crate::roles::CODE_TOOLS;
 use crate::written::{self, Format, hint};
 
 mod undo;
@@ -232,7 +234,7 @@ impl Reader<'_> {
 
     fn own_tool(&mut self, name: &str, text: &str, file: &ToolFile) {
         let at = |key: &str| line_of(text, key);
-        if self.known.tools.contains(name) {
+        if self.known.tools.contains(name) && !CODE_TOOLS.contains(&name) {
             self.flaw(
                 0,
                 format!("`{name}` is the name of a built-in tool"),

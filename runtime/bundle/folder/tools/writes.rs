@@ -206,7 +206,7 @@ impl Reader<'_> {
                 let mut program = file.program_of(argv);
                 self.program_name(line, argv);
                 match of {
-                    ToolRun::Program(_) => self.command(line, argv),
+                    ToolRun::Program(_) => self.command(line, argv, &source.file.may.read),
                     ToolRun::Http(http) => {
                         if let Some(problem) = variable_problem(KEY_VARIABLE, file) {
                             let message =

@@ -1,0 +1,349 @@
+//! Resolves the tools of a role from `tools`, `disallowedTools` and `permission`, under the names that coding assistants use.
+//!
+//! A restriction that cannot be enforced, such as a path pattern or `ask`, withholds the whole tool.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::job::bundle::EVERY_TOOL;
+use serde_json::Value;
+
+use super::{Reader, TOOLS, names};
+use crate::front_matter::{Names, RoleFile, Tools};
+use crate::roles::{CODE_TOOLS, named_only};
+use crate::written::{self, hint};
+
+/// The built-in tools that read. An agent file without `tools` gets these.
+const READING: [&str; 5] = ["glob", "grep", "list_files", "read_file", "search"];
+
+/// The built-in tools that return the contents of files.
+const REVEALING: [&str; 3] = ["grep", "read_file", "search"];
+
+/// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
+const ALIASES: [(&str, &[&str]); 6] = [
+    (
+        "read read/* read/readfile readfile view notebookread",
+        &["read_file"],
+    ),
+    (
+        "grep grep_search search/textsearch textsearch codebase search/codebase semantic_search usages search/usages",
+        &["grep", "search"],
+    ),
+    (
+        "glob file_search search/filesearch filesearch",
+        &["glob", "list_files"],
+    ),
+    (
+        "ls list list_dir search/listdirectory listdirectory",
+        &["list_files"],
+    ),
+    ("search search/*", &["glob", "grep", "list_files", "search"]),
+    ("all", &READING),
+];
+
+/// One entry of `disallowedTools`, `permission` or a `tools` map.
+struct Rule {
+    /// A tool's name or alias; `*` matches any text.
+    name: String,
+    effect: Effect,
+    /// Whether the rule applies only to some paths.
+    is_scoped: bool,
+    line: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    Allow,
+    Ask,
+    Deny,
+}
+
+impl Reader<'_> {
+    /// Returns the tools that a role may call.
+    pub(super) fn grants(&mut self, file: &RoleFile<'_>) -> Vec<String> {
+        let mut granted = self.listed(file);
+        self.wildcard(
+            &granted.iter().cloned().collect::<Vec<_>>(),
+            file.line_of("tools"),
+        );
+        let mut reachable = granted.clone();
+        if reachable.remove(EVERY_TOOL) {
+            let excluded: Vec<&str> = named_only(&self.reading.bundle).collect();
+            reachable.extend(
+                self.catalog()
+                    .into_iter()
+                    .filter(|tool| !excluded.contains(&tool.as_str())),
+            );
+        }
+        let rules = self.rules(file);
+        let withheld = self.withheld(file, &rules, &reachable);
+        if !withheld.is_empty() {
+            granted = &reachable - &withheld;
+        }
+        granted.into_iter().collect()
+    }
+
+    /// Returns the names of the built-in tools and the bundle's own.
+    fn catalog(&self) -> BTreeSet<String> {
+        // An invalid tool file is reported on its own.
+        let own = self.named(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
+        self.known.tools.iter().cloned().chain(own).collect()
+    }
+
+    /// Returns those of some built-in tools that exist and that no tool of the bundle replaces.
+    fn built_in(&self, tools: &[&str]) -> Vec<String> {
+        let exists = |tool: &&&str| self.known.tools.contains(**tool) && !self.is_own_tool(tool);
+        tools
+            .iter()
+            .filter(exists)
+            .map(|tool| (*tool).to_owned())
+            .collect()
+    }
+
+    fn is_own_tool(&self, name: &str) -> bool {
+        self.files.contains_key(&format!("{TOOLS}/{name}.toml"))
+    }
+
+    /// Returns the tools that `tools` grants, before restrictions.
+    fn listed(&mut self, file: &RoleFile<'_>) -> BTreeSet<String> {
+        let (line, catalog) = (file.line_of("tools"), self.catalog());
+        let is_of_assistant = !self.layout.uses_roles_folder() || names::has_agent_ending(&self.file);
+        let (listed, has_defaults) = match &file.front.tools {
+            Some(Tools::Names(names)) => (names.each(), false),
+            Some(Tools::Switches(switches)) => {
+                let enabled = switches
+                    .iter()
+                    .filter(|(name, is_on)| **is_on && !name.contains('*'));
+                (enabled.map(|(name, _)| name.clone()).collect(), true)
+            }
+            None if file.keys.contains_key("tools") => {
+                self.warn(
+                    line,
+                    "`tools` has no value, so the role has no tools",
+                    "write `tools: []`, or remove the key",
+                );
+                (Vec::new(), false)
+            }
+            // A plain prompt in `roles/` is not an agent file.
+            None => (Vec::new(), is_of_assistant || file.describes_agent()),
+        };
+        let mut granted = BTreeSet::new();
+        if has_defaults && file.is_agent_file() {
+            granted.extend(self.built_in(&READING));
+        }
+        // `search` and `*` cover more for an assistant than they do here.
+        let is_ours = |name: &String| name == EVERY_TOOL || catalog.contains(name);
+        let is_foreign = file.is_agent_file() && (is_of_assistant || !listed.iter().all(is_ours));
+        let mut unknown = Vec::new();
+        for entry in listed {
+            let (name, is_scoped) = unscoped(&entry);
+            let is_exact = is_ours(&name);
+            let aliased = match aliased(&name) {
+                _ if is_exact && (!is_foreign || self.is_own_tool(&name)) => Vec::new(),
+                _ if name == EVERY_TOOL => self.built_in(&CODE_TOOLS),
+                tools => self.built_in(tools),
+            };
+            if !is_exact && aliased.is_empty() {
+                unknown.push(entry);
+            } else if is_scoped {
+                self.warn(
+                    line,
+                    format!("`{entry}` is not granted: path patterns cannot be enforced"),
+                    PATTERN_REMEDY,
+                );
+            } else {
+                granted.extend(aliased.into_iter().chain(is_exact.then_some(name)));
+            }
+        }
+        self.unknown_tools(file, &unknown, &catalog);
+        granted
+    }
+
+    /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.
+    fn unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
+        let (line, remedy) = (file.line_of("tools"), "use a known tool, or remove it");
+        let known: Vec<&str> = catalog.iter().map(String::as_str).collect();
+        let single = |tool: &String| format!("unknown tool `{tool}`{}", hint(tool, &known));
+        match unknown {
+            _ if file.front.anthill.is_some() => unknown
+                .iter()
+                .for_each(|tool| self.flaw(line, single(tool), remedy)),
+            [] => {}
+            [tool] => self.warn(line, single(tool), remedy),
+            tools => {
+                let message = format!("unknown tools `{}` are not offered", tools.join("`, `"));
+                self.warn(line, message, "make sure that the role can work without them");
+            }
+        }
+    }
+
+    /// Returns a role's rules, in the order in which they apply.
+    fn rules(&mut self, file: &RoleFile<'_>) -> Vec<Rule> {
+        let mut rules = Vec::new();
+        for key in ["tools", "permission", "permissions"] {
+            let value = file
+                .keys
+                .get(key)
+                .filter(|value| key != "tools" || value.is_object());
+            let line = file.line_of(key);
+            let found = value.map_or(Some(Vec::new()), |value| permissions(value, line));
+            if found.is_none() {
+                let remedy = "write entries such as `read: deny`, or use `disallowedTools`";
+                self.warn(
+                    line,
+                    format!("`{key}` is ignored: its form is not recognised"),
+                    remedy,
+                );
+            }
+            rules.extend(found.into_iter().flatten());
+        }
+        let line = file.line_of("disallowedTools");
+        for entry in file.front.disallowed_tools.iter().flat_map(Names::each) {
+            let (name, is_scoped) = unscoped(&entry);
+            let catalog = self.catalog();
+            let known = catalog.iter().map(String::as_str).chain(["Read", "Grep", "Glob"]);
+            let known = known.filter(|known| strsim::damerau_levenshtein(known, &name) <= 1);
+            if let Some(meant) =
+                written::nearest(&name, known).filter(|_| self.covered(file, &name).is_empty())
+            {
+                self.warn(
+                    line,
+                    format!("unknown tool `{name}`; did you mean `{meant}`?"),
+                    "correct the name",
+                );
+            }
+            rules.push(Rule {
+                name,
+                effect: Effect::Deny,
+                is_scoped,
+                line,
+            });
+        }
+        rules
+    }
+
+    /// Returns the tools that the rules take from a role. A later rule can make an exception to a wildcard, but not to a name.
+    fn withheld(
+        &mut self,
+        file: &RoleFile<'_>,
+        rules: &[Rule],
+        reachable: &BTreeSet<String>,
+    ) -> BTreeSet<String> {
+        let (mut by_name, mut by_wildcard) = (BTreeSet::new(), BTreeSet::new());
+        for rule in rules {
+            let mut tools = self.covered(file, &rule.name);
+            if rule.is_scoped && rule.effect != Effect::Allow && tools.contains("read_file") {
+                tools.extend(self.built_in(&REVEALING));
+            }
+            tools.retain(|tool| reachable.contains(tool));
+            match (rule.effect, rule.is_scoped) {
+                (Effect::Allow, false) => by_wildcard = &by_wildcard - &tools,
+                (Effect::Allow, true) => {
+                    tools.retain(|tool| by_name.contains(tool) || by_wildcard.contains(tool));
+                }
+                (_, false) if rule.name.contains('*') => by_wildcard.extend(tools.clone()),
+                _ => by_name.extend(tools.clone()),
+            }
+            let (cause, remedy) = match rule.effect {
+                _ if tools.is_empty() => continue,
+                _ if rule.is_scoped => ("path patterns cannot be enforced", PATTERN_REMEDY),
+                Effect::Ask => ("`ask` cannot be enforced", "use `allow` or `deny`"),
+                Effect::Allow | Effect::Deny => continue,
+            };
+            let tools = Vec::from_iter(tools).join("`, `");
+            self.warn(
+                rule.line,
+                format!("the rule for `{}` withholds `{tools}`: {cause}", rule.name),
+                remedy,
+            );
+        }
+        &by_name | &by_wildcard
+    }
+
+    /// Returns the tools that a name in a rule covers, in any letter case.
+    fn covered(&self, file: &RoleFile<'_>, name: &str) -> BTreeSet<String> {
+        if self.is_own_tool(name) || (!file.is_agent_file() && self.known.tools.contains(name)) {
+            return BTreeSet::from([name.to_owned()]);
+        }
+        let pattern = name.to_lowercase();
+        let matches = |name: &str| match pattern.split_once('*') {
+            Some((start, end)) => {
+                name.starts_with(start) && name.ends_with(end.rsplit('*').next().unwrap_or(end))
+            }
+            None => name == pattern,
+        };
+        let matching = ALIASES.iter().filter(|(names, _)| names.split(' ').any(matches));
+        let aliased = matching.flat_map(|(_, tools)| self.built_in(tools));
+        self.catalog()
+            .into_iter()
+            .filter(|tool| matches(tool))
+            .chain(aliased)
+            .collect()
+    }
+}
+
+/// The remedy for a path pattern.
+const PATTERN_REMEDY: &str =
+    "remove the pattern, and select files with `include` and `exclude` in the job's `inputs`";
+
+fn aliased(name: &str) -> &'static [&'static str] {
+    let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
+    let found = ALIASES.iter().find(|(names, _)| is_alias(names));
+    found.map_or(&[], |(_, tools)| tools)
+}
+
+/// Splits an entry such as `Read(./src/**)` into the tool's name and whether it is limited to some paths.
+fn unscoped(entry: &str) -> (String, bool) {
+    let (name, pattern) = entry.split_once('(').unwrap_or((entry, "*"));
+    (name.trim().to_owned(), is_scope(pattern.trim_end_matches(')')))
+}
+
+fn is_scope(pattern: &str) -> bool {
+    !matches!(pattern.trim().trim_start_matches("./"), "" | "*" | "**" | "**/*")
+}
+
+/// Reads the forms of permissions: one effect, effects by tool and optionally by pattern, or a list of rules. In a map,
+/// wildcards apply first.
+fn permissions(value: &Value, line: usize) -> Option<Vec<Rule>> {
+    let rule = |name: &str, pattern: &str, effect: &Value| Rule {
+        name: name.to_owned(),
+        effect: match (effect.as_str(), effect.as_bool()) {
+            (Some("allow"), _) | (_, Some(true)) => Effect::Allow,
+            (Some("ask"), _) => Effect::Ask,
+            _ => Effect::Deny,
+        },
+        is_scoped: is_scope(pattern),
+        line,
+    };
+    match value {
+        Value::Null => Some(Vec::new()),
+        Value::String(effect) => ["allow", "ask", "deny"]
+            .contains(&effect.as_str())
+            .then(|| vec![rule("*", "*", value)]),
+        Value::Object(tools) => {
+            let mut rules = Vec::new();
+            for (name, effect) in tools {
+                match effect.as_object() {
+                    Some(patterns) => rules.extend(
+                        patterns
+                            .iter()
+                            .map(|(pattern, effect)| rule(name, pattern, effect)),
+                    ),
+                    None => rules.push(rule(name, "*", effect)),
+                }
+            }
+            rules.sort_by_key(|rule| !rule.name.contains('*'));
+            Some(rules)
+        }
+        Value::Array(rules) => {
+            let read = |entry: &Value| {
+                let pattern = entry["resource"].as_str().unwrap_or("*");
+                Some(rule(entry["action"].as_str()?, pattern, &entry["effect"]))
+            };
+            rules.iter().map(read).collect()
+        }
+        Value::Bool(_) | Value::Number(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! The knowledge that a bundle brings: initial lessons, and the strategies of its roles.
+
+use std::ops::RangeInclusive;
+
+use anthill_contracts::job::bundle::{Prior, RoleSpec, Run};
+
+use super::{KNOWLEDGE, Reader};
+use crate::roles::{OPINION, is_told};
+use crate::written::{self, Format};
+
+/// How many ways of working a strategy may list.
+const WAYS: RangeInclusive<usize> = 2..=16;
+
+/// Most lessons that a bundle may bring.
+pub(super) const LESSONS_MAX: usize = 256;
+
+impl Reader<'_> {
+    /// The strategies of a role must say what can be tried, and reach who does the work; those of a composer are its
+    /// own affair.
+    pub(super) fn strategies(&mut self, role: &RoleSpec, line: usize) {
+        let mut strategies = role.strategies.iter();
+        let is_listed = strategies.any(|strategy| self.reading.bundle.ways(strategy).is_some());
+        if let Some(remedy) = deaf(role).filter(|_| is_listed) {
+            return self.flaw(line, "the selected strategy is never passed to the agent", remedy);
+        }
+        for strategy in &role.strategies {
+            let count = self.reading.bundle.ways(strategy).map(Vec::len);
+            let is_of_composer = role.compose.is_some() && count.is_none();
+            if !is_of_composer && !count.is_some_and(|count| WAYS.contains(&count)) {
+                let (least, most) = (WAYS.start(), WAYS.end());
+                let message = format!("the strategy `{strategy}` must list {least} to {most} options");
+                let remedy =
+                    format!(r#"write `contracts/{strategy}.json`, such as {{"enum": ["short", "long"]}}"#);
+                self.flaw(line, message, remedy);
+            }
+        }
+    }
+
+    pub(super) fn prior(&mut self) {
+        let path = format!("{KNOWLEDGE}/prior.jsonl");
+        let Some(bytes) = self.files.get(&path) else {
+            return;
+        };
+        self.file = path;
+        let Some(text) = self.text(bytes) else { return };
+        for (index, line) in text
+            .lines()
+            .enumerate()
+            .filter(|(_, line)| !line.trim().is_empty())
+        {
+            match written::parse::<Prior>(Format::Json, line) {
+                Ok(lesson) => self.reading.bundle.prior.push(lesson),
+                Err(misread) => self.flaw(
+                    index + 1,
+                    misread.message,
+                    r#"write lines such as {"scope": "read", "polarity": "do", "text": "Read the title first."}"#,
+                ),
+            }
+        }
+        let count = self.reading.bundle.prior.len();
+        if count > LESSONS_MAX {
+            let message = format!("{count} lessons; at most {LESSONS_MAX} are allowed");
+            self.flaw(0, message, "keep only the most useful lessons");
+        }
+    }
+}
+
+/// What to do about a role that is not told what was learned; nothing where it is.
+fn deaf(role: &RoleSpec) -> Option<&'static str> {
+    if role.output == OPINION {
+        return Some("remove `strategies`: they apply to workers, not critics");
+    }
+    let remedy = match role.run {
+        Run::Native(_) | Run::Tool(_) => "remove `strategies`: native and tool roles do not use them",
+        Run::Program(_) => {
+            "remove `speaks: text`: the program then receives the task as JSON, which includes the strategy"
+        }
+        Run::Model => {
+            r#"add `{% include "signals" %}` to the role's `user` template where the strategy should appear"#
+        }
+    };
+    (!is_told(role)).then_some(remedy)
+}

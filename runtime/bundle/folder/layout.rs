@@ -1,0 +1,148 @@
+//! Selects the files of a folder or an archive that belong to its bundle, from their paths alone.
+
+use std::collections::BTreeMap;
+
+use super::names::{self, AGENT_FOLDER_NAMES};
+use super::{KNOWLEDGE, MANIFEST, POLICY, PROGRAMS, TOOLS};
+
+/// The folder of a bundle's role files.
+pub const ROLES: &str = "roles";
+
+/// The folders of a bundle beside its manifest.
+pub const PART_FOLDERS: [&str; 6] = [ROLES, "contracts", "plans", TOOLS, KNOWLEDGE, PROGRAMS];
+
+/// The folders of a project in which coding assistants look for agent files.
+pub const AGENT_FOLDERS: [&str; 5] = [
+    ".claude/agents",
+    ".github/agents",
+    ".github/chatmodes",
+    ".opencode/agent",
+    ".opencode/agents",
+];
+
+/// Top-level folders whose Markdown files are never agents.
+const NOT_SEARCHED: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules"];
+
+/// The arrangement of a bundle's files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Layout {
+    roles: RoleLocation,
+    has_manifest: bool,
+}
+
+/// The location of the role files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RoleLocation {
+    /// Directly in `roles/`.
+    Roles,
+    /// Below the [`AGENT_FOLDERS`] and `agents/`.
+    Project,
+    /// At the top, and below folders named `agents` at any depth, as in a collection of plugins.
+    Plugins,
+    /// Anywhere.
+    Tree,
+}
+
+impl Layout {
+    /// Recognises the layout from the paths of files, relative to the folder and separated by `/`.
+    pub fn of<T>(files: &BTreeMap<String, T>) -> Self {
+        let any = |fits: &dyn Fn(&str) -> bool| files.keys().any(|path| fits(path));
+        let has_manifest = any(&|path| path == MANIFEST);
+        let has_roles =
+            any(&|path| child(path, ROLES, ".md").is_some_and(|stem| has_manifest || stem != "README"));
+        let has_tools = any(&|path| child(path, TOOLS, ".toml").is_some());
+        let is_project = any(&|path| below_any(path, &AGENT_FOLDERS).is_some_and(is_candidate));
+        let roles = if has_manifest && (has_roles || has_tools) {
+            RoleLocation::Roles
+        } else if is_project {
+            RoleLocation::Project
+        } else if has_roles {
+            RoleLocation::Roles
+        } else if any(&|path| is_searched(path) && is_below_agents(path)) {
+            RoleLocation::Plugins
+        } else {
+            RoleLocation::Tree
+        };
+        Self { roles, has_manifest }
+    }
+
+    /// Whether a file belongs to the bundle.
+    pub fn contains(self, path: &str) -> bool {
+        let is_part = path.split_once('/').is_some_and(|(folder, rest)| {
+            let is_own = PART_FOLDERS.contains(&folder) && (folder == PROGRAMS || !rest.contains('/'));
+            is_own && !rest.split('/').any(is_ignored)
+        });
+        matches!(path, MANIFEST | POLICY) || (is_part && self.has_parts()) || self.is_role_file(path)
+    }
+
+    /// Whether the [`PART_FOLDERS`] belong to the bundle. A project may have unrelated folders of the same names.
+    pub fn has_parts(self) -> bool {
+        self.has_manifest || self.uses_roles_folder()
+    }
+
+    /// Whether the roles are those in `roles/`.
+    pub fn uses_roles_folder(self) -> bool {
+        self.roles == RoleLocation::Roles
+    }
+
+    /// Whether the roles are those in the [`AGENT_FOLDERS`] and `agents/`.
+    pub fn is_project(self) -> bool {
+        self.roles == RoleLocation::Project
+    }
+
+    /// Whether a file may define a role.
+    pub fn is_role_file(self, path: &str) -> bool {
+        match self.roles {
+            RoleLocation::Roles => child(path, ROLES, ".md").is_some(),
+            RoleLocation::Project => {
+                let below = below_any(path, &AGENT_FOLDERS).or_else(|| below_any(path, &["agents"]));
+                below.is_some_and(is_candidate)
+            }
+            RoleLocation::Plugins => is_searched(path) && (!path.contains('/') || is_below_agents(path)),
+            RoleLocation::Tree => is_searched(path),
+        }
+    }
+}
+
+/// Whether a file or folder of this name is never part of a bundle: it is hidden, like macOS's `._` files, or a leftover.
+pub fn is_ignored(name: &str) -> bool {
+    name.starts_with('.') || matches!(name, "__pycache__" | "__MACOSX")
+}
+
+/// Returns the stem of a visible file that is directly in a folder.
+fn child<'a>(path: &'a str, folder: &str, ending: &str) -> Option<&'a str> {
+    let name = below_any(path, &[folder]).filter(|name| !name.contains('/') && !is_ignored(name))?;
+    name.strip_suffix(ending)
+}
+
+fn below_any<'a>(path: &'a str, folders: &[&str]) -> Option<&'a str> {
+    folders
+        .iter()
+        .find_map(|folder| path.strip_prefix(folder)?.strip_prefix('/'))
+}
+
+fn is_below_agents(path: &str) -> bool {
+    path.rsplit('/')
+        .skip(1)
+        .any(|folder| AGENT_FOLDER_NAMES.contains(&folder))
+}
+
+fn is_searched(path: &str) -> bool {
+    below_any(path, &NOT_SEARCHED).is_none() && is_candidate(path)
+}
+
+/// Whether a path is that of a visible Markdown file other than a README, a skill or a prompt.
+fn is_candidate(path: &str) -> bool {
+    let Some(rest) = path.strip_suffix(".md") else {
+        return false;
+    };
+    let first = names::stem(path).split('.').next().unwrap_or_default();
+    let is_other = matches!(first, "README" | "SKILL")
+        || [".prompt", ".instructions"]
+            .iter()
+            .any(|kind| rest.ends_with(kind));
+    !is_other && !path.split('/').any(is_ignored)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! The plans of a bundle: those in `plans/`, or those that follow from its roles.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::job::bundle::{Bundle, RoleInput, RoleSpec, UsualPlan};
+use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
+use anthill_contracts::job::spec::Shape;
+use serde::Deserialize;
+
+use super::{Flaw, Reader};
+use crate::join::{self, JOIN};
+use crate::roles::works;
+use crate::written::{self, Format, Place};
+
+/// The plan of a bundle that brings none.
+const ONLY_PLAN: &str = "default";
+
+impl Reader<'_> {
+    pub(super) fn plans(&mut self) {
+        for (path, name, bytes) in self.named("plans", ".toml") {
+            if !self.begin(path, &name) {
+                continue;
+            }
+            let Some(text) = self.text(bytes) else { continue };
+            match written::parse::<Plan>(Format::Toml, &text) {
+                Ok(plan) => {
+                    self.reading.lines.insert(name.clone(), node_lines(&text));
+                    self.reading.bundle.plans.insert(name, plan);
+                }
+                Err(misread) => self.misread(&misread),
+            }
+        }
+        let bundle = &mut self.reading.bundle;
+        if let Some(outputs) = lone_reader(&bundle.roles) {
+            let joining = Arc::new(join::joining(&outputs));
+            bundle.roles.insert(JOIN.to_owned(), joining);
+        }
+        if !bundle.plans.is_empty() {
+            return;
+        }
+        let plans = self.inferred_plans();
+        let reading = &mut self.reading;
+        // Where a role could not be read, it is not known what follows.
+        if plans.is_empty() && !reading.bundle.roles.is_empty() && !reading.is_partial {
+            reading.warnings.push(Flaw {
+                file: format!("plans/{ONLY_PLAN}.toml"),
+                line: 0,
+                message: "the bundle has no plan, and none can be inferred from its roles: each job must supply one"
+                    .to_owned(),
+                remedy: "add this file; `anthill schema plan` lists every key".to_owned(),
+            });
+        }
+        reading.bundle.plans = plans;
+    }
+
+    /// Returns the one plan that follows from the roles or, for agent files, a plan for each role that can work alone.
+    fn inferred_plans(&self) -> BTreeMap<String, Plan> {
+        let (roles, is_classic) = (&self.reading.bundle.roles, self.layout.uses_roles_folder());
+        if let Some(plan) = only_plan(roles).filter(|plan| is_classic || plan.nodes.len() > 1) {
+            return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
+        }
+        let workers = || roles.iter().filter(|(_, role)| works(role));
+        if is_classic && !workers().all(|(name, _)| self.agent_files.contains(name)) {
+            return BTreeMap::new();
+        }
+        let alone = workers().filter(|(_, role)| matches!(role.input, RoleInput::None | RoleInput::Inputs));
+        let plans = alone.filter_map(|(name, role)| {
+            let plan = only_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))]))?;
+            let is_reserved = name == ONLY_PLAN || !matches!(Shape::from(name.clone()), Shape::Named(_));
+            let mut shape = name.clone();
+            while is_reserved && roles.contains_key(&shape) {
+                shape.push_str("-agent");
+            }
+            Some((shape, plan))
+        });
+        plans.collect()
+    }
+}
+
+/// Returns the default plan of a bundle whose manifest names none.
+pub(super) fn usual(bundle: &Bundle) -> UsualPlan {
+    let only = bundle.plans.keys().next().filter(|_| bundle.plans.len() == 1);
+    let name = only.map_or(ONLY_PLAN, String::as_str);
+    UsualPlan {
+        one: name.to_owned(),
+        many: name.to_owned(),
+    }
+}
+
+/// On which line each node of a plan is named.
+fn node_lines(text: &str) -> BTreeMap<String, usize> {
+    #[derive(Deserialize)]
+    struct Nodes {
+        nodes: Vec<Node>,
+    }
+    #[derive(Deserialize)]
+    struct Node {
+        id: toml::Spanned<String>,
+    }
+    let read: Result<Nodes, _> = toml::from_str(text);
+    let nodes = read.map(|read| read.nodes).unwrap_or_default();
+    let lines = nodes.into_iter().map(|node| {
+        let line = Place::of_offset(text, node.id.span().start).line;
+        (node.id.into_inner(), line)
+    });
+    lines.collect()
+}
+
+/// What a role makes that works on one item each, where no other one works; no role would bring its outputs together.
+fn lone_reader(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<String> {
+    let mut workers = roles.values().filter(|role| works(role));
+    let only = workers.next().filter(|_| workers.next().is_none())?;
+    (only.input == RoleInput::Item).then(|| only.output.clone())
+}
+
+/// The plan that follows from the roles alone: one works on the goal, the inputs or each document, and another one, if
+/// there is one, on what came of that. A role that only gives opinions on the work of others does not count.
+fn only_plan(roles: &BTreeMap<String, Arc<RoleSpec>>) -> Option<Plan> {
+    let workers = roles.iter().filter(|(_, role)| works(role));
+    let (joining, working): (Vec<_>, Vec<_>) =
+        workers.partition(|(_, role)| role.input == RoleInput::Outputs);
+    let ([(name, role)], [] | [_]) = (working.as_slice(), joining.as_slice()) else {
+        return None;
+    };
+    let node = |id: &str, kind: NodeKind, deps: Option<&PlanNode>| PlanNode {
+        deps: deps.map(|node| node.id.clone()).into_iter().collect(),
+        ..PlanNode::new(id, kind)
+    };
+    let by = |role: &str, node: PlanNode| PlanNode {
+        role: Some(role.to_owned()),
+        review: true,
+        ..node
+    };
+    let documents = (role.input == RoleInput::Item).then(|| node("documents", NodeKind::List, None));
+    let work = match &documents {
+        None => by(name, node(name, NodeKind::Agent, None)),
+        Some(documents) => PlanNode {
+            over: Some(documents.id.clone()),
+            // One document that cannot be read must not cost what the others say.
+            optional: true,
+            ..by(name, node(name, NodeKind::Map, Some(documents)))
+        },
+    };
+    let join = joining
+        .first()
+        .map(|(name, _)| by(name, node(name, NodeKind::Reduce, Some(&work))));
+    let last = join.as_ref().unwrap_or(&work);
+    let is_verified = |node: &PlanNode| node.role.as_ref().is_some_and(|name| roles[name].verified);
+    let verify = is_verified(last).then(|| node("verify", NodeKind::Check, Some(last)));
+    let nodes = documents.into_iter().chain([work]);
+    Some(nodes.chain(join).chain(verify).collect())
+}

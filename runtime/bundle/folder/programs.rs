@@ -1,0 +1,174 @@
+//! The programs and native parts that roles, checks and tools name, and the files in `programs/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::job::bundle::{CheckSpec, Run};
+use anthill_contracts::ports::program::{Network, Program, ProgramFiles, Speech};
+use anthill_text::page_url;
+use serde_json::Map;
+
+use super::{Flaw, PROGRAMS, Reader, scripts};
+use crate::front_matter::Own;
+
+impl<'a> Reader<'a> {
+    pub(super) fn programs(&mut self) {
+        let prefix = format!("{PROGRAMS}/");
+        let own = self.files.iter().filter(|(path, _)| path.starts_with(&prefix));
+        let files: BTreeMap<String, Blob> = own
+            .map(|(path, bytes)| (path.clone(), Blob::new(bytes.clone())))
+            .collect();
+        let addresses: BTreeMap<String, Digest> = files
+            .iter()
+            .map(|(path, blob)| (path.clone(), blob.digest()))
+            .collect();
+        self.reading.files = ProgramFiles::new(files);
+        self.reading.bundle.files = addresses;
+    }
+
+    pub(super) fn natives(&mut self, own: &Own, at: &dyn Fn(&str) -> usize) {
+        let natives = &self.known.natives;
+        let composers = natives.composers.keys().copied().collect();
+        let mut unknown = Vec::new();
+        let mut look = |kind: &str, name: &str, known: &BTreeSet<&'static str>, line: usize| {
+            if !known.contains(name) {
+                let names: Vec<&str> = known.iter().copied().collect();
+                unknown.push((
+                    line,
+                    format!("unknown {kind} `{name}`; registered: {}", names.join(", ")),
+                ));
+            }
+        };
+        if let Some(name) = &own.compose {
+            look("composer", name, &composers, at("compose"));
+        }
+        let mut programs = Vec::new();
+        match own.run.as_ref().map(|run| &run.0) {
+            Some(Run::Native(name)) => look("native role", name, &natives.roles, at("run")),
+            Some(Run::Program(program)) => programs.push((at("run"), program)),
+            Some(Run::Model | Run::Tool(_)) | None => {}
+        }
+        for check in &own.checks {
+            match &check.0 {
+                CheckSpec::Native(name) => look("check", name, &natives.checks, at("checks")),
+                CheckSpec::Program(program) => programs.push((at("checks"), program)),
+                CheckSpec::Opinion(_) => {}
+            }
+        }
+        for (line, message) in unknown {
+            self.flaw(line, message, "use a registered name");
+        }
+        for (line, program) in programs {
+            self.program(line, program);
+        }
+        if let Some(seconds) = unkept_silence(own) {
+            let message = format!("invalid `silence_seconds_max: {seconds}`");
+            let remedy = "use a number from 1 to `seconds_max`, and only for a role's program that speaks the \
+                          protocol; other programs report only when they exit";
+            self.flaw(at("run"), message, remedy);
+        }
+    }
+
+    /// Whether a program can be started: one of the bundle's files, or one that the machine has.
+    pub(super) fn program(&mut self, line: usize, program: &Program) {
+        self.seconds_max(line, program.seconds_max);
+        if let Some(path) = program.may.read.iter().find(|path| !path.is_absolute()) {
+            let message = format!(
+                "invalid path `{}` in `may.read`: expected an absolute path",
+                path.display()
+            );
+            self.flaw(
+                line,
+                message,
+                "start the path with `/`; the bundle's own files are always readable",
+            );
+        }
+        if let Network::Hosts(hosts) = &program.may.network
+            && let Some(host) = hosts.iter().find(|host| host.contains('*') || !is_host(host))
+        {
+            let message =
+                format!("invalid host `{host}` in `may.network`: expected a name such as `api.example.org`");
+            self.flaw(
+                line,
+                message,
+                "list each host in full, without `https://`; a port is optional",
+            );
+        }
+        self.command(line, &program.argv, &program.may.read);
+    }
+
+    /// Checks that the program and the bundle files of a command exist.
+    pub(super) fn command(&mut self, line: usize, argv: &[String], readable: &[PathBuf]) {
+        // A script's file may also stand behind the program that reads it.
+        let missing = argv.iter().find(|word| {
+            word.trim_start_matches("./").starts_with(&format!("{PROGRAMS}/"))
+                && self.own_file(word).is_none()
+        });
+        if let Some(path) = missing {
+            let message = format!("file `{path}` not found");
+            return self.flaw(line, message, "add it to the bundle, or correct the path");
+        }
+        let Some(name) = argv.first() else { return };
+        if let Some(script) = scripts::outside(argv, readable) {
+            self.reading.check_errors.push(Flaw {
+                file: self.file.clone(),
+                line,
+                message: format!(
+                    "the script `{script}` is not part of the bundle, so a sandboxed program cannot read it"
+                ),
+                remedy: format!(
+                    "move it to `{PROGRAMS}/`, or give its absolute path and list that in `may.read`"
+                ),
+            });
+        }
+        if let Some(bytes) = self.own_file(name) {
+            let is_started = [&b"#!"[..], b"\x7fELF", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe"];
+            if !is_started.iter().any(|magic| bytes.starts_with(magic)) {
+                let message = format!("invalid program `{name}`: expected a shebang line");
+                let remedy = "start the file with a line such as `#!/usr/bin/env python3`, or put the interpreter \
+                              before it in the command";
+                self.flaw(line, message, remedy);
+            }
+        } else if self.known.has_program.is_some_and(|has| !has(name)) {
+            let message = format!("program `{name}` not found on this machine");
+            self.flaw(line, message, "install it, or use another program");
+        } else {
+            self.reading.installed.insert(name.clone());
+        }
+    }
+
+    pub(super) fn seconds_max(&mut self, line: usize, seconds_max: u32) {
+        if !(1..=Program::SECONDS_MAX).contains(&seconds_max) {
+            let message = format!("invalid `seconds_max: {seconds_max}`");
+            let remedy = format!("use a number from 1 to {}", Program::SECONDS_MAX);
+            self.flaw(line, message, remedy);
+        }
+    }
+
+    /// The file of the bundle that a word of a program names.
+    fn own_file(&self, word: &str) -> Option<&'a [u8]> {
+        let path = word.strip_prefix("./").unwrap_or(word);
+        self.files.get(path).map(Vec::as_slice)
+    }
+}
+
+/// Whether a text is `HOST` or `HOST:PORT`, spelled as a URL would spell it.
+pub(super) fn is_host(host: &String) -> bool {
+    let url = page_url::filled(&format!("https://{host}/"), &Map::new());
+    url.is_ok_and(|url| page_url::refusal(&url, std::slice::from_ref(host)).is_none())
+}
+
+/// A limit on a program's silence that cannot be kept.
+fn unkept_silence(own: &Own) -> Option<u32> {
+    let of_checks = own.checks.iter().find_map(|check| match &check.0 {
+        CheckSpec::Program(program) => program.silence_seconds_max,
+        CheckSpec::Native(_) | CheckSpec::Opinion(_) => None,
+    });
+    let Some(Run::Program(program)) = own.run.as_ref().map(|run| &run.0) else {
+        return of_checks;
+    };
+    let is_kept =
+        |seconds: &u32| program.speaks == Speech::Json && (1..=program.seconds_max).contains(seconds);
+    of_checks.or(program.silence_seconds_max.filter(|seconds| !is_kept(seconds)))
+}

@@ -1,0 +1,223 @@
+//! The roles of a bundle: its own role files, and the agent files of coding assistants.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_contracts::id::is_name;
+use anthill_contracts::job::bundle::{EVERY_TOOL, RoleSpec, TEXT};
+use anthill_contracts::job::spec::ReviewSpec;
+use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
+
+use super::{Reader, line_of, names};
+use crate::front_matter::{self, FrontMatter, RoleFile};
+use crate::roles::OPINION;
+use crate::templates::{self, Slot};
+
+impl Reader<'_> {
+    pub(super) fn roles(&mut self) {
+        let files = self.files.iter();
+        let mut files: Vec<_> = files.filter(|(path, _)| self.layout.is_role_file(path)).collect();
+        // Of two files with one name, the one nearer the top keeps it.
+        files.sort_by_key(|(path, _)| path.matches('/').count());
+        for (path, bytes) in files {
+            path.clone_into(&mut self.file);
+            let Some(text) = self.text(bytes) else { continue };
+            match front_matter::read(&text) {
+                Ok(file) if !self.defines_role(&file) => {}
+                Ok(file) => match self.role_name(&file) {
+                    Some(name) => self.role(name, file),
+                    None => self.reading.is_partial = true,
+                },
+                Err(misread) => self.misread(&misread),
+            }
+        }
+    }
+
+    /// Whether a Markdown file is a role, and not documentation that is stored beside roles.
+    fn defines_role(&mut self, file: &RoleFile<'_>) -> bool {
+        if file.describes_agent() || names::has_agent_ending(&self.file) {
+            return true;
+        }
+        let stem = names::stem(&self.file);
+        if self.layout.uses_roles_folder() {
+            return stem != "README";
+        }
+        let is_documentation = stem.is_ascii() && stem == stem.to_ascii_uppercase();
+        if !is_documentation {
+            self.warn(
+                0,
+                "this file is ignored: it does not start with the front matter of an agent",
+                "if it is an agent, start it with `---`, a `description:` line and `---`",
+            );
+        }
+        false
+    }
+
+    /// Returns the name of a file's role, or reports why it has none.
+    fn role_name(&mut self, file: &RoleFile<'_>) -> Option<String> {
+        let (line, stem) = (file.line_of("name"), names::stem(&self.file));
+        let declared = file.front.name.as_deref();
+        let written = declared.unwrap_or(stem).to_owned();
+        let name = names::role_name(declared, stem);
+        if name != written && !file.is_agent_file() {
+            let message =
+                format!("invalid name `{written}`: expected 1 to 63 characters of a-z, 0-9, - and _");
+            self.flaw(line, message, format!("write `name: {name}`"));
+            return None;
+        }
+        let Some(other) = self.reading.role_files.get(&name) else {
+            return Some(name);
+        };
+        if self.layout.uses_roles_folder() && is_name(&written) {
+            let message = format!("another file already defines the role `{name}`");
+            self.flaw(line, message, "choose another name");
+            return None;
+        }
+        let is_free = |name: &String| !self.reading.role_files.contains_key(name);
+        let free = names::alternatives(&name, &self.file).find(is_free)?;
+        let message = format!("`{other}` already defines the role `{name}`, so this one is named `{free}`");
+        self.warn(line, message, "give each agent its own `name`");
+        Some(free)
+    }
+
+    fn role(&mut self, name: String, file: RoleFile<'_>) {
+        let at = |key: &str| line_of(file.head, key) + 1;
+        for note in file.notes() {
+            self.warn(note.line, note.message, note.remedy);
+        }
+        if file.is_agent_file() {
+            self.agent_files.insert(name.clone());
+        }
+        let tools = self.grants(&file);
+        let FrontMatter {
+            description, anthill, ..
+        } = file.front;
+        let verbatim = anthill.is_none();
+        let own = anthill.unwrap_or_default();
+        self.natives(&own, &at);
+        if let Some(rounds) = own.rounds.filter(|rounds| *rounds > ReviewSpec::ROUNDS_MAX) {
+            let most = ReviewSpec::ROUNDS_MAX;
+            self.flaw(
+                at("rounds"),
+                format!("invalid `rounds: {rounds}`: expected 0 to {most}"),
+                "choose a smaller number",
+            );
+        }
+        if let Some((message, remedy)) = own.flaw_of_models() {
+            self.flaw(at("models"), message, remedy);
+        }
+        let role = RoleSpec {
+            description: description.unwrap_or_default(),
+            run: own.run.map(|run| run.0).unwrap_or_default(),
+            models: own.models,
+            settings: ModelSettings {
+                reasoning_effort: own.reasoning_effort,
+                temperature: own.temperature,
+                tool_choice: own.tool_choice,
+            },
+            system: file.body.trim_start().to_owned(),
+            verbatim,
+            user: own.user,
+            tools,
+            input: own.input,
+            takes: own.takes,
+            output: own.output.unwrap_or_else(|| TEXT.to_owned()),
+            answer: own.answer,
+            compose: own.compose,
+            checks: own.checks.into_iter().map(|check| check.0).collect(),
+            rounds: own.rounds,
+            verified: own.verified,
+            scope: own.scope,
+            strategies: own.strategies,
+            proposes: own.proposes,
+        };
+        self.tool_choice(&role, at("tool_choice"));
+        self.contracts_of(&role, &at);
+        self.strategies(&role, at("strategies"));
+        self.places.insert(name.clone(), (at("checks"), at("takes")));
+        let blank = file.body.len() - file.body.trim_start().len();
+        let blank_lines = file.body[..blank].matches('\n').count();
+        self.templates(&role, &at, file.lines_before + blank_lines);
+        self.reading.role_files.insert(name.clone(), self.file.clone());
+        self.reading.bundle.roles.insert(name, Arc::new(role));
+    }
+
+    fn tool_choice(&mut self, role: &RoleSpec, line: usize) {
+        let lists = |name: &str| role.tools.iter().any(|tool| tool == name);
+        let message = match &role.settings.tool_choice {
+            Some(ToolChoice::Required) if role.tools.is_empty() => {
+                "`tool_choice` is `required`, but the role has no tools".to_owned()
+            }
+            Some(ToolChoice::Named(name)) if !lists(name) && !lists(EVERY_TOOL) => {
+                format!("`tool_choice` names `{name}`, which is not among the role's tools")
+            }
+            _ => return,
+        };
+        self.flaw(
+            line,
+            message,
+            "use `auto`, `none`, `required` or a tool listed in `tools`",
+        );
+    }
+
+    fn templates(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize, lines_before: usize) {
+        let composers = &self.known.natives.composers;
+        let more = role
+            .compose
+            .as_ref()
+            .and_then(|name| composers.get(name.as_str()));
+        let more: BTreeSet<&str> = more.into_iter().copied().flatten().copied().collect();
+        for slot in Slot::ALL {
+            let Some(text) = slot.text(role) else { continue };
+            let before = match slot {
+                Slot::System => lines_before,
+                // The text of a block begins below its key.
+                Slot::User => at("user") - usize::from(!text.contains('\n')),
+                Slot::Scope => at("scope") - 1,
+            };
+            if self.known.skips_checks {
+                continue;
+            }
+            for flaw in templates::flaws(slot, text, &more) {
+                self.flaw(before + flaw.line, flaw.message, "fix the template");
+            }
+        }
+    }
+
+    /// What roles say of each other.
+    pub(super) fn references(&mut self) {
+        let bundle = &self.reading.bundle;
+        let mut flaws = Vec::new();
+        for (name, role) in &bundle.roles {
+            let file = self.reading.role_files.get(name).cloned().unwrap_or_default();
+            let (checks, takes) = self.places.get(name).copied().unwrap_or_default();
+            let is_made = |output: &&String| bundle.roles.values().any(|role| role.output == **output);
+            if let Some(output) = role.takes.iter().find(|output| !is_made(output)) {
+                let message = format!("the role takes `{output}`, which no role produces");
+                let remedy = "use the `output` of another role".to_owned();
+                flaws.push((file.clone(), takes, message, remedy));
+            }
+            let Some(critic) = role.critic() else { continue };
+            let (what, remedy) = match bundle.roles.get(critic) {
+                None => (
+                    "does not exist",
+                    format!("add `roles/{critic}.md`, or use another role"),
+                ),
+                Some(role) if role.output != OPINION => {
+                    let remedy = format!("set `output: {OPINION}` under `anthill` in `roles/{critic}.md`");
+                    ("does not output an opinion", remedy)
+                }
+                Some(_) => continue,
+            };
+            let message = format!("the `opinion` check refers to the role `{critic}`, which {what}");
+            flaws.push((file, checks, message, remedy));
+        }
+        for (file, line, message, remedy) in flaws {
+            self.file = file;
+            self.flaw(line, message, remedy);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

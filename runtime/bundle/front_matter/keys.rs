@@ -1,0 +1,103 @@
+//! The top-level keys of front matter: which are read, which are mistakes, and which are ignored with a warning.
+
+use serde_json::{Map, Value};
+
+/// The keys that decide what a role may do.
+const ACCESS: [&str; 7] = [
+    "tools",
+    "anthill",
+    "disallowedTools",
+    "disallowed-tools",
+    "disallowed_tools",
+    "permission",
+    "permissions",
+];
+
+/// The keys that are read only under `anthill`.
+const OWN: &str =
+    "run models input takes output proposes answer compose checks rounds verified scope strategies user";
+
+/// Keys of coding assistants that change an agent's behaviour there.
+const BEHAVIOURAL: &str = "model mode permissionMode hooks mcpServers mcp-servers maxTurns maxSteps steps skills memory \
+    background isolation effort initialPrompt temperature top_p reasoningEffort prompt disable disabled handoffs agents \
+    target infer user-invocable user-invokable disable-model-invocation allowed-tools allowedTools";
+
+/// Keys that only describe or display an agent, in lower case and without `-` and `_`.
+const COSMETIC: &str = "color colour icon emoji title displayname argumenthint hidden metadata version author authors \
+    license tags keywords category categories examples created updated date source homepage url id";
+
+/// Whether a key decides what a role may do, so that a mistake in it must not go unnoticed.
+pub(super) fn controls_access(key: &str) -> bool {
+    ACCESS.contains(&key)
+}
+
+/// Whether a key is read here or by a coding assistant.
+pub(super) fn is_of_agents(key: &str) -> bool {
+    is_read(key) || lists(BEHAVIOURAL, key)
+}
+
+/// Whether a key is one of those that agent files have, with or without an effect.
+pub(super) fn is_known(key: &str) -> bool {
+    is_of_agents(key) || (lists(COSMETIC, key) && key != "examples")
+}
+
+/// Returns a key that is misplaced or misspelled, with the error. Assistants ignore unknown keys, so in their files only a
+/// typo that would widen the role's access is an error.
+pub(super) fn mistake(keys: &Map<String, Value>) -> Option<(&str, String)> {
+    let is_own_role = keys.contains_key("anthill");
+    let unknown = keys.keys().filter(|key| !is_of_agents(key) && !is_cosmetic(key));
+    let mut mistakes = unknown.filter_map(|key| {
+        let message = if lists(OWN, key) {
+            is_own_role.then(|| format!("`{key}` is ignored at the top level; move it under `anthill:`"))?
+        } else {
+            let edits = |known: &str| strsim::damerau_levenshtein(&known.to_lowercase(), &key.to_lowercase());
+            let of_own_roles = ["name", "description", "model", "tools", "anthill"].into_iter();
+            let mut of_own_roles = of_own_roles.filter(|_| is_own_role);
+            let meant = ACCESS.into_iter().find(|known| edits(known) <= 1);
+            let meant = meant.or_else(|| of_own_roles.find(|known| strsim::levenshtein(known, key) <= 2))?;
+            format!("unknown key `{key}`; did you mean `{meant}`?")
+        };
+        Some((key.as_str(), message))
+    });
+    mistakes.next()
+}
+
+/// Returns the warning and its remedy for a key that has no effect here.
+pub(super) fn ignored(key: &str, value: &Value) -> Option<(String, &'static str)> {
+    let is_default = matches!(
+        (key, value.as_str()),
+        ("model", Some("inherit")) | ("permissionMode", Some("default"))
+    );
+    if is_read(key) || is_cosmetic(key) || is_default || value.is_null() {
+        return None;
+    }
+    let remedy = match key {
+        "model" => "set `model` in the job, or `models` under `anthill:`",
+        "temperature" => "set `work.temperature` in the job, or `temperature` under `anthill:`",
+        "effort" | "reasoningEffort" | "reasoning_effort" => {
+            "set `work.reasoning_effort` in the job, or `reasoning_effort` under `anthill:`"
+        }
+        "maxTurns" | "maxSteps" | "steps" => "set `work.steps_per_task_max` in the job",
+        "permissionMode" | "hooks" => {
+            "use a policy to restrict tool calls, and `checks` to verify the output"
+        }
+        "mcpServers" | "mcp-servers" => "define the tools that the role needs in a bundle's `tools/`",
+        "handoffs" | "agents" => "use a plan to connect roles",
+        "allowed-tools" | "allowedTools" => "rename it to `tools`",
+        _ if lists(OWN, key) => "move it under `anthill:`",
+        _ => "make sure that the role does not depend on it",
+    };
+    Some((format!("`{key}` is ignored"), remedy))
+}
+
+fn is_read(key: &str) -> bool {
+    controls_access(key) || matches!(key, "name" | "description")
+}
+
+fn is_cosmetic(key: &str) -> bool {
+    lists(COSMETIC, &key.to_lowercase().replace(['-', '_'], ""))
+}
+
+fn lists(list: &str, key: &str) -> bool {
+    list.split(' ').any(|listed| listed == key)
+}

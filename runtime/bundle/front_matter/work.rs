@@ -1,0 +1,173 @@
+//! The forms of `run` and `checks`: a program, a native part or a critic.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use anthill_contracts::job::bundle::{CheckSpec, Run};
+use anthill_contracts::ports::program::{Permits, Program, Speech};
+use anthill_contracts::secret::SecretRef;
+use schemars::JsonSchema;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+/// The program or native role that does the work.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "RunForm")]
+pub struct RunText(pub Run);
+
+/// The program or native role that does the work.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+enum RunForm {
+    /// A program in the bundle or installed on the machine.
+    Program(Program),
+    /// A native role, compiled into the runtime.
+    Native {
+        /// Its registered name.
+        native: String,
+    },
+}
+
+/// A check on a role's work.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+enum CheckForm {
+    /// A native check, by its registered name: `quotes` verifies every `quote` in the work against its document, and
+    /// `answers` scores the work against known answers.
+    Native(String),
+    /// A program in the bundle or installed on the machine.
+    Program(Program),
+    /// A critic.
+    Opinion {
+        /// Its role.
+        opinion: String,
+    },
+}
+
+/// A check on a role's work.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "CheckForm")]
+pub struct CheckText(pub CheckSpec);
+
+impl<'de> Deserialize<'de> for RunText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(WorkForms {
+            expected: "`program: [NAME, ARGUMENT..]` or `native: NAME`",
+            take: |work| match work {
+                Work::Program(program) => Some(Self(Run::Program(program))),
+                Work::Native(name) => Some(Self(Run::Native(name))),
+                Work::Opinion(_) | Work::Name(_) => None,
+            },
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for CheckText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(WorkForms {
+            expected: "the name of a check, `opinion: ROLE` or `program: [NAME, ARGUMENT..]`",
+            take: |work| match work {
+                Work::Program(program) => Some(Self(CheckSpec::Program(program))),
+                Work::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
+                Work::Name(name) => Some(Self(CheckSpec::Native(name))),
+                Work::Native(_) => None,
+            },
+        })
+    }
+}
+
+/// Who does some work, as one of the forms in which people say it.
+enum Work {
+    /// `program: [NAME, ARGUMENT..]`, with what else is said of it.
+    Program(Program),
+    /// `native: NAME`.
+    Native(String),
+    /// `opinion: ROLE`.
+    Opinion(String),
+    /// A name alone.
+    Name(String),
+}
+
+/// Reads [`Work`] in the forms that have a meaning where it stands. It is read straight from the file: by way of a tree, an
+/// error would lose the path of its key, and with it the line and the key that was meant.
+struct WorkForms<T> {
+    /// These forms, in words.
+    expected: &'static str,
+    take: fn(Work) -> Option<T>,
+}
+
+impl<T> WorkForms<T> {
+    fn taken<E: de::Error>(self, work: Option<Work>) -> Result<T, E> {
+        let taken = work.and_then(self.take);
+        taken.ok_or_else(|| E::custom(format!("expected {}", self.expected)))
+    }
+}
+
+impl<'de, T> Visitor<'de> for WorkForms<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.expected)
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<T, E> {
+        self.taken(Some(Work::Name(name.to_owned())))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<T, A::Error> {
+        let keys = WorkKeys::deserialize(MapAccessDeserializer::new(map))?;
+        match keys.work() {
+            Ok(work) => self.taken(work),
+            Err(flaw) => Err(de::Error::custom(flaw)),
+        }
+    }
+}
+
+/// The keys of all forms; most are those of a [`Program`].
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WorkKeys {
+    program: Option<Vec<String>>,
+    native: Option<String>,
+    opinion: Option<String>,
+    #[serde(default)]
+    env: Vec<String>,
+    seconds_max: Option<u32>,
+    silence_seconds_max: Option<u32>,
+    #[serde(default)]
+    speaks: Speech,
+    #[serde(default)]
+    secrets: BTreeMap<String, SecretRef>,
+    #[serde(default)]
+    may: Permits,
+}
+
+impl WorkKeys {
+    /// Who does the work; nothing where not exactly one is named.
+    fn work(self) -> Result<Option<Work>, String> {
+        let names_program = self.program.is_some();
+        let usual = Program::new(Vec::new());
+        let program = Program {
+            argv: self.program.unwrap_or_default(),
+            env: self.env,
+            seconds_max: self.seconds_max.unwrap_or(usual.seconds_max),
+            silence_seconds_max: self.silence_seconds_max,
+            speaks: self.speaks,
+            secrets: self.secrets,
+            may: self.may,
+        };
+        Ok(match (self.native, self.opinion) {
+            (None, None) if names_program && program.argv.first().is_none_or(String::is_empty) => {
+                return Err("invalid program: expected at least a program name".to_owned());
+            }
+            (None, None) if names_program => Some(Work::Program(program)),
+            // The other keys say more of a program, and there is none.
+            (Some(name), None) if program == usual => Some(Work::Native(name)),
+            (None, Some(role)) if program == usual => Some(Work::Opinion(role)),
+            _ => None,
+        })
+    }
+}
