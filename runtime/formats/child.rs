@@ -25,6 +25,9 @@ use crate::limits::{self, MEMORY_BYTES_MAX, MIB, Result, WALL_PER_CPU, damaged};
 /// The first argument of a child. The second is its CPU limit in seconds.
 const FLAG: &str = "--extract-document-text";
 
+/// The longest wait for a child to start and to accept the file.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
+
 const STACK_BYTES: usize = 16 * MIB;
 
 /// The executable that can act as a child. Unset in an application that never calls [`extract_if_requested`].
@@ -105,8 +108,8 @@ fn supervise(command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> R
 /// Runs one child. The outer error is the machine's fault, and the inner one the document's.
 fn run(mut command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> io::Result<Result<Extracted>> {
     let (mut channel, theirs) = UnixStream::pair()?;
-    channel.set_read_timeout(Some(timeout))?;
-    channel.set_write_timeout(Some(timeout))?;
+    channel.set_read_timeout(Some(START_TIMEOUT))?;
+    channel.set_write_timeout(Some(START_TIMEOUT))?;
     let mut child = command
         .env_clear()
         // Ctrl-C in a terminal must not look like a crash of the parser.
@@ -121,6 +124,7 @@ fn run(mut command: Command, timeout: Duration, path: &str, bytes: &[u8]) -> io:
         .read_exact(&mut [0])
         .and_then(|()| send(&channel, path.as_bytes()))
         .and_then(|()| send(&channel, bytes))
+        .and_then(|()| channel.set_read_timeout(Some(timeout)))
         .map(|()| receive(&channel));
     // A child that has already died keeps its exit status.
     let _ = child.kill();
@@ -201,3 +205,6 @@ fn receive(mut channel: &UnixStream) -> io::Result<Vec<u8>> {
     channel.read_exact(&mut bytes)?;
     Ok(bytes)
 }
+
+#[cfg(test)]
+mod tests;

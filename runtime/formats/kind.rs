@@ -139,3 +139,6 @@ fn is_mail(extension: &str, bytes: &[u8]) -> bool {
         has_sender && (has_transport || is_mailbox)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,5 +4,10 @@ mod child;
 mod document;
 mod kind;
 mod limits;
+mod mail;
+mod office;
+mod pdf;
+mod table;
+mod text;
 
 pub use child::{ChildExtractor, extract_if_requested};

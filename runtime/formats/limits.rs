@@ -1,7 +1,5 @@
 //! Limits on the extraction of one document.
 
-use std::io::Read;
-
 use anthill_contracts::job::document::SkipReason;
 
 pub(crate) const MIB: usize = 1 << 20;
@@ -42,15 +40,6 @@ pub(crate) fn unpacked_max(packed_bytes: usize) -> usize {
     packed_bytes
         .saturating_mul(RATIO_MAX)
         .clamp(ANY_RATIO_BYTES_MAX, UNPACKED_BYTES_MAX)
-}
-
-/// Reads to the end, but stops right after `bytes_max`.
-pub(crate) fn read_at_most(reader: impl Read, bytes_max: usize, bytes: &mut Vec<u8>) -> Result<()> {
-    let outcome = reader.take(bytes_max as u64 + 1).read_to_end(bytes);
-    if bytes.len() > bytes_max {
-        return Err(SkipReason::UnpacksTooLarge);
-    }
-    outcome.map(drop).map_err(damaged)
 }
 
 /// Maps any parser error to its skip reason.

@@ -1,0 +1,251 @@
+//! Reads messages and mailboxes: the main headers, the body once, and the attachments.
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::{Extracted, Part};
+use mail_parser::{Address, HeaderName, Message, MessageParser, MessagePart, MimeHeaders, PartType};
+
+use crate::kind::{self, Kind};
+use crate::limits::{Budget, MESSAGE_DEPTH_MAX, Result};
+use crate::text::{Text, one_line};
+
+mod charset;
+mod html;
+mod plain;
+mod transfer;
+
+#[cfg(test)]
+mod tests;
+
+/// Levels of multiparts within one message.
+const PART_DEPTH_MAX: usize = 32;
+
+/// Reads an attachment that is not a message.
+pub(crate) type ReadDocument = fn(Kind, &str, &[u8], &mut Budget) -> Result<Extracted>;
+
+struct Reader<'a> {
+    read_document: ReadDocument,
+    budget: &'a mut Budget,
+    /// The messages that enclose the current one.
+    depth: usize,
+}
+
+pub(crate) fn read(bytes: &[u8], budget: &mut Budget, read_document: ReadDocument) -> Result<Extracted> {
+    Reader {
+        read_document,
+        budget,
+        depth: 0,
+    }
+    .mailbox(bytes)
+}
+
+impl Reader<'_> {
+    fn mailbox(&mut self, bytes: &[u8]) -> Result<Extracted> {
+        let bytes = kind::start(bytes);
+        if !bytes.starts_with(b"From ") {
+            return self.parse(bytes);
+        }
+        let mut text = Text::default();
+        let mut failure = Some(SkipReason::Empty);
+        for (message, number) in transfer::split_mailbox(bytes).zip(1_usize..) {
+            let outcome = self.parse(&message);
+            failure = failure.and(outcome.as_ref().err().copied());
+            embed(&mut text, "Message", &format!("message {number}"), outcome)?;
+        }
+        failure.map_or_else(|| text.finish(SkipReason::Empty), Err)
+    }
+
+    fn parse(&mut self, bytes: &[u8]) -> Result<Extracted> {
+        self.message(&MessageParser::new().parse(bytes).ok_or(SkipReason::Damaged)?)
+    }
+
+    fn message(&mut self, message: &Message) -> Result<Extracted> {
+        if self.depth == MESSAGE_DEPTH_MAX || message.parts.is_empty() {
+            return Err(SkipReason::Damaged);
+        }
+        let mut text = Text::default();
+        text.locate(Part::Named("headers".to_owned()));
+        write_headers(message, &mut text)?;
+        self.depth += 1;
+        let outcome = self.part(message, message.root_part(), 0, &mut text);
+        self.depth -= 1;
+        outcome.and_then(|()| text.finish(SkipReason::Empty))
+    }
+
+    fn part(&mut self, message: &Message, part: &MessagePart, depth: usize, text: &mut Text) -> Result<()> {
+        let media_type = media_type(part);
+        let name = part.attachment_name().map(one_line);
+        let children = match &part.body {
+            _ if media_type == "multipart/encrypted" => return Err(SkipReason::Encrypted),
+            _ if depth == PART_DEPTH_MAX => return Err(SkipReason::Damaged),
+            PartType::Multipart(ids) => ids.iter().filter_map(|&id| message.part(id)),
+            PartType::Message(inner) => {
+                return embed(
+                    text,
+                    "The",
+                    name.as_deref().unwrap_or("forwarded message"),
+                    self.message(inner),
+                );
+            }
+            _ => return self.leaf(message, part, name, text),
+        };
+        if media_type != "multipart/alternative" {
+            return children
+                .into_iter()
+                .try_for_each(|child| self.part(message, child, depth + 1, text));
+        }
+        let mut best = Extracted::default();
+        for child in children.filter(|child| !child.is_content_type("text", "calendar")) {
+            let mut version = Text::default();
+            self.part(message, child, depth + 1, &mut version)?;
+            let version = version.finish(SkipReason::Empty).unwrap_or_default();
+            if is_richer(&version, &best) {
+                best = version;
+            }
+        }
+        text.embed("", &best)
+    }
+
+    fn leaf(
+        &mut self,
+        message: &Message,
+        part: &MessagePart,
+        name: Option<String>,
+        text: &mut Text,
+    ) -> Result<()> {
+        let media_type = media_type(part);
+        let is_attachment = part
+            .content_disposition()
+            .is_some_and(mail_parser::ContentType::is_attachment);
+        let is_decoration = ["image/", "font/", "text/css", "javascript"]
+            .iter()
+            .any(|it| media_type.contains(it));
+        if media_type.ends_with("-signature") || is_decoration && !is_attachment {
+            return Ok(());
+        }
+        let raw = message
+            .raw_message
+            .get(part.offset_body as usize..part.offset_end as usize);
+        let bytes = transfer::decode(
+            raw.unwrap_or_default(),
+            part.content_transfer_encoding().unwrap_or(""),
+        );
+        if media_type.ends_with("pkcs7-mime") {
+            return text.embed("", &self.parse(&transfer::signed_content(&bytes)?)?);
+        }
+        if name.is_none() && !is_attachment && media_type.starts_with("text/") {
+            text.locate(Part::Named("body".to_owned()));
+            return write_text(part, "", &bytes, text);
+        }
+        if name.is_none() && !is_attachment && part.content_location().is_some() {
+            // A resource of a saved web page.
+            return Ok(());
+        }
+        let name = name.unwrap_or_else(|| "attachment".to_owned());
+        let outcome = match Kind::of(&name, &bytes) {
+            Some(Kind::Mail) => self.mailbox(&bytes),
+            Some(kind) => (self.read_document)(kind, &name, &bytes, self.budget),
+            None if kind::is_binary(&bytes) && !media_type.starts_with("text/") => Err(SkipReason::Binary),
+            None => {
+                let mut inner = Text::default();
+                write_text(part, &name, &bytes, &mut inner).and_then(|()| inner.finish(SkipReason::Empty))
+            }
+        };
+        embed(text, "Attachment", &name, outcome)
+    }
+}
+
+/// Appends a message or an attachment, or a note on why it was not read.
+fn embed(text: &mut Text, noun: &str, name: &str, outcome: Result<Extracted>) -> Result<()> {
+    match outcome {
+        Ok(inner) => text.embed(name, &inner),
+        Err(reason) => {
+            text.locate(Part::Named(name.to_owned()));
+            text.unread(&format!("{noun} {}", name.trim_start_matches("message ")), reason)
+        }
+    }
+}
+
+/// Whether a later alternative has content that the earlier lacks: a table, attachments, or much more text.
+fn is_richer(later: &Extracted, earlier: &Extracted) -> bool {
+    let has_table = |it: &Extracted| it.text.starts_with("| ") || it.text.contains("\n\n| ");
+    later.text.len() > earlier.text.len() * 3 / 2
+        || later.locations.len() > earlier.locations.len()
+        || has_table(later) && !has_table(earlier)
+}
+
+fn media_type(part: &MessagePart) -> String {
+    part.content_type().map_or_else(
+        || "text/plain".to_owned(),
+        |it| format!("{}/{}", it.ctype(), it.subtype().unwrap_or("")).to_ascii_lowercase(),
+    )
+}
+
+fn write_headers(message: &Message, text: &mut Text) -> Result<()> {
+    let label = message.content_type().and_then(|it| it.attribute("charset"));
+    // The parser assumes that 8-bit headers are UTF-8.
+    let repaired = |name: HeaderName, parsed: String| {
+        let header = message.headers().iter().find(|header| header.name == name);
+        let raw = header.and_then(|it| {
+            message
+                .raw_message
+                .get(it.offset_start as usize..it.offset_end as usize)
+        });
+        match raw {
+            Some(raw) if parsed.contains('\u{FFFD}') && !raw.is_ascii() => {
+                one_line(&charset::decode(raw, label))
+            }
+            _ => one_line(&parsed),
+        }
+    };
+    text.heading(
+        1,
+        &repaired(HeaderName::Subject, message.subject().unwrap_or("").to_owned()),
+    )?;
+    let date = message
+        .date()
+        .filter(|date| date.is_valid())
+        .map(mail_parser::DateTime::to_rfc822);
+    let fields = [
+        (HeaderName::From, message.from().map(addresses)),
+        (HeaderName::To, message.to().map(addresses)),
+        (HeaderName::Cc, message.cc().map(addresses)),
+        (HeaderName::Date, date),
+    ];
+    let line = |(name, value): (HeaderName, Option<String>)| {
+        Some(format!("{}: {}", name.as_static_str(), repaired(name, value?)))
+    };
+    text.paragraph(&fields.into_iter().filter_map(line).collect::<Vec<_>>().join("\n"))
+}
+
+fn addresses(list: &Address) -> String {
+    let all = list.iter().map(|it| match (it.name(), it.address()) {
+        (Some(name), Some(address)) => format!("{name} <{address}>"),
+        (name, address) => name.or(address).unwrap_or("").to_owned(),
+    });
+    all.collect::<Vec<_>>().join(", ")
+}
+
+fn write_text(part: &MessagePart, name: &str, bytes: &[u8], text: &mut Text) -> Result<()> {
+    let parameter = |name: &str| part.content_type()?.attribute(name);
+    let is_set = |name: &str, value: &str| parameter(name).is_some_and(|it| it.eq_ignore_ascii_case(value));
+    let (media_type, extension) = (media_type(part), kind::extension(name));
+    if media_type.contains("html") || ["html", "htm"].contains(&extension.as_str()) {
+        let label = parameter("charset").or_else(|| charset::of_page(bytes));
+        return text.blocks(&html::blocks(&charset::decode(bytes, label))?);
+    }
+    let content = charset::decode(bytes, parameter("charset"));
+    if content.trim_start().starts_with("-----BEGIN PGP MESSAGE-----") {
+        Err(SkipReason::Encrypted)
+    } else if ["text/csv", "text/tab-separated-values"].contains(&media_type.as_str())
+        || ["csv", "tsv"].contains(&extension.as_str())
+    {
+        plain::write_separated(&content, text)
+    } else if is_set("format", "flowed") {
+        plain::write(
+            &plain::unflowed(&content, if is_set("delsp", "yes") { "" } else { " " }),
+            text,
+        )
+    } else {
+        plain::write(&content, text)
+    }
+}

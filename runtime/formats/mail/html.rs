@@ -1,0 +1,199 @@
+//! The headings, paragraphs and tables of an HTML body. Mail often uses tables for layout; those only yield their content.
+
+use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
+
+use crate::limits::{Budget, Result, TEXT_BYTES_MAX};
+use crate::table::{self, Cell, SPAN_MAX};
+use crate::text::Block;
+
+const BLOCK_ELEMENTS: &[&str] = &[
+    "p",
+    "div",
+    "li",
+    "dt",
+    "dd",
+    "ul",
+    "ol",
+    "blockquote",
+    "pre",
+    "hr",
+    "section",
+    "article",
+    "header",
+    "footer",
+    "center",
+    "caption",
+    "address",
+    "figure",
+    "nav",
+    "main",
+    "aside",
+];
+
+#[derive(Default)]
+struct Table {
+    /// The blocks before the table, in the enclosing cell or body.
+    before: Vec<Block>,
+    rows: Vec<Vec<Cell>>,
+    /// For each column, the further rows that a cell above covers.
+    covered: Vec<usize>,
+    /// The columns and rows that the open cell spans.
+    open_cell: Option<(usize, usize)>,
+    is_layout: bool,
+}
+
+struct Reader {
+    blocks: Vec<Block>,
+    line: String,
+    heading: Option<usize>,
+    is_preformatted: bool,
+    /// The open element whose content is not shown.
+    hidden: Option<String>,
+    tables: Vec<Table>,
+    budget: Budget,
+}
+
+pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
+    let mut emitter = DefaultEmitter::default();
+    emitter.naively_switch_states(true);
+    let mut reader = Reader {
+        blocks: Vec::new(),
+        line: String::new(),
+        heading: None,
+        is_preformatted: false,
+        hidden: None,
+        tables: Vec::new(),
+        budget: Budget::new(TEXT_BYTES_MAX),
+    };
+    for token in Tokenizer::new_with_emitter(html, emitter).flatten() {
+        match token {
+            Token::StartTag(tag) => reader.open(&tag)?,
+            Token::EndTag(tag) => reader.close(&String::from_utf8_lossy(&tag.name))?,
+            Token::String(text) if reader.hidden.is_none() => {
+                let breaks: &[char] = if reader.is_preformatted {
+                    &[]
+                } else {
+                    &['\n', '\r']
+                };
+                reader.line += &String::from_utf8_lossy(&text).replace(breaks, " ");
+            }
+            _ => {}
+        }
+    }
+    while !reader.tables.is_empty() {
+        reader.close("table")?;
+    }
+    reader.end_block();
+    Ok(reader.blocks)
+}
+
+impl Reader {
+    fn open(&mut self, tag: &StartTag<()>) -> Result<()> {
+        let name = String::from_utf8_lossy(&tag.name);
+        let attribute = |name: &str| {
+            tag.attributes
+                .get(name.as_bytes())
+                .map(|it| String::from_utf8_lossy(it))
+        };
+        let span = |name: &str| {
+            attribute(name)
+                .and_then(|it| it.parse().ok())
+                .unwrap_or(1)
+                .clamp(1, SPAN_MAX)
+        };
+        match name.as_ref() {
+            "script" | "style" | "title" => self.hidden = Some(name.into_owned()),
+            "br" => self.line.push('\n'),
+            "table" => {
+                self.end_block();
+                if let Some(outer) = self.tables.last_mut() {
+                    outer.is_layout = true;
+                }
+                self.tables.push(Table {
+                    before: std::mem::take(&mut self.blocks),
+                    is_layout: attribute("role").as_deref() == Some("presentation"),
+                    ..Table::default()
+                });
+            }
+            "tr" | "td" | "th" => {
+                self.end_cell();
+                self.budget.spend(span("colspan") * span("rowspan"))?;
+                if let Some(table) = self.tables.last_mut() {
+                    if name == "tr" || table.rows.is_empty() {
+                        table.rows.push(Vec::new());
+                        table.skip_covered();
+                    }
+                    table.open_cell = (name != "tr").then(|| (span("colspan"), span("rowspan")));
+                }
+            }
+            _ => {
+                self.close(&name)?;
+                self.is_preformatted |= name == "pre";
+                self.heading = heading_level(&name).or(self.heading);
+            }
+        }
+        Ok(())
+    }
+
+    fn close(&mut self, name: &str) -> Result<()> {
+        self.hidden.take_if(|hidden| hidden == name);
+        if name == "table" {
+            self.end_cell();
+            if let Some(table) = self.tables.pop() {
+                self.blocks = table.before;
+                self.blocks.extend(if table.is_layout {
+                    table::flatten(table.rows)
+                } else {
+                    table::blocks(table.rows, &mut self.budget)?
+                });
+            }
+        } else if heading_level(name).is_some() || BLOCK_ELEMENTS.contains(&name) {
+            self.end_block();
+            self.heading = None;
+            self.is_preformatted &= name != "pre";
+        }
+        Ok(())
+    }
+
+    fn end_block(&mut self) {
+        let text = std::mem::take(&mut self.line);
+        match self.heading {
+            _ if text.trim().is_empty() => {}
+            Some(level) => self.blocks.push(Block::Heading(level, text)),
+            None => self.blocks.push(Block::Paragraph(text)),
+        }
+    }
+
+    fn end_cell(&mut self) {
+        self.end_block();
+        let Some(table) = self.tables.last_mut() else {
+            return;
+        };
+        let (Some((columns, rows)), Some(row)) = (table.open_cell.take(), table.rows.last_mut()) else {
+            // A caption, or other text outside of cells.
+            table.before.append(&mut self.blocks);
+            return;
+        };
+        let first = row.len();
+        row.push(Cell::Content(std::mem::take(&mut self.blocks)));
+        row.extend((1..columns).map(|_| Cell::Left));
+        table.covered.resize(table.covered.len().max(row.len()), 0);
+        table.covered[first..row.len()].fill(rows - 1);
+        table.skip_covered();
+    }
+}
+
+impl Table {
+    fn skip_covered(&mut self) {
+        if let Some(row) = self.rows.last_mut() {
+            while let Some(remaining @ 1..) = self.covered.get_mut(row.len()) {
+                *remaining -= 1;
+                row.push(Cell::Above);
+            }
+        }
+    }
+}
+
+fn heading_level(name: &str) -> Option<usize> {
+    name.strip_prefix('h')?.parse().ok()
+}

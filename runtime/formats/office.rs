@@ -1,0 +1,64 @@
+//! Office files: selects the reader by the container's content.
+
+use std::io::Cursor;
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::Extracted;
+
+use self::package::Package;
+use crate::kind;
+use crate::limits::{Budget, Result, damaged};
+
+mod docx;
+mod number;
+mod numbering;
+mod package;
+mod pptx;
+mod sheet;
+mod styles;
+mod workbook;
+mod xml;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+/// Reads a zip container.
+pub(crate) fn read_package(path: &str, bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
+    let mut package = Package::open(bytes, budget)?;
+    if package
+        .read("mimetype")?
+        .is_some_and(|name| name.starts_with(kind::ODS_TYPE))
+    {
+        return workbook::read_ods(&mut package);
+    }
+    let relationships = package.relationships("")?;
+    let Some(main) = relationships.of_type("officeDocument").next() else {
+        return Err(if kind::has_office_name(path) {
+            SkipReason::Damaged
+        } else {
+            SkipReason::Binary
+        });
+    };
+    let source = package.text(main)?;
+    match xml::root_name(&source)?.as_str() {
+        "document" => docx::read(&mut package, main, &source, budget),
+        "presentation" => pptx::read(&mut package, main, &source, budget),
+        "workbook" => workbook::read_xlsx(&mut package),
+        _ => Err(SkipReason::Damaged),
+    }
+}
+
+/// Reads a compound file.
+pub(crate) fn read_compound(bytes: &[u8]) -> Result<Extracted> {
+    let file = cfb::CompoundFile::open(Cursor::new(bytes)).map_err(damaged)?;
+    let has = |names: &[&str]| names.iter().any(|name| file.is_stream(name));
+    if has(&["EncryptedPackage"]) {
+        Err(SkipReason::Encrypted)
+    } else if has(&["WordDocument", "PowerPoint Document"]) {
+        Err(SkipReason::OldFormat)
+    } else if has(&["Workbook", "Book"]) {
+        workbook::read_xls(bytes)
+    } else {
+        Err(SkipReason::Binary)
+    }
+}

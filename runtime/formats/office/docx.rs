@@ -1,0 +1,206 @@
+//! Reads the blocks of a Word document as it looks with all changes accepted.
+
+use std::collections::HashMap;
+
+use anthill_contracts::ports::extractor::{Extracted, Part};
+
+use self::pages::{EXPLICIT_BREAK, RENDERED_BREAK};
+use super::numbering::Numbering;
+use super::package::Package;
+use super::styles::Styles;
+use super::xml::{self, Element};
+use crate::limits::{Budget, Result};
+use crate::table::{self, Cell, SPAN_MAX};
+use crate::text::{Block, Text};
+
+mod pages;
+
+struct Reader<'a> {
+    styles: Styles,
+    numbering: Numbering,
+    /// Footnotes and endnotes that were not referenced yet, by element name and id.
+    notes: HashMap<(String, String), Element<'a>>,
+    /// For each open field, whether its code is still being read.
+    fields: Vec<bool>,
+    budget: &'a mut Budget,
+}
+
+/// A paragraph's text, and the notes and text boxes that follow it.
+#[derive(Default)]
+struct Paragraph {
+    text: String,
+    after: Vec<Block>,
+}
+
+pub(super) fn read(
+    package: &mut Package,
+    main: &str,
+    source: &str,
+    budget: &mut Budget,
+) -> Result<Extracted> {
+    let related = package.relationships(main)?;
+    let sources = [
+        package.related(&related, "footnotes")?,
+        package.related(&related, "endnotes")?,
+    ];
+    let mut notes = HashMap::new();
+    for source in &sources {
+        for note in xml::parse(source)?.children {
+            notes.insert(
+                (note.name.clone(), note.attribute("id").unwrap_or_default()),
+                note,
+            );
+        }
+    }
+    let mut reader = Reader {
+        styles: Styles::parse(&package.related(&related, "styles")?)?,
+        numbering: Numbering::parse(&package.related(&related, "numbering")?)?,
+        notes,
+        fields: Vec::new(),
+        budget,
+    };
+    let mut blocks = Vec::new();
+    xml::each(source, 2, |element| reader.block(&element, &mut blocks))?;
+    let root = package.relationships("")?;
+    let properties = package.related(&root, "extended-properties")?;
+    let page_count = xml::parse(&properties)
+        .ok()
+        .and_then(|it| it.at(&["Pages"])?.text.parse().ok());
+    let mut text = Text::default();
+    match pages::reliable_break(&blocks, page_count) {
+        Some(mark) if mark == RENDERED_BREAK || !source.contains(":drawing") => {
+            pages::write_by_page(&blocks, mark, &mut text)?;
+        }
+        _ => pages::write_by_section(&blocks, &mut text)?,
+    }
+    for kind in ["header", "footer"] {
+        let mut blocks = Vec::new();
+        let mut names: Vec<&str> = related.of_type(kind).collect();
+        names.sort_unstable();
+        names.dedup();
+        for source in names.into_iter().filter_map(|name| package.text(name).ok()) {
+            xml::each(&source, 1, |element| reader.block(&element, &mut blocks))?;
+        }
+        blocks.dedup();
+        text.locate(Part::Named(format!("page {kind}")));
+        text.blocks(&blocks)?;
+    }
+    text.finish(package.textless())
+}
+
+impl Reader<'_> {
+    fn block(&mut self, element: &Element, blocks: &mut Vec<Block>) -> Result<()> {
+        match element.name.as_str() {
+            "p" => self.paragraph(element, blocks),
+            "tbl" => {
+                let rows = element.descendants("tr").into_iter();
+                let rows = rows.filter(|row| row.at(&["trPr", "del"]).is_none());
+                let cells = rows.map(|row| self.row(row)).collect::<Result<_>>()?;
+                blocks.extend(table::blocks(cells, self.budget)?);
+                Ok(())
+            }
+            "del" | "moveFrom" => Ok(()),
+            _ => element
+                .children
+                .iter()
+                .try_for_each(|child| self.block(child, blocks)),
+        }
+    }
+
+    fn row(&mut self, row: &Element) -> Result<Vec<Cell>> {
+        let count =
+            |element: &Element, path: &[&str]| element.at(path)?.number("val").map(|it| it.min(SPAN_MAX));
+        let skipped = count(row, &["trPr", "gridBefore"]).unwrap_or(0);
+        let mut cells: Vec<Cell> = (0..skipped).map(|_| Cell::Content(Vec::new())).collect();
+        for cell in row.descendants("tc") {
+            let continues = |merge: &str| {
+                let merge = cell.at(&["tcPr", merge]);
+                merge.is_some_and(|merge| merge.attribute("val").as_deref() != Some("restart"))
+            };
+            let mut blocks = Vec::new();
+            self.block(cell, &mut blocks)?;
+            cells.push(match (continues("vMerge"), continues("hMerge")) {
+                (true, _) if blocks.is_empty() => Cell::Above,
+                (_, true) if blocks.is_empty() => Cell::Left,
+                _ => Cell::Content(blocks),
+            });
+            cells.extend((1..count(cell, &["tcPr", "gridSpan"]).unwrap_or(1)).map(|_| Cell::Left));
+        }
+        Ok(cells)
+    }
+
+    fn paragraph(&mut self, element: &Element, blocks: &mut Vec<Block>) -> Result<()> {
+        let mut paragraph = Paragraph::default();
+        if is_on(element.at(&["pPr", "pageBreakBefore"])) && !blocks.is_empty() {
+            paragraph.text.push(EXPLICIT_BREAK);
+        }
+        self.inline(element, &mut paragraph)?;
+        let Paragraph { mut text, after } = paragraph;
+        let properties = self.styles.resolve(element);
+        if let Some(list) = properties.list
+            && let Some(start) = text.find(|letter: char| !letter.is_whitespace())
+            && let Some(label) = self.numbering.next(list, properties.list_level.unwrap_or(0))
+        {
+            text.insert_str(start, &(label + " "));
+        }
+        if let Some(section) = element.at(&["pPr", "sectPr"])
+            && section.value(&["type"]).as_deref() != Some("continuous")
+        {
+            text.push(EXPLICIT_BREAK);
+        }
+        match properties.heading_level() {
+            _ if text.is_empty() => {}
+            // Contracts often give whole clauses a heading style.
+            Some(level) if text.len() < 200 => blocks.push(Block::Heading(level, text)),
+            _ => blocks.push(Block::Paragraph(text)),
+        }
+        blocks.extend(after);
+        Ok(())
+    }
+
+    fn inline(&mut self, parent: &Element, paragraph: &mut Paragraph) -> Result<()> {
+        for element in &parent.children {
+            let is_code = self.fields.contains(&true);
+            match element.name.as_str() {
+                "pPr" | "rPr" | "del" | "moveFrom" | "rt" => {}
+                "r" if is_on(element.at(&["rPr", "vanish"])) && element.at(&["fldChar"]).is_none() => {}
+                "t" if !is_code => paragraph.text.push_str(&element.text.replace(['\n', '\r'], " ")),
+                "tab" | "ptab" => paragraph.text.push(' '),
+                "noBreakHyphen" => paragraph.text.push('-'),
+                "br" if element.attribute("type").as_deref() == Some("page") => {
+                    paragraph.text.push(EXPLICIT_BREAK)
+                }
+                "br" | "cr" => paragraph.text.push('\n'),
+                "lastRenderedPageBreak" => paragraph.text.push(RENDERED_BREAK),
+                "fldChar" => {
+                    let kind = element.attribute("fldCharType").unwrap_or_default();
+                    if kind != "begin" {
+                        self.fields.pop();
+                    }
+                    if kind != "end" {
+                        self.fields.push(kind == "begin");
+                    }
+                }
+                "footnoteReference" | "endnoteReference" => {
+                    let name = element.name.trim_end_matches("Reference").to_owned();
+                    if let Some(note) = self
+                        .notes
+                        .remove(&(name, element.attribute("id").unwrap_or_default()))
+                    {
+                        // Notes cannot have notes, which also bounds this recursion.
+                        let others = std::mem::take(&mut self.notes);
+                        self.block(&note, &mut paragraph.after)?;
+                        self.notes = others;
+                    }
+                }
+                "txbxContent" => self.block(element, &mut paragraph.after)?,
+                _ => self.inline(element, paragraph)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_on(toggle: Option<&Element>) -> bool {
+    toggle.is_some_and(|it| !matches!(it.attribute("val").as_deref(), Some("0" | "false" | "off")))
+}

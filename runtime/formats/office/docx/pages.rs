@@ -1,0 +1,129 @@
+//! Locates the blocks of a Word document. The file has no fixed layout, so pages are used only where they are known.
+
+use anthill_contracts::ports::extractor::Part;
+use anthill_text::line::shortened;
+
+use crate::limits::Result;
+use crate::text::{Block, Text, one_line};
+
+// Both marks are white space, and cannot occur in XML.
+/// A page break that the author inserted.
+pub(super) const EXPLICIT_BREAK: char = '\u{C}';
+/// A page break that Word recorded when it last laid out the document.
+pub(super) const RENDERED_BREAK: char = '\u{B}';
+
+/// Lines that fit on a page with any usual font, and the bytes of such a line.
+const PAGE_LINES: usize = 24;
+const LINE_BYTES: usize = 80;
+
+/// Returns the mark that separates all pages, if there is one. `page_count` is the count that the file states.
+pub(super) fn reliable_break(blocks: &[Block], page_count: Option<usize>) -> Option<char> {
+    let (mut rendered, mut lines, mut lines_max) = (0, 0, 0);
+    let mut measure = |text: &str| {
+        for (index, piece) in text.split(EXPLICIT_BREAK).enumerate() {
+            let added: usize = piece.lines().map(|line| line.len().div_ceil(LINE_BYTES)).sum();
+            lines = added + if index == 0 { lines } else { 0 };
+            lines_max = lines_max.max(lines);
+        }
+    };
+    for block in blocks {
+        match block {
+            Block::Heading(_, text) | Block::Paragraph(text) => {
+                rendered += text.matches(RENDERED_BREAK).count();
+                measure(text);
+            }
+            Block::Table(rows) => {
+                for row in rows {
+                    rendered += breaks(row, RENDERED_BREAK);
+                    measure(&row.concat());
+                }
+            }
+        }
+    }
+    if rendered > 0 {
+        (page_count == Some(rendered + 1)).then_some(RENDERED_BREAK)
+    } else {
+        (lines_max <= PAGE_LINES).then_some(EXPLICIT_BREAK)
+    }
+}
+
+pub(super) fn write_by_page(blocks: &[Block], mark: char, text: &mut Text) -> Result<()> {
+    let mut page = 1_u32;
+    let mut turn = |count: usize, text: &mut Text| {
+        page = page.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+        text.locate(Part::Page(page));
+    };
+    let leading = |content: &str| {
+        content[..content.len() - content.trim_start().len()]
+            .matches(mark)
+            .count()
+    };
+    turn(0, text);
+    for block in blocks {
+        match block {
+            Block::Heading(level, content) => {
+                turn(leading(content), text);
+                text.heading(*level, content)?;
+                turn(content.trim_start().matches(mark).count(), text);
+            }
+            Block::Paragraph(content) => {
+                let mut is_started = false;
+                for (index, piece) in content.split(mark).enumerate() {
+                    turn(usize::from(index > 0), text);
+                    if is_started {
+                        text.continue_paragraph(piece)?;
+                    } else {
+                        text.paragraph(piece)?;
+                        is_started = !one_line(piece).is_empty();
+                    }
+                }
+            }
+            Block::Table(rows) => {
+                text.start_table();
+                for row in rows {
+                    let before = row.first().map_or(0, |cell| leading(cell));
+                    turn(before, text);
+                    text.row(row)?;
+                    turn(breaks(row, mark) - before, text);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Locates text by its heading, or by counting where there is none.
+pub(super) fn write_by_section(blocks: &[Block], text: &mut Text) -> Result<()> {
+    let (mut is_in_section, mut paragraphs, mut tables) = (false, 0, 0);
+    for block in blocks {
+        match block {
+            Block::Heading(_, content) | Block::Paragraph(content) if content.trim().is_empty() => {}
+            Block::Heading(_, title) => {
+                is_in_section = true;
+                text.locate(Part::Named(format!(
+                    "section {}",
+                    shortened(&one_line(title), 60)
+                )));
+            }
+            _ if is_in_section => {}
+            Block::Paragraph(_) => {
+                paragraphs += 1;
+                text.locate(Part::Named(format!("paragraph {paragraphs}")));
+            }
+            Block::Table(_) => {
+                tables += 1;
+                text.locate(Part::Named(format!("table {tables}")));
+            }
+        }
+        text.blocks(std::slice::from_ref(block))?;
+    }
+    Ok(())
+}
+
+/// Word records a break in each cell of the row that it splits.
+fn breaks(row: &[String], mark: char) -> usize {
+    row.iter()
+        .map(|cell| cell.matches(mark).count())
+        .max()
+        .unwrap_or(0)
+}

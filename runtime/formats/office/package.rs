@@ -1,0 +1,152 @@
+//! A zip container of parts and the relationships between them.
+
+use std::collections::HashMap;
+use std::io::{Cursor, Read};
+
+use anthill_contracts::job::document::SkipReason;
+use zip::ZipArchive;
+
+use super::xml;
+use crate::limits::{self, Budget, ENTRIES_MAX, Result, damaged};
+
+pub(super) struct Package<'a> {
+    pub(super) bytes: &'a [u8],
+    archive: ZipArchive<Cursor<&'a [u8]>>,
+    /// Entry indexes by normalized name.
+    entries: HashMap<String, usize>,
+}
+
+/// The relationships of one part, in their order.
+pub(super) struct Relationships(Vec<Relationship>);
+
+struct Relationship {
+    id: String,
+    /// The last segment of the type's URI.
+    kind: String,
+    target: String,
+}
+
+impl<'a> Package<'a> {
+    /// Opens a container whose declared sizes are within the limits. Reading an entry then enforces its declared size.
+    pub(super) fn open(bytes: &'a [u8], budget: &mut Budget) -> Result<Self> {
+        let archive = ZipArchive::new(Cursor::new(bytes)).map_err(damaged)?;
+        if archive.len() > ENTRIES_MAX {
+            return Err(SkipReason::UnpacksTooLarge);
+        }
+        let mut entries = HashMap::new();
+        for index in 0..archive.len() {
+            let entry = archive.by_index_data(index).map_err(damaged)?;
+            let [size, packed] = [entry.size(), entry.compressed_size()]
+                .map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+            if entry.encrypted() {
+                return Err(SkipReason::Encrypted);
+            }
+            if size > limits::unpacked_max(packed.min(bytes.len())) {
+                return Err(SkipReason::UnpacksTooLarge);
+            }
+            budget.spend(size)?;
+            entries.insert(normalized(&String::from_utf8_lossy(entry.name_raw())), index);
+        }
+        Ok(Self {
+            bytes,
+            archive,
+            entries,
+        })
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        let mut names: Vec<String> = self.entries.keys().cloned().collect();
+        names.sort();
+        names
+    }
+
+    /// Returns the reason for a document without text.
+    pub(super) fn textless(&self) -> SkipReason {
+        let has_images = self.entries.keys().any(|name| name.contains("media/"));
+        if has_images {
+            SkipReason::Scanned
+        } else {
+            SkipReason::Empty
+        }
+    }
+
+    pub(super) fn read(&mut self, name: &str) -> Result<Option<Vec<u8>>> {
+        let Some(&index) = self.entries.get(name) else {
+            return Ok(None);
+        };
+        let entry = self.archive.by_index(index).map_err(damaged)?;
+        let size = usize::try_from(entry.size()).map_err(damaged)?;
+        let mut bytes = Vec::with_capacity(size);
+        // The zip library has its own error for an entry that is larger than declared.
+        match entry.take(size as u64 + 1).read_to_end(&mut bytes) {
+            Ok(length) if length <= size => Ok(Some(bytes)),
+            Err(error) if !error.to_string().contains("larger than") => Err(SkipReason::Damaged),
+            _ => Err(SkipReason::UnpacksTooLarge),
+        }
+    }
+
+    /// Returns an XML part, which is UTF-8 or UTF-16.
+    pub(super) fn text(&mut self, name: &str) -> Result<String> {
+        let bytes = self.read(name)?.ok_or(SkipReason::Damaged)?;
+        Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
+    }
+
+    /// Returns the first part of this type that exists, or an element without content.
+    pub(super) fn related(&mut self, relationships: &Relationships, kind: &str) -> Result<String> {
+        match relationships
+            .of_type(kind)
+            .find(|name| self.entries.contains_key(*name))
+        {
+            Some(name) => self.text(name),
+            None => Ok("<none/>".to_owned()),
+        }
+    }
+
+    /// Returns the relationships of a part, or those of the package for an empty name.
+    pub(super) fn relationships(&mut self, part: &str) -> Result<Relationships> {
+        let (folder, file) = part.rsplit_once('/').unwrap_or(("", part));
+        let name = normalized(&format!("{folder}/_rels/{file}.rels"));
+        let mut all = Vec::new();
+        if self.entries.contains_key(&name) {
+            for element in xml::parse(&self.text(&name)?)?.children {
+                let [id, uri, target] =
+                    ["Id", "Type", "Target"].map(|name| element.attribute(name).unwrap_or_default());
+                let base = if target.starts_with('/') { "" } else { folder };
+                all.push(Relationship {
+                    id,
+                    kind: uri.rsplit('/').next().unwrap_or("").to_owned(),
+                    target: normalized(&format!("{base}/{target}")),
+                });
+            }
+        }
+        Ok(Relationships(all))
+    }
+}
+
+impl Relationships {
+    pub(super) fn of_type(&self, kind: &str) -> impl Iterator<Item = &str> {
+        let matching = self
+            .0
+            .iter()
+            .filter(move |relationship| relationship.kind == kind);
+        matching.map(|relationship| relationship.target.as_str())
+    }
+
+    pub(super) fn by_id(&self) -> HashMap<&str, &str> {
+        let pairs = self.0.iter().map(|it| (it.id.as_str(), it.target.as_str()));
+        pairs.collect()
+    }
+}
+
+/// Part names ignore case, and targets may be relative.
+fn normalized(name: &str) -> String {
+    let mut segments = Vec::new();
+    for segment in name.split(['/', '\\']) {
+        match segment {
+            "" | "." => {}
+            ".." => drop(segments.pop()),
+            _ => segments.push(segment),
+        }
+    }
+    segments.join("/").replace("%20", " ").to_lowercase()
+}

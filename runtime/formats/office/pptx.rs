@@ -1,0 +1,122 @@
+//! Reads the slides of a presentation, with their diagrams and speaker notes.
+
+use std::collections::HashSet;
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::{Extracted, Part};
+
+use super::package::Package;
+use super::xml::{self, Element};
+use crate::limits::{Budget, Result};
+use crate::table::{self, Cell};
+use crate::text::{Block, Text};
+
+pub(super) fn read(
+    package: &mut Package,
+    main: &str,
+    source: &str,
+    budget: &mut Budget,
+) -> Result<Extracted> {
+    let relationships = package.relationships(main)?;
+    let targets = relationships.by_id();
+    let presentation = xml::parse(source)?;
+    let mut text = Text::default();
+    let (mut has_text, mut reason) = (false, package.textless());
+    let mut visited = HashSet::new();
+    let slides = presentation
+        .at(&["sldIdLst"])
+        .map_or(&[][..], |list| &list.children);
+    for (slide, number) in slides.iter().zip(1..) {
+        let name = slide.attribute(":id").and_then(|id| targets.get(id.as_str()));
+        let blocks = name
+            .ok_or(SkipReason::Damaged)
+            .and_then(|name| slide_blocks(package, name, &mut visited, budget));
+        text.locate(Part::Slide(number));
+        match blocks {
+            Ok(blocks) => {
+                has_text |= !blocks.is_empty();
+                text.blocks(&blocks)?;
+            }
+            Err(SkipReason::Damaged) => {
+                reason = SkipReason::Damaged;
+                text.unread(&format!("Slide {number}"), reason)?;
+            }
+            Err(other) => return Err(other),
+        }
+    }
+    if has_text {
+        text.finish(reason)
+    } else {
+        Err(reason)
+    }
+}
+
+/// Reads a slide and its related parts. A part that was visited before counts against the budget again.
+fn slide_blocks(
+    package: &mut Package,
+    name: &str,
+    visited: &mut HashSet<String>,
+    budget: &mut Budget,
+) -> Result<Vec<Block>> {
+    let related = package.relationships(name)?;
+    let parts = related
+        .of_type("diagramData")
+        .chain(related.of_type("notesSlide"));
+    let mut blocks = Vec::new();
+    for name in [name].into_iter().chain(parts) {
+        let source = package.text(name)?;
+        if !visited.insert(name.to_owned()) {
+            budget.spend(source.len())?;
+        }
+        shapes(&xml::parse(&source)?, &mut blocks, budget)?;
+    }
+    // A title may be anywhere in the drawing order.
+    blocks.sort_by_key(|block| !matches!(block, Block::Heading(..)));
+    Ok(blocks)
+}
+
+fn shapes(element: &Element, blocks: &mut Vec<Block>, budget: &mut Budget) -> Result<()> {
+    let placeholder = element
+        .at(&["nvSpPr", "nvPr", "ph"])
+        .and_then(|it| it.attribute("type"));
+    match (element.name.as_str(), placeholder.as_deref()) {
+        (_, Some("sldNum" | "sldImg" | "dt")) => {}
+        (_, Some("title" | "ctrTitle")) => {
+            let title = paragraphs(element).collect::<Vec<_>>().join(" ");
+            blocks.extend((!title.is_empty()).then_some(Block::Heading(1, title)));
+        }
+        ("txBody" | "t", _) => blocks.extend(paragraphs(element).map(Block::Paragraph)),
+        ("tbl", _) => {
+            let cells = element.all("tr").map(|row| row.all("tc").map(cell).collect());
+            blocks.extend(table::blocks(cells.collect(), budget)?);
+        }
+        _ => {
+            for child in &element.children {
+                shapes(child, blocks, budget)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn cell(element: &Element) -> Cell {
+    let is = |merge: &str| matches!(element.attribute(merge).as_deref(), Some("1" | "true"));
+    if is("hMerge") {
+        Cell::Left
+    } else if is("vMerge") {
+        Cell::Above
+    } else {
+        Cell::Content(paragraphs(element).map(Block::Paragraph).collect())
+    }
+}
+
+fn paragraphs(element: &Element) -> impl Iterator<Item = String> {
+    let run = |run: &Element| match run.name.as_str() {
+        "br" => "\n".to_owned(),
+        _ => run.descendants("t").iter().map(|it| it.text.as_str()).collect(),
+    };
+    let texts = element.descendants("p").into_iter();
+    texts
+        .map(move |paragraph| paragraph.children.iter().map(run).collect::<String>())
+        .filter(|text| !text.trim().is_empty())
+}

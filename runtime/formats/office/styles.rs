@@ -1,0 +1,81 @@
+//! The paragraph styles of a Word document: which are headings, and which are numbered.
+
+use std::collections::HashMap;
+
+use super::xml::{self, Element};
+use crate::limits::Result;
+
+/// Length of a chain of styles that are based on each other. A chain may be circular.
+const INHERITANCE_MAX: usize = 16;
+
+/// The properties of a paragraph or of a style.
+#[derive(Default)]
+pub(super) struct Properties {
+    /// Outline level from 0. Level 9 is body text.
+    outline: Option<usize>,
+    pub(super) list: Option<usize>,
+    pub(super) list_level: Option<usize>,
+    base: Option<String>,
+}
+
+impl Properties {
+    fn of(element: &Element) -> Self {
+        let number = |path: &[&str]| element.at(path)?.number("val");
+        Self {
+            outline: number(&["pPr", "outlineLvl"]),
+            list: number(&["pPr", "numPr", "numId"]),
+            list_level: number(&["pPr", "numPr", "ilvl"]),
+            base: element
+                .value(&["pPr", "pStyle"])
+                .or_else(|| element.value(&["basedOn"])),
+        }
+    }
+
+    pub(super) fn heading_level(&self) -> Option<usize> {
+        self.outline.filter(|&level| level < 9).map(|level| level + 1)
+    }
+}
+
+pub(super) struct Styles(HashMap<String, Properties>);
+
+impl Styles {
+    pub(super) fn parse(source: &str) -> Result<Self> {
+        let mut styles = HashMap::new();
+        xml::each(source, 1, |style| {
+            let mut properties = Properties::of(&style);
+            // Ids are localized, but the names of built-in styles are always English.
+            properties.outline = properties
+                .outline
+                .or_else(|| outline_of(&style.value(&["name"])?));
+            styles.extend(style.attribute("styleId").map(|id| (id, properties)));
+            Ok(())
+        })?;
+        Ok(Self(styles))
+    }
+
+    /// Returns a paragraph's own properties, completed by those of its style.
+    pub(super) fn resolve(&self, paragraph: &Element) -> Properties {
+        let mut resolved = Properties::of(paragraph);
+        let own_style = resolved.base.take();
+        let style = |id: &Option<String>| self.0.get(id.as_ref()?);
+        for base in std::iter::successors(style(&own_style), |it| style(&it.base)).take(INHERITANCE_MAX) {
+            resolved.outline = resolved.outline.or(base.outline);
+            resolved.list = resolved.list.or(base.list);
+            resolved.list_level = resolved.list_level.or(base.list_level);
+        }
+        resolved.outline = resolved.outline.or_else(|| outline_of(&own_style?));
+        resolved
+    }
+}
+
+fn outline_of(name: &str) -> Option<usize> {
+    match name.to_lowercase().as_str() {
+        "title" => Some(0),
+        other => other
+            .strip_prefix("heading")?
+            .trim()
+            .parse::<usize>()
+            .ok()?
+            .checked_sub(1),
+    }
+}

@@ -1,0 +1,141 @@
+//! Tests of Word documents.
+
+use super::{package, read, relationships};
+
+const STYLES: &str = r#"<w:styles>
+    <w:style w:styleId="berschrift2"><w:name w:val="heading 2"/></w:style>
+    <w:style w:styleId="Clause"><w:basedOn w:val="berschrift2"/><w:pPr><w:numPr><w:numId w:val="1"/></w:numPr></w:pPr></w:style>
+    <w:style w:styleId="Loop"><w:basedOn w:val="Loop"/></w:style></w:styles>"#;
+const NUMBERING: &str = r#"<w:numbering><w:abstractNum w:abstractNumId="5">
+    <w:lvl w:ilvl="0"><w:start w:val="4"/><w:numFmt w:val="upperRoman"/><w:lvlText w:val="%1."/></w:lvl>
+    <w:lvl w:ilvl="1"><w:numFmt w:val="lowerLetter"/><w:lvlText w:val="(%2)"/></w:lvl>
+    <w:lvl w:ilvl="2"><w:numFmt w:val="bullet"/><w:lvlText w:val="o"/></w:lvl>
+    </w:abstractNum><w:num w:numId="1"><w:abstractNumId w:val="5"/></w:num></w:numbering>"#;
+
+fn docx(body: &str, pages: usize) -> String {
+    let related = [
+        ("styles", "s.xml"),
+        ("numbering", "N.xml"),
+        ("footnotes", "../f.xml"),
+        ("footer", "e.xml"),
+    ];
+    let document = format!(
+        r#"<w:document xmlns:w="http://purl.oclc.org/ooxml/wordprocessingml/main"><w:body>{body}</w:body></w:document>"#
+    );
+    let footer = if body.contains("footerReference") {
+        paragraph("", "Draft")
+    } else {
+        String::new()
+    };
+    let bytes = package(&[
+        ("text/document2.xml", &document),
+        ("text/_rels/document2.xml.rels", &relationships(&related)),
+        ("text/s.xml", STYLES),
+        ("text/n.xml", NUMBERING),
+        ("text/e.xml", &format!("<w:ftr>{footer}</w:ftr>")),
+        (
+            "f.xml",
+            &format!(
+                r#"<w:footnotes><w:footnote w:id="2">{}</w:footnote></w:footnotes>"#,
+                paragraph("", "Net.")
+            ),
+        ),
+        (
+            "docProps/app.xml",
+            &format!("<Properties><Pages>{pages}</Pages></Properties>"),
+        ),
+    ]);
+    read("lease.DOCM", &bytes).expect("a document")
+}
+
+fn paragraph(properties: &str, text: &str) -> String {
+    format!("<w:p><w:pPr>{properties}</w:pPr><w:r><w:t>{text}</w:t></w:r></w:p>")
+}
+
+fn table(rows: &[&[(&str, &str)]]) -> String {
+    let cell = |(properties, content): &(&str, &str)| {
+        let content = if content.starts_with('<') {
+            (*content).to_owned()
+        } else {
+            paragraph("", content)
+        };
+        format!("<w:tc><w:tcPr>{properties}</w:tcPr>{content}</w:tc>")
+    };
+    let rows = rows
+        .iter()
+        .map(|row| format!("<w:tr>{}</w:tr>", row.iter().map(cell).collect::<String>()));
+    format!("<w:tbl>{}</w:tbl>", rows.collect::<Vec<_>>().concat())
+}
+
+#[test]
+fn headings_and_numbers_come_from_styles() {
+    let item = |level: u8| format!(r#"<w:numPr><w:ilvl w:val="{level}"/><w:numId w:val="1"/></w:numPr>"#);
+    let clause = r#"<w:pStyle w:val="Clause"/>"#;
+    let body = [
+        paragraph(r#"<w:outlineLvl w:val="0"/>"#, "Lease"),
+        paragraph(clause, "Rent"),
+        paragraph(&item(1), "Monthly"),
+        paragraph(&item(1), "In advance"),
+        paragraph(&item(2), "By transfer"),
+        paragraph(clause, "Term"),
+        paragraph(&item(1), "Two years"),
+        paragraph(r#"<w:pStyle w:val="Loop"/>"#, "R&amp;D &#8364;"),
+    ];
+    let expected = "<page 1># Lease\n\n## IV. Rent\n\n(a) Monthly\n\n(b) In advance\n\nBy transfer\n\n\
+        ## V. Term\n\n(a) Two years\n\nR&D €";
+    assert_eq!(docx(&body.concat(), 1), expected);
+}
+
+#[test]
+fn only_visible_text_is_read_and_only_once() {
+    let text_box = format!("<w:txbxContent>{}</w:txbxContent>", paragraph("", "Boxed."));
+    let field = |kind: &str| format!(r#"<w:r><w:fldChar w:fldCharType="{kind}"/></w:r>"#);
+    let body = format!(
+        r#"<w:sdt><w:sdtContent><w:p><w:r><w:t>Rent is </w:t></w:r><w:del><w:r><w:delText>900</w:delText></w:r></w:del>
+        <w:moveFrom><w:r><w:t>old</w:t></w:r></w:moveFrom><w:ins><w:r><w:t>95</w:t></w:r><w:r><w:t>0</w:t><w:tab/></w:r></w:ins>
+        <w:r><w:rPr><w:vanish/></w:rPr><w:t>hidden</w:t></w:r>{}<w:r><w:instrText>REF a</w:instrText></w:r>{}
+        <w:r><w:t>euros.</w:t></w:r>{}<w:r><w:footnoteReference w:id="2"/><mc:AlternateContent><mc:Choice>{text_box}</mc:Choice>
+        <mc:Fallback>{text_box}</mc:Fallback></mc:AlternateContent></w:r></w:p></w:sdtContent></w:sdt>
+        <w:sectPr><w:footerReference/></w:sectPr>"#,
+        field("begin"),
+        field("separate"),
+        field("end"),
+    );
+    assert_eq!(
+        docx(&body, 1),
+        "<page 1>Rent is 950 euros.\n\nNet.\n\nBoxed.\n\n<page footer>Draft"
+    );
+}
+
+#[test]
+fn merged_and_nested_cells_keep_their_headers() {
+    let (first, next) = (r#"<w:vMerge w:val="restart"/>"#, "<w:vMerge/>");
+    let nested = table(&[&[("", "Day"), ("", "Fee")], &[("", "Sun"), ("", "9")]]);
+    let body = table(&[
+        &[(r#"<w:gridSpan w:val="3"/>"#, "Prices")],
+        &[(first, "Room"), (r#"<w:gridSpan w:val="2"/>"#, "Rate")],
+        &[(next, ""), ("", "net"), ("", "gross")],
+        &[(first, "Hall"), ("", "10"), ("", "12")],
+        &[(next, ""), ("", "20"), ("", &nested)],
+    ]);
+    let expected = "<page 1>Prices\n\n| Room | Rate net | Rate gross |\n| Hall | 10 | 12 |\n\
+        | Hall | 20 | Day, Fee; Sun, 9 |\n\n| Day | Fee |\n| Sun | 9 |";
+    assert_eq!(docx(&body, 1), expected);
+}
+
+#[test]
+fn pages_are_named_only_where_they_are_known() {
+    let rendered = "<w:p><w:r><w:t>One </w:t><w:lastRenderedPageBreak/><w:t>two.</w:t></w:r></w:p>";
+    assert_eq!(docx(rendered, 2), "<page 1>One <page 2>two.");
+    assert_eq!(docx(rendered, 5), "<paragraph 1>One two.");
+    let explicit = r#"<w:p><w:r><w:br w:type="page"/></w:r></w:p>"#;
+    let short = [&paragraph("", "One."), explicit, &paragraph("", "Two.")].concat();
+    assert_eq!(docx(&short, 1), "<page 1>One.\n\n<page 2>Two.");
+    let long = "word ".repeat(600);
+    let body = short + &paragraph(r#"<w:pStyle w:val="berschrift2"/>"#, "Term") + &paragraph("", &long);
+    let expected = format!(
+        "<paragraph 1>One.\n\n<paragraph 2>Two.\n\n<section Term>## Term\n\n{}",
+        long.trim()
+    );
+    assert_eq!(docx(&body, 1), expected);
+}

@@ -1,0 +1,114 @@
+//! Reads the cells of XLSX, XLS and ODS workbooks.
+
+use std::io::Cursor;
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::Extracted;
+use calamine::{Data, Dimensions, Ods, OdsError, Range, Reader, Xls, XlsError, Xlsx, XlsxError};
+
+use super::number;
+use super::package::Package;
+use super::sheet::{Sheet, Value};
+use crate::kind;
+use crate::limits::{Budget, Result, TEXT_BYTES_MAX, damaged};
+use crate::text::{Text, cell_text};
+
+/// Streams the cells, so that only those with a value take memory.
+pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
+    let has_merges = verify(package)?;
+    let mut workbook = Xlsx::new(Cursor::new(package.bytes)).map_err(damaged)?;
+    let mut text = Text::default();
+    let mut budget = Budget::new(TEXT_BYTES_MAX);
+    for name in workbook.sheet_names() {
+        let mut cells = match workbook.worksheet_cells_reader(&name) {
+            // A sheet that holds only a chart.
+            Err(XlsxError::NotAWorksheet(_)) => continue,
+            other => other.map_err(damaged)?,
+        };
+        let mut sheet = Sheet::default();
+        while let Some((cell, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
+            let style = cells.styles().get(style);
+            let code = style.and_then(|style| style.number_format.as_ref());
+            let mut value = value_of(
+                &cell.get_value().clone().into(),
+                code.map(|code| code.format_code.as_str()),
+            );
+            value.is_bold = style
+                .and_then(|style| style.font.as_ref())
+                .is_some_and(calamine::Font::is_bold);
+            sheet.insert(cell.get_position(), value, &mut budget)?;
+        }
+        drop(cells);
+        if has_merges {
+            sheet.merge(
+                &workbook.merge_cells_by_sheet_name(&name).unwrap_or_default(),
+                &mut budget,
+            )?;
+        }
+        sheet.write(&name, &mut text)?;
+    }
+    text.finish(SkipReason::Empty)
+}
+
+pub(super) fn read_xls(bytes: &[u8]) -> Result<Extracted> {
+    let workbook = Xls::new(Cursor::new(bytes)).map_err(|error| match error {
+        XlsError::Password => SkipReason::Encrypted,
+        _ => SkipReason::Damaged,
+    })?;
+    read_ranges(workbook, |workbook, name| {
+        workbook.merge_cells_by_sheet_name(name).unwrap_or_default()
+    })
+}
+
+pub(super) fn read_ods(package: &mut Package) -> Result<Extracted> {
+    verify(package)?;
+    let workbook = Ods::new(Cursor::new(package.bytes)).map_err(|error| match error {
+        OdsError::Password => SkipReason::Encrypted,
+        _ => SkipReason::Damaged,
+    })?;
+    read_ranges(workbook, |_, _| Vec::new())
+}
+
+/// Checks every entry against its declared size, before calamine reads any. Returns whether any cells may be merged.
+fn verify(package: &mut Package) -> Result<bool> {
+    package.names().iter().try_fold(false, |has_merges, name| {
+        let bytes = package.read(name)?.unwrap_or_default();
+        Ok(has_merges || kind::contains(&bytes, b"mergeCell"))
+    })
+}
+
+fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
+    mut workbook: W,
+    merges: impl Fn(&W, &str) -> Vec<Dimensions>,
+) -> Result<Extracted> {
+    let mut text = Text::default();
+    let mut budget = Budget::new(TEXT_BYTES_MAX);
+    for name in workbook.sheet_names() {
+        let range: Range<Data> = workbook.worksheet_range(&name).map_err(damaged)?;
+        let (top, left) = range.start().unwrap_or_default();
+        let mut sheet = Sheet::default();
+        for (cells, row) in range.rows().zip(top..) {
+            for (data, column) in cells.iter().zip(left..).filter(|(data, _)| **data != Data::Empty) {
+                sheet.insert((row, column), value_of(data, None), &mut budget)?;
+            }
+        }
+        sheet.merge(&merges(&workbook, &name), &mut budget)?;
+        sheet.write(&name, &mut text)?;
+    }
+    text.finish(SkipReason::Empty)
+}
+
+fn value_of(data: &Data, code: Option<&str>) -> Value {
+    let text = match (data, code) {
+        (Data::Float(value), Some(code)) => number::formatted(*value, code),
+        (Data::Float(value), None) => number::general(*value),
+        (Data::DateTime(value), _) => number::date(*value),
+        (Data::DateTimeIso(value), _) => value.trim_end_matches("T00:00:00").replace('T', " "),
+        (Data::Bool(value), _) => value.to_string().to_uppercase(),
+        _ => data.to_string(),
+    };
+    Value {
+        text: cell_text(&text),
+        ..Value::default()
+    }
+}

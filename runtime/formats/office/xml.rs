@@ -1,0 +1,150 @@
+//! A small XML tree. Names are compared without their prefix, which covers both strict and transitional Office files.
+
+use anthill_contracts::job::document::SkipReason;
+use quick_xml::escape::resolve_xml_entity;
+use quick_xml::events::{BytesStart, Event};
+use quick_xml::{Reader, XmlVersion};
+
+use crate::limits::{Result, damaged};
+
+/// Nesting of elements. The readers recurse along it.
+const DEPTH_MAX: usize = 200;
+
+pub(super) struct Element<'a> {
+    pub(super) name: String,
+    pub(super) text: String,
+    pub(super) children: Vec<Self>,
+    tag: BytesStart<'a>,
+}
+
+impl<'a> Element<'a> {
+    fn new(tag: BytesStart<'a>) -> Self {
+        Self {
+            name: tag.local_name().as_ref().to_owned(),
+            text: String::new(),
+            children: Vec::new(),
+            tag,
+        }
+    }
+
+    /// Returns an attribute by its local name. A name such as `:id` matches only an attribute that has a prefix.
+    pub(super) fn attribute(&self, name: &str) -> Option<String> {
+        let mut attributes = self.tag.attributes();
+        let found = attributes
+            .with_checks(false)
+            .map_while(Result::ok)
+            .find(|attribute| {
+                let prefix = attribute.key.as_ref().strip_suffix(name);
+                prefix
+                    .is_some_and(|prefix| prefix.is_empty() || prefix.ends_with(':') || name.starts_with(':'))
+            })?;
+        Some(found.normalized_value(XmlVersion::Implicit1_0).ok()?.into_owned())
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<usize> {
+        self.attribute(name)?.parse().ok()
+    }
+
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &Self> {
+        self.children.iter().filter(move |child| child.name == name)
+    }
+
+    /// Returns the first element at a path of child names.
+    pub(super) fn at(&self, path: &[&str]) -> Option<&Self> {
+        path.iter()
+            .try_fold(self, |element, name| element.all(name).next())
+    }
+
+    /// Returns the `val` attribute of the element at a path.
+    pub(super) fn value(&self, path: &[&str]) -> Option<String> {
+        self.at(path)?.attribute("val")
+    }
+
+    /// Returns the outermost descendants with this name.
+    pub(super) fn descendants(&self, name: &str) -> Vec<&Self> {
+        let below = |child| {
+            if Self::is(child, name) {
+                vec![child]
+            } else {
+                child.descendants(name)
+            }
+        };
+        self.children.iter().flat_map(below).collect()
+    }
+
+    fn is(&self, name: &str) -> bool {
+        self.name == name
+    }
+}
+
+pub(super) fn root_name(source: &str) -> Result<String> {
+    let mut reader = Reader::from_str(source);
+    loop {
+        match reader.read_event().map_err(damaged)? {
+            Event::Start(tag) | Event::Empty(tag) => return Ok(Element::new(tag).name),
+            Event::Eof => return Err(SkipReason::Damaged),
+            _ => {}
+        }
+    }
+}
+
+/// Returns the root element.
+pub(super) fn parse(source: &str) -> Result<Element<'_>> {
+    let mut root = None;
+    each(source, 0, |element| {
+        root = Some(element);
+        Ok(())
+    })?;
+    root.ok_or(SkipReason::Damaged)
+}
+
+/// Visits the elements at one depth in turn, so that a large part never is in memory as one tree.
+pub(super) fn each<'a>(
+    source: &'a str,
+    depth: usize,
+    mut visit: impl FnMut(Element<'a>) -> Result<()>,
+) -> Result<()> {
+    let mut reader = Reader::from_str(source);
+    let mut open: Vec<Element> = Vec::new();
+    loop {
+        let mut closed = match (reader.read_event().map_err(damaged)?, open.last_mut()) {
+            (Event::Start(tag), _) => {
+                open.push(Element::new(tag));
+                if open.len() > DEPTH_MAX {
+                    return Err(SkipReason::Damaged);
+                }
+                continue;
+            }
+            (Event::Empty(tag), _) => Element::new(tag),
+            (Event::End(_), _) => open.pop().ok_or(SkipReason::Damaged)?,
+            (Event::Eof, None) => return Ok(()),
+            (Event::Eof, Some(_)) => return Err(SkipReason::Damaged),
+            (event, Some(parent)) => {
+                append(&event, &mut parent.text);
+                continue;
+            }
+            (_, None) => continue,
+        };
+        // Its branches are the same content for different programs.
+        if closed.is("AlternateContent") {
+            closed.children.truncate(1);
+        }
+        if open.len() == depth {
+            visit(closed)?;
+        } else if let Some(parent) = open.last_mut() {
+            parent.children.push(closed);
+        }
+    }
+}
+
+fn append(event: &Event, text: &mut String) {
+    match event {
+        Event::Text(content) => text.push_str(content),
+        Event::CData(content) => text.push_str(content),
+        Event::GeneralRef(reference) => match reference.resolve_char_ref() {
+            Ok(Some(letter)) => text.push(letter),
+            _ => text.push_str(resolve_xml_entity(reference).unwrap_or("")),
+        },
+        _ => {}
+    }
+}

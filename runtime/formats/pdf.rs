@@ -1,0 +1,70 @@
+//! Reads the pages of a PDF file. A page that cannot be read is named in the text, and the others are kept.
+
+use std::panic::{self, AssertUnwindSafe};
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::{Extracted, Part};
+
+use self::content::Interpreter;
+use self::layout::Layout;
+use crate::limits::{Budget, Result, damaged};
+use crate::text::Text;
+
+mod cmap;
+mod content;
+mod file;
+mod font;
+mod fragment;
+mod grid;
+mod layout;
+mod prose;
+mod token;
+
+#[cfg(test)]
+pub(crate) mod tests;
+
+/// Area in square points above which an image may be a scanned page: a third of A4.
+const SCAN_AREA_MIN: f64 = 165_000.0;
+
+/// Letters and digits that a scanner may stamp on a page, such as its number.
+const STAMP_LETTERS_MAX: usize = 20;
+
+pub(crate) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Extracted> {
+    let document = file::load(bytes)?;
+    let mut interpreter = Interpreter::new(&document, budget);
+    let mut layout = Layout::default();
+    let mut text = Text::default();
+    // Why there is no text, until a page has some.
+    let mut failure = Some(SkipReason::Empty);
+    for (page, number) in file::pages(&document).into_iter().zip(1..) {
+        let run = AssertUnwindSafe(|| interpreter.page(page.ok_or(SkipReason::Damaged)?));
+        text.locate(Part::Page(number));
+        let problem = match panic::catch_unwind(run).map_err(damaged).flatten() {
+            Err(SkipReason::Damaged) => Some(SkipReason::Damaged),
+            Err(other) => return Err(other),
+            Ok(page) => {
+                let letters = page.fragments.iter().flat_map(|fragment| fragment.text.chars());
+                let letters = letters.filter(|letter| letter.is_alphanumeric());
+                let letters = letters.take(page.unmapped.max(STAMP_LETTERS_MAX) + 1).count();
+                let is_scanned = page.unmapped > letters
+                    || page.image_area > 0.0 && letters == 0
+                    || page.image_area > SCAN_AREA_MIN && letters <= STAMP_LETTERS_MAX;
+                if !is_scanned && !page.fragments.is_empty() {
+                    failure = None;
+                }
+                layout.write(page.fragments, number, &mut text)?;
+                (page.is_incomplete.then_some(SkipReason::Damaged))
+                    .or(is_scanned.then_some(SkipReason::Scanned))
+            }
+        };
+        if let Some(reason) = problem {
+            failure = failure.map(|_| reason);
+            layout = Layout::default();
+            text.unread(&format!("Content of page {number}"), reason)?;
+        }
+    }
+    match failure {
+        Some(reason) => Err(reason),
+        None => text.finish(SkipReason::Empty),
+    }
+}

@@ -1,0 +1,353 @@
+//! Runs the text operators of a page's content streams.
+//!
+//! The interpreter of `pdf-extract` is not used: it ignores the operators `'` and `"`, misplaces and misdecodes text in forms,
+//! parses images as content, and panics on many colour spaces.
+
+use std::collections::HashMap;
+use std::ptr;
+
+use anthill_contracts::job::document::SkipReason;
+use pdf_extract::{Dictionary, Document, Object, Stream};
+
+use super::file::{self, Page, child, get, items, numbers};
+use super::font::Font;
+use super::fragment::{Fragment, Fragments, Placement};
+use super::token::{Token, Tokens};
+use crate::limits::{Budget, Result};
+
+/// Levels of forms within forms.
+const FORM_DEPTH_MAX: usize = 16;
+
+/// The cost of running a stream, in bytes of the budget, so that tiny forms cannot multiply for free.
+const STREAM_COST: usize = 256;
+
+type Matrix = [f64; 6];
+
+const IDENTITY: Matrix = [1.0, 0.0, 0.0, 1.0, 0.0, 0.0];
+
+/// The content of one page.
+pub(super) struct Content {
+    pub(super) fragments: Vec<Fragment>,
+    /// Glyphs whose text is unknown.
+    pub(super) unmapped: usize,
+    /// In square points.
+    pub(super) image_area: f64,
+    pub(super) is_incomplete: bool,
+}
+
+#[derive(Clone, Copy)]
+struct State {
+    transform: Matrix,
+    text: Matrix,
+    line: Matrix,
+    font: Option<usize>,
+    size: f64,
+    letter_spacing: f64,
+    word_spacing: f64,
+    stretch: f64,
+    leading: f64,
+}
+
+const INITIAL: State = State {
+    transform: IDENTITY,
+    text: IDENTITY,
+    line: IDENTITY,
+    font: None,
+    size: 1.0,
+    letter_spacing: 0.0,
+    word_spacing: 0.0,
+    stretch: 1.0,
+    leading: 0.0,
+};
+
+pub(super) struct Interpreter<'a> {
+    document: &'a Document,
+    budget: &'a mut Budget,
+    fonts: Vec<Font>,
+    font_indexes: HashMap<*const Dictionary, usize>,
+    /// Forms by whether they may show text or images. The others, such as a logo on each page, are unpacked once.
+    relevant_forms: HashMap<*const Stream, bool>,
+    open_forms: Vec<*const Stream>,
+    fragments: Fragments,
+    unmapped: usize,
+    image_area: f64,
+    is_incomplete: bool,
+}
+
+impl<'a> Interpreter<'a> {
+    pub(super) fn new(document: &'a Document, budget: &'a mut Budget) -> Self {
+        Self {
+            document,
+            budget,
+            fonts: Vec::new(),
+            font_indexes: HashMap::new(),
+            relevant_forms: HashMap::new(),
+            open_forms: Vec::new(),
+            fragments: Fragments::default(),
+            unmapped: 0,
+            image_area: 0.0,
+            is_incomplete: false,
+        }
+    }
+
+    pub(super) fn page(&mut self, page: Page<'a>) -> Result<Content> {
+        (self.fragments, self.unmapped, self.image_area) = Default::default();
+        (self.open_forms, self.is_incomplete) = Default::default();
+        let mut bytes = Vec::new();
+        for part in items(self.document, page.dictionary, b"Contents") {
+            bytes.extend(self.unpack(part.as_stream().ok())?);
+            bytes.push(b'\n');
+        }
+        self.run(&bytes, page.resources, INITIAL)?;
+        // The values of form fields and typed comments.
+        for annotation in items(self.document, page.dictionary, b"Annots") {
+            if let Object::Dictionary(annotation) = annotation
+                && let Some(appearances) = child(self.document, annotation, b"AP")
+                && let Some(Object::Stream(form)) = get(self.document, appearances, b"N")
+                && let [x, y, ..] = numbers(self.document, annotation, b"Rect")[..]
+            {
+                let transform = moved(IDENTITY, x, y);
+                self.form(form, page.resources, State { transform, ..INITIAL })?;
+            }
+        }
+        Ok(Content {
+            fragments: std::mem::take(&mut self.fragments).finish(),
+            unmapped: self.unmapped,
+            image_area: self.image_area,
+            is_incomplete: self.is_incomplete,
+        })
+    }
+
+    /// Unpacks a stream. One that is missing or damaged is empty, and makes the page incomplete.
+    fn unpack(&mut self, stream: Option<&Stream>) -> Result<Vec<u8>> {
+        let bytes = match stream.map(file::unpack) {
+            None | Some(Err(SkipReason::Damaged)) => {
+                self.is_incomplete = true;
+                Vec::new()
+            }
+            Some(other) => other?,
+        };
+        self.budget.spend(STREAM_COST + bytes.len())?;
+        Ok(bytes)
+    }
+
+    fn run(&mut self, bytes: &[u8], resources: Option<&'a Dictionary>, mut state: State) -> Result<()> {
+        let document = self.document;
+        let resource = |kind: &[u8], name: &[u8]| get(document, child(document, resources?, kind)?, name);
+        let mut saved = Vec::new();
+        let mut operands = Vec::new();
+        let mut tokens = Tokens::new(bytes);
+        while let Some(token) = tokens.next() {
+            let Token::Operator(operator) = token else {
+                operands.push(token);
+                continue;
+            };
+            match (operator, &operands[..]) {
+                (b"q", _) => saved.push(state),
+                (b"Q", _) => state = saved.pop().unwrap_or(state),
+                (b"Tf", [.., Token::Name(name), Token::Number(size)]) => {
+                    state.font = self.font(resource(b"Font", name))?;
+                    state.size = *size;
+                }
+                (b"Tj" | b"TJ" | b"'" | b"\"", _) => {
+                    state.apply(operator, &operands);
+                    self.show(
+                        &operands[if operator == b"\"" {
+                            2.min(operands.len())
+                        } else {
+                            0
+                        }..],
+                        &mut state,
+                    );
+                }
+                (b"ID", _) => {
+                    tokens.skip_image();
+                    self.image_area += area(state.transform);
+                }
+                (b"Do", [.., Token::Name(name)]) => {
+                    if let Some(Object::Stream(stream)) = resource(b"XObject", name) {
+                        self.form(stream, resources, state)?;
+                    }
+                }
+                _ => state.apply(operator, &operands),
+            }
+            operands.clear();
+        }
+        Ok(())
+    }
+
+    fn font(&mut self, object: Option<&Object>) -> Result<Option<usize>> {
+        let Some(Object::Dictionary(dictionary)) = object else {
+            return Ok(None);
+        };
+        let key = ptr::from_ref(dictionary);
+        if !self.font_indexes.contains_key(&key) {
+            self.fonts
+                .push(Font::load(self.document, dictionary, self.budget)?);
+            self.font_indexes.insert(key, self.fonts.len() - 1);
+        }
+        Ok(self.font_indexes.get(&key).copied())
+    }
+
+    /// Draws a form or an image.
+    fn form(
+        &mut self,
+        stream: &'a Stream,
+        resources: Option<&'a Dictionary>,
+        mut state: State,
+    ) -> Result<()> {
+        if stream.dict.has(b"Width") {
+            self.image_area += area(state.transform);
+            return Ok(());
+        }
+        let key = ptr::from_ref(stream);
+        if self.relevant_forms.get(&key) == Some(&false) || self.open_forms.contains(&key) {
+            return Ok(());
+        }
+        if self.open_forms.len() == FORM_DEPTH_MAX {
+            self.is_incomplete = true;
+            return Ok(());
+        }
+        let bytes = self.unpack(Some(stream))?;
+        let has = |operator: &[u8; 2]| crate::kind::contains(&bytes, operator);
+        if !*self
+            .relevant_forms
+            .entry(key)
+            .or_insert_with(|| bytes.is_empty() || [b"BT", b"Do", b"BI"].into_iter().any(has))
+        {
+            return Ok(());
+        }
+        if let Ok(matrix) = numbers(self.document, &stream.dict, b"Matrix").try_into() {
+            state.transform = product(matrix, state.transform);
+        }
+        self.open_forms.push(key);
+        self.run(
+            &bytes,
+            child(self.document, &stream.dict, b"Resources").or(resources),
+            state,
+        )?;
+        self.open_forms.pop();
+        Ok(())
+    }
+
+    fn show(&mut self, operands: &[Token], state: &mut State) {
+        let Some(font) = state.font.and_then(|index| self.fonts.get_mut(index)) else {
+            self.is_incomplete = true;
+            return;
+        };
+        // Positions are measured along and across the text's direction, so rotated pages need no special case.
+        let [xx, xy, yx, yy, x, y] = product(state.text, state.transform);
+        let scale = xx.hypot(xy);
+        let (cos, sin) = (xx / scale, xy / scale);
+        let (start, unit) = (x * cos + y * sin, scale * state.stretch);
+        let mut place = Placement {
+            left: start,
+            right: start,
+            y: y * cos - x * sin,
+            size: (state.size * (yy * cos - yx * sin)).abs(),
+            tracking: state.letter_spacing * unit,
+        };
+        let mut offset = 0.0;
+        for operand in operands {
+            let mut rest = match operand {
+                Token::String(string) => &string[..],
+                Token::Number(adjustment) => {
+                    offset -= adjustment / 1000.0 * state.size;
+                    continue;
+                }
+                _ => continue,
+            };
+            while !rest.is_empty() {
+                let (glyph, length) = font.next(rest);
+                place.left = start + offset * unit;
+                offset += glyph.width * state.size;
+                place.right = start + offset * unit;
+                offset += state.letter_spacing
+                    + if length == 1 && rest[0] == b' ' {
+                        state.word_spacing
+                    } else {
+                        0.0
+                    };
+                match &glyph.text {
+                    Some(text) => self.fragments.add(text, &place),
+                    None => self.unmapped += 1,
+                }
+                rest = &rest[length..];
+            }
+        }
+        state.text = moved(state.text, offset * state.stretch, 0.0);
+    }
+}
+
+impl State {
+    fn apply(&mut self, operator: &[u8], operands: &[Token]) {
+        use Token::Number;
+        match (operator, operands) {
+            (
+                b"cm" | b"Tm",
+                &[
+                    ..,
+                    Number(xx),
+                    Number(xy),
+                    Number(yx),
+                    Number(yy),
+                    Number(x),
+                    Number(y),
+                ],
+            ) => {
+                if operator == b"cm" {
+                    self.transform = product([xx, xy, yx, yy, x, y], self.transform);
+                } else {
+                    self.start_line([xx, xy, yx, yy, x, y]);
+                }
+            }
+            (b"BT", _) => self.start_line(IDENTITY),
+            (b"Td" | b"TD", &[.., Number(x), Number(y)]) => {
+                if operator == b"TD" {
+                    self.leading = -y;
+                }
+                self.start_line(moved(self.line, x, y));
+            }
+            (b"T*" | b"'" | b"\"", _) => {
+                if let [Number(word), Number(letter), Token::String(_)] = *operands {
+                    (self.word_spacing, self.letter_spacing) = (word, letter);
+                }
+                self.start_line(moved(self.line, 0.0, -self.leading));
+            }
+            (b"Tc", &[.., Number(value)]) => self.letter_spacing = value,
+            (b"Tw", &[.., Number(value)]) => self.word_spacing = value,
+            (b"Tz", &[.., Number(value)]) => self.stretch = value / 100.0,
+            (b"TL", &[.., Number(value)]) => self.leading = value,
+            _ => {}
+        }
+    }
+
+    const fn start_line(&mut self, matrix: Matrix) {
+        (self.line, self.text) = (matrix, matrix);
+    }
+}
+
+fn product(first: Matrix, then: Matrix) -> Matrix {
+    let turned = |x: f64, y: f64| [x * then[0] + y * then[2], x * then[1] + y * then[3]];
+    let [across, up, origin] = [
+        turned(first[0], first[1]),
+        turned(first[2], first[3]),
+        turned(first[4], first[5]),
+    ];
+    [
+        across[0],
+        across[1],
+        up[0],
+        up[1],
+        origin[0] + then[4],
+        origin[1] + then[5],
+    ]
+}
+
+fn moved(matrix: Matrix, x: f64, y: f64) -> Matrix {
+    product([1.0, 0.0, 0.0, 1.0, x, y], matrix)
+}
+
+fn area(matrix: Matrix) -> f64 {
+    (matrix[0] * matrix[3] - matrix[1] * matrix[2]).abs()
+}

@@ -1,0 +1,140 @@
+//! Joins glyphs into fragments: runs of words on one line without a wide gap.
+
+/// Gaps in em. A wider one than the first separates words, and than the second may separate cells.
+const WORD_GAP: f64 = 0.14;
+const CELL_GAP: f64 = 0.8;
+
+/// The position of a glyph in points. `y` is its baseline and grows upward.
+pub(super) struct Placement {
+    pub(super) left: f64,
+    pub(super) right: f64,
+    pub(super) y: f64,
+    pub(super) size: f64,
+    /// Letter spacing after the glyph.
+    pub(super) tracking: f64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Fragment {
+    pub(super) text: String,
+    pub(super) left: f64,
+    pub(super) right: f64,
+    pub(super) y: f64,
+    pub(super) size: f64,
+}
+
+impl Fragment {
+    pub(super) fn is_on_line_of(&self, other: &Self) -> bool {
+        (self.y - other.y).abs() < 0.55 * self.size.max(other.size)
+    }
+}
+
+/// The fragments of a page in drawing order, which is the reading order in almost all files.
+#[derive(Default)]
+pub(super) struct Fragments {
+    all: Vec<Fragment>,
+    tracking: f64,
+    has_space: bool,
+    is_raised: bool,
+}
+
+impl Fragments {
+    pub(super) fn add(&mut self, text: &str, place: &Placement) {
+        if matches!(text.as_bytes(), b" " | b"\t" | b"\r" | b"\n" | b"\xC2\xA0") {
+            self.has_space = true;
+            return;
+        }
+        let has_space = std::mem::take(&mut self.has_space);
+        let tracking = std::mem::replace(&mut self.tracking, place.tracking);
+        if let Some(last) = self.all.last_mut() {
+            let size = if last.size > place.size {
+                last.size
+            } else {
+                place.size
+            };
+            let gap = (place.left - last.right) / size;
+            let rise = (place.y - last.y) / size;
+            let is_raised = rise > 0.2 && place.size < 0.85 * size;
+            let was_raised = std::mem::replace(&mut self.is_raised, is_raised);
+            if -0.55 < rise && rise < 0.55 && -0.9 < gap && gap < CELL_GAP {
+                // Wide letter spacing is also used to place the next word.
+                let tracking = if tracking > 0.0 && tracking < 0.25 * size {
+                    tracking / size
+                } else {
+                    0.0
+                };
+                if has_space && gap > 0.02 || gap - tracking > WORD_GAP {
+                    last.text.push(' ');
+                } else if is_raised
+                    && !was_raised
+                    && last.text.ends_with(char::is_numeric)
+                    && text.starts_with(char::is_numeric)
+                {
+                    // A footnote mark or an exponent must not become another digit of the number.
+                    last.text.push('^');
+                }
+                last.text.push_str(text);
+                last.right = place.right;
+                if place.size > last.size {
+                    (last.size, last.y) = (place.size, place.y);
+                }
+                return;
+            }
+        }
+        self.all.push(Fragment {
+            text: text.to_owned(),
+            left: place.left,
+            right: place.right,
+            y: place.y,
+            size: place.size,
+        });
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Fragment> {
+        // Bold and shadows are sometimes made by drawing the text twice.
+        self.all.dedup_by(|next, last| {
+            next.text == last.text && (next.left - last.left).hypot(next.y - last.y) < 0.2 * last.size
+        });
+        for fragment in self.all.iter_mut().filter(|fragment| !fragment.text.is_ascii()) {
+            // Symbol fonts map their bullets to the private use area.
+            fragment.text = in_reading_order(&fragment.text).replace(['\u{F0B7}', '\u{F0A7}'], "•");
+        }
+        self.all
+    }
+}
+
+/// Reverses Hebrew and Arabic, which are drawn from left to right. Numbers and Latin words keep their direction.
+fn in_reading_order(text: &str) -> String {
+    let is_reversed = |letter: char| {
+        matches!(letter, '\u{590}'..='\u{8FF}' | '\u{FB1D}'..='\u{FDFF}' | '\u{FE70}'..='\u{FEFC}')
+            && !letter.is_numeric()
+    };
+    let is_forward = |letter: &char| letter.is_alphanumeric() && !is_reversed(*letter);
+    let mut letters: Vec<char> = text.chars().collect();
+    let count = text.matches(is_reversed).count();
+    let is_mostly_reversed = count > text.matches(char::is_alphabetic).count() / 2;
+    if is_mostly_reversed {
+        letters.reverse();
+    }
+    // Runs of the other direction, from their first letter to their last.
+    let is_inner = |letter: &char| {
+        if is_mostly_reversed {
+            is_forward(letter)
+        } else {
+            is_reversed(*letter)
+        }
+    };
+    let is_outer = |letter: &char| {
+        if is_mostly_reversed {
+            is_reversed(*letter)
+        } else {
+            is_forward(letter)
+        }
+    };
+    for run in letters.split_mut(is_outer) {
+        if let Some((first, last)) = run.iter().position(is_inner).zip(run.iter().rposition(is_inner)) {
+            run[first..=last].reverse();
+        }
+    }
+    letters.into_iter().collect()
+}

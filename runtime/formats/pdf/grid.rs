@@ -1,0 +1,209 @@
+//! Finds tables among the fragments of a page: consecutive rows whose cells are aligned in columns.
+//!
+//! Writers draw a table cell by cell, so the lines of a wrapped cell follow each other.
+
+use std::ops::Range;
+
+use super::fragment::Fragment;
+use super::prose;
+
+/// Lines of one cell. More lines beside each other are columns of text.
+const CELL_LINES_MAX: usize = 12;
+const COLUMNS_MAX: usize = 64;
+
+type Cell<'a> = &'a [Fragment];
+
+/// A horizontal extent.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    left: f64,
+    right: f64,
+}
+
+impl Span {
+    fn of(cell: Cell) -> Self {
+        let spans = cell.iter().map(|line| Self {
+            left: line.left,
+            right: line.right,
+        });
+        spans.reduce(Self::union).unwrap_or(Self {
+            left: 0.0,
+            right: 0.0,
+        })
+    }
+
+    fn union(self, other: Self) -> Self {
+        Self {
+            left: self.left.min(other.left),
+            right: self.right.max(other.right),
+        }
+    }
+
+    pub(super) fn overlaps(self, other: Self) -> bool {
+        self.left < other.right && other.left < self.right
+    }
+
+    fn is_aligned_with(self, other: Self) -> bool {
+        let (left, right) = (self.left - other.left, self.right - other.right);
+        left.abs() < 2.0 || right.abs() < 2.0 || (left + right).abs() < 5.0
+    }
+}
+
+pub(super) struct Table {
+    /// The fragments that the table consists of.
+    pub(super) range: Range<usize>,
+    pub(super) columns: Vec<Span>,
+    pub(super) rows: Vec<Vec<String>>,
+}
+
+pub(super) fn tables(fragments: &[Fragment]) -> Vec<Table> {
+    let mut tables = Vec::new();
+    let mut start = 0;
+    while start < fragments.len() {
+        let header = row(&fragments[start..], 3);
+        // Lines above the other cells are a caption, not part of the first cell.
+        let is_caption = header
+            .iter()
+            .skip(1)
+            .all(|cell| cell[0].y < header[0][0].y - 0.8 * cell[0].size);
+        let skipped = if is_caption { 1 } else { length(&header) };
+        let table = if is_caption {
+            None
+        } else {
+            table(fragments, start, header)
+        };
+        start = table.as_ref().map_or(start + skipped, |table| table.range.end);
+        tables.extend(table);
+    }
+    tables
+}
+
+fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<Table> {
+    if header.len() < 2 || is_list_item(&header) {
+        return None;
+    }
+    let mut columns: Vec<Span> = header.iter().map(|cell| Span::of(cell)).collect();
+    let mut end = start + length(&header);
+    let mut rows = vec![header];
+    while let (Some(above), Some(first)) = (rows.last(), fragments.get(end)) {
+        let next = row(&fragments[end..], CELL_LINES_MAX);
+        let baselines = |row: &[Cell]| {
+            row.iter()
+                .flat_map(|cell| cell.iter().map(|line| line.y))
+                .collect::<Vec<_>>()
+        };
+        let gap = baselines(above).into_iter().fold(f64::MAX, f64::min)
+            - baselines(&next).into_iter().fold(f64::MIN, f64::max);
+        let is_near = (0.5 * first.size..4.0 * first.size).contains(&gap);
+        let is_row = next.len() > 1 && !(is_list_item(&next) && rows[0].len() > 2);
+        let Some(widened) = with_row(&columns, &rows, &next).filter(|_| is_near && is_row) else {
+            break;
+        };
+        columns = widened;
+        end += length(&next);
+        rows.push(next);
+    }
+    merge_complementary(&mut columns, &rows);
+    let text = |row: &Vec<Cell>, column: &Span| {
+        let cells = row.iter().filter(|cell| Span::of(cell).overlaps(*column));
+        prose::joined(cells.flat_map(|cell| cell.iter()), &[])
+    };
+    let rows: Vec<Vec<String>> = rows
+        .iter()
+        .map(|row| columns.iter().map(|it| text(row, it)).collect())
+        .collect();
+    (rows.len() > 1).then_some(Table {
+        range: start..end,
+        columns,
+        rows,
+    })
+}
+
+/// Returns the cells of the row at the start of `fragments`. Its first cell has at most `first_lines_max` lines.
+fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
+    let mut cells: Vec<Cell> = Vec::new();
+    let mut rest = fragments;
+    while let Some(first) = rest.first()
+        && cells.len() < COLUMNS_MAX
+    {
+        let floor = cells.last().map_or(f64::MIN, |cell| Span::of(cell).right);
+        let bottom = cells
+            .iter()
+            .filter_map(|cell| cell.last())
+            .map(|line| line.y)
+            .fold(f64::MAX, f64::min);
+        // A short cell may be centred in its row or at its bottom, so a neighbour can start well above it.
+        let is_level = (bottom - 0.9 * first.size..fragments[0].y + 8.0 * first.size).contains(&first.y);
+        if !cells.is_empty() && (first.left < floor || !is_level) {
+            break;
+        }
+        let continues = |pair: &&[Fragment]| {
+            let distance = (pair[0].y - pair[1].y) / pair[0].size;
+            (0.6..1.75).contains(&distance)
+                && pair[1].left > floor
+                && Span::of(&pair[..1]).is_aligned_with(Span::of(&pair[1..]))
+        };
+        let lines_max = if cells.is_empty() {
+            first_lines_max
+        } else {
+            CELL_LINES_MAX
+        };
+        let (cell, tail) =
+            rest.split_at(1 + rest.windows(2).take(lines_max - 1).take_while(continues).count());
+        cells.push(cell);
+        rest = tail;
+    }
+    cells
+}
+
+fn is_list_item(row: &[Cell]) -> bool {
+    row.len() == 2 && prose::is_list_marker(&row[0][0].text)
+}
+
+fn length(row: &[Cell]) -> usize {
+    row.iter().map(|cell| cell.len()).sum()
+}
+
+/// Returns the columns with a further row, unless one of its cells bridges two columns, shares one, or most are not aligned.
+fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Span>> {
+    let mut columns = columns.to_vec();
+    let mut last = None;
+    let mut aligned = 0;
+    let references = || {
+        rows.first()
+            .into_iter()
+            .chain(rows.last())
+            .flatten()
+            .map(|cell| Span::of(cell))
+    };
+    for span in row.iter().map(|cell| Span::of(cell)) {
+        aligned += usize::from(references().any(|other| other.is_aligned_with(span)));
+        let index = columns.partition_point(|column| column.right <= span.left);
+        match columns[index..]
+            .iter()
+            .take_while(|column| column.overlaps(span))
+            .count()
+        {
+            0 => columns.insert(index, span),
+            1 if last != Some(index) => columns[index] = columns[index].union(span),
+            _ => return None,
+        }
+        last = Some(index);
+    }
+    // A centred header is aligned with none of its cells, but has as many.
+    let is_like_header =
+        rows.len() == 1 && row.len() == rows[0].len() && columns.len() == row.len() && row.len() > 2;
+    ((2 * aligned >= row.len() || is_like_header) && columns.len() <= COLUMNS_MAX).then_some(columns)
+}
+
+/// Merges neighbours that no row fills both of, such as a left-aligned header and its right-aligned numbers.
+fn merge_complementary(columns: &mut Vec<Span>, rows: &[Vec<Cell>]) {
+    let fills = |row: &[Cell], column: Span| row.iter().any(|cell| Span::of(cell).overlaps(column));
+    columns.dedup_by(|right, left| {
+        let merges = !rows.iter().any(|row| fills(row, *left) && fills(row, *right));
+        if merges {
+            *left = left.union(*right);
+        }
+        merges
+    });
+}

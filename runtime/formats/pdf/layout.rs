@@ -1,0 +1,117 @@
+//! Writes the headings, paragraphs and tables of each page, and continues those that a page break interrupts.
+
+use super::fragment::Fragment;
+use super::grid::{self, Span, Table};
+use super::prose;
+use crate::limits::Result;
+use crate::text::Text;
+
+/// A heading's font size relative to the page's main text, for levels 1 to 3.
+const HEADING_RATIOS: [f64; 3] = [1.7, 1.35, 1.15];
+const HEADING_BYTES_MAX: usize = 120;
+
+/// Height in points below which a table has reached the end of its page.
+const BOTTOM_MARGIN: f64 = 150.0;
+
+#[derive(Default)]
+pub(super) struct Layout {
+    /// The last line of the previous page, if it ended with a paragraph.
+    last_line: Option<String>,
+    /// The columns and header of a table that reached the end of the previous page.
+    open_table: Option<(Vec<Span>, Vec<String>)>,
+}
+
+impl Layout {
+    pub(super) fn write(&mut self, mut fragments: Vec<Fragment>, page: u32, text: &mut Text) -> Result<()> {
+        remove_page_number(&mut fragments, page);
+        let main_size = main_size(&fragments);
+        let mut open_table = self.open_table.take();
+        let mut start = 0;
+        for mut table in grid::tables(&fragments) {
+            let before = &fragments[start..table.range.start];
+            self.write_prose(before, main_size, text)?;
+            // Only a running header and footer may come between the two parts of a table.
+            if let Some((columns, header)) = open_table.take()
+                && before.len() <= 3
+                && before.iter().all(|line| line.size <= main_size * 1.1)
+                && table.rows[0] != header
+                && columns.len() == table.columns.len()
+                && columns
+                    .iter()
+                    .zip(&table.columns)
+                    .all(|(above, below)| above.overlaps(*below))
+            {
+                table.rows.insert(0, header);
+            }
+            start = table.range.end;
+            self.write_table(table, &fragments, text)?;
+        }
+        self.write_prose(&fragments[start..], main_size, text)
+    }
+
+    fn write_table(&mut self, mut table: Table, fragments: &[Fragment], text: &mut Text) -> Result<()> {
+        text.start_table();
+        table.rows.iter().try_for_each(|row| text.row(row))?;
+        let is_last =
+            fragments[table.range.end - 1].y < BOTTOM_MARGIN && fragments.len() - table.range.end <= 3;
+        self.open_table = is_last.then(|| (table.columns, table.rows.swap_remove(0)));
+        self.last_line = None;
+        Ok(())
+    }
+
+    fn write_prose(&mut self, fragments: &[Fragment], main_size: f64, text: &mut Text) -> Result<()> {
+        let lines = prose::lines(fragments);
+        for (index, paragraph) in prose::paragraphs(&lines).into_iter().enumerate() {
+            let content = prose::joined(paragraph.iter(), &lines);
+            let is_title = content.len() <= HEADING_BYTES_MAX && !content.ends_with(['.', ',', '。']);
+            let level = HEADING_RATIOS
+                .iter()
+                .position(|ratio| is_title && paragraph[0].size >= ratio * main_size);
+            let last_line = self.last_line.take().filter(|_| index == 0);
+            if let Some(level) = level {
+                text.heading(level + 1, &content)?;
+                continue;
+            }
+            if last_line.is_some_and(|last| prose::continues_sentence(&last, &content)) {
+                text.continue_paragraph(&content)?;
+            } else {
+                text.paragraph(&content)?;
+            }
+            // A short line is more likely a footer than an interrupted sentence.
+            self.last_line = paragraph
+                .last()
+                .map(|line| line.text.clone())
+                .filter(|line| line.len() > 40);
+        }
+        Ok(())
+    }
+}
+
+/// Removes the page's own number where it is the lowest text and alone on its line.
+fn remove_page_number(fragments: &mut Vec<Fragment>, page: u32) {
+    let is_lowest = |number: &Fragment| {
+        fragments
+            .iter()
+            .filter(|it| it.y < number.y + number.size)
+            .count()
+            == 1
+    };
+    let lowest = (0..fragments.len()).min_by(|&one, &other| fragments[one].y.total_cmp(&fragments[other].y));
+    if let Some(index) =
+        lowest.filter(|&index| fragments[index].text.parse() == Ok(page) && is_lowest(&fragments[index]))
+    {
+        fragments.remove(index);
+    }
+}
+
+/// Returns the median font size, weighted by text length.
+fn main_size(fragments: &[Fragment]) -> f64 {
+    let mut sizes: Vec<(f64, usize)> = fragments.iter().map(|it| (it.size, it.text.len())).collect();
+    sizes.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let mut remaining = sizes.iter().map(|size| size.1).sum::<usize>() / 2;
+    let median = sizes.into_iter().find(|&(_, length)| {
+        remaining = remaining.saturating_sub(length);
+        remaining == 0
+    });
+    median.map_or(0.0, |(size, _)| size)
+}

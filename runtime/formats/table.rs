@@ -1,0 +1,133 @@
+//! Turns a table with merged and nested cells into plain rows under one header.
+
+use crate::limits::{Budget, Result};
+use crate::text::{Block, one_line};
+
+/// Columns that one cell can span.
+pub(crate) const SPAN_MAX: usize = 256;
+
+pub(crate) enum Cell {
+    Content(Vec<Block>),
+    /// Merged with the cell to its left.
+    Left,
+    /// Merged with the cell above.
+    Above,
+}
+
+/// The texts of a row. `None` is merged with the cell to its left.
+pub(crate) type Row = Vec<Option<String>>;
+
+/// Returns a table's titles, the table, and the tables nested in it. A single row or column only arranges its content.
+pub(crate) fn blocks(cells: Vec<Vec<Cell>>, budget: &mut Budget) -> Result<Vec<Block>> {
+    if cells.len() < 2 || cells.iter().all(|row| row.len() < 2) {
+        return Ok(flatten(cells));
+    }
+    let mut rows: Vec<Row> = Vec::new();
+    let mut nested = Vec::new();
+    for cells in cells {
+        let mut row = Row::new();
+        for (column, cell) in cells.into_iter().enumerate() {
+            let text = match cell {
+                Cell::Content(blocks) => Some(text_of(blocks, &mut nested)),
+                Cell::Left => None,
+                // Each row must be complete by itself.
+                Cell::Above => rows
+                    .last()
+                    .and_then(|above| above.get(column)?.as_deref().map(one_line)),
+            };
+            budget.spend(size_of::<String>() + text.as_ref().map_or(0, String::len))?;
+            row.push(text);
+        }
+        rows.push(row);
+    }
+    rows.retain(|row| {
+        row.iter()
+            .flatten()
+            .any(|text| !text.trim_matches(' ').is_empty())
+    });
+    let is_title = |row: &&Row| row.iter().skip(1).all(Option::is_none);
+    let titles = rows.iter().take_while(is_title).count();
+    let mut blocks: Vec<Block> = (rows.drain(..titles).flatten().flatten())
+        .map(Block::Paragraph)
+        .collect();
+    if let [upper, lower, _, ..] = &rows[..]
+        && let Some(header) = joined_header(upper, lower)
+    {
+        rows.splice(..2, [header]);
+    }
+    blocks.push(Block::Table(rows.into_iter().map(texts).collect()));
+    blocks.append(&mut nested);
+    Ok(blocks)
+}
+
+/// Returns the content of a table that is used for layout. A row of short texts stays together.
+pub(crate) fn flatten(cells: Vec<Vec<Cell>>) -> Vec<Block> {
+    let mut all = Vec::new();
+    for row in cells {
+        let contents = row.into_iter().filter_map(|cell| match cell {
+            Cell::Content(blocks) if !blocks.is_empty() => Some(blocks),
+            _ => None,
+        });
+        let contents: Vec<Vec<Block>> = contents.collect();
+        let lines = contents.iter().map(|blocks| match &blocks[..] {
+            [Block::Paragraph(text)] => Some(text.as_str()),
+            _ => None,
+        });
+        match lines.collect::<Option<Vec<&str>>>() {
+            Some(lines) if lines.len() > 1 => all.push(Block::Paragraph(lines.join(" | "))),
+            _ => all.extend(contents.into_iter().flatten()),
+        }
+    }
+    all
+}
+
+pub(crate) fn texts(row: Row) -> Vec<String> {
+    row.into_iter().map(Option::unwrap_or_default).collect()
+}
+
+/// Joins a header of two rows, such as `Price` across `net` and `gross`. Returns `None` if the lower row is data.
+pub(crate) fn joined_header(upper: &Row, lower: &Row) -> Option<Row> {
+    let mut header = Row::new();
+    let (mut group, mut has_group, mut has_single) = ("", false, false);
+    for column in 0..upper.len().max(lower.len()) {
+        let below = lower.get(column).and_then(Option::as_deref).unwrap_or("");
+        let is_merged = |column: usize| upper.get(column) == Some(&None);
+        if !is_merged(column) {
+            group = upper.get(column).and_then(Option::as_deref).unwrap_or("");
+        }
+        if is_merged(column) || is_merged(column + 1) {
+            has_group = true;
+        } else if group.is_empty() || below.is_empty() || one_line(group) == below {
+            has_single = true;
+        } else {
+            return None;
+        }
+        let is_repeated = one_line(group) == below;
+        header.push(Some(if is_repeated {
+            group.to_owned()
+        } else {
+            format!("{group} {below}")
+        }));
+    }
+    let has_number = lower
+        .iter()
+        .flatten()
+        .any(|text| text.starts_with(char::is_numeric));
+    (has_group && (has_single || !has_number)).then_some(header)
+}
+
+fn text_of(blocks: Vec<Block>, nested: &mut Vec<Block>) -> String {
+    let mut texts = Vec::new();
+    for block in blocks {
+        match block {
+            Block::Heading(_, text) | Block::Paragraph(text) => texts.push(text),
+            // A row is read by itself, so it also gets the nested table's text.
+            Block::Table(rows) => {
+                let lines: Vec<String> = rows.iter().map(|row| one_line(&row.join(", "))).collect();
+                texts.push(lines.join("; "));
+                nested.push(Block::Table(rows));
+            }
+        }
+    }
+    texts.join(" ")
+}

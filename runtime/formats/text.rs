@@ -1,0 +1,193 @@
+//! Writes blocks and locations in the text form of [`Extracted`].
+
+use anthill_contracts::job::document::SkipReason;
+use anthill_contracts::ports::extractor::{Extracted, Location, Part};
+
+use crate::limits::{Result, TEXT_BYTES_MAX};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Block {
+    /// A level from 1, and the text.
+    Heading(usize, String),
+    Paragraph(String),
+    /// The header, then the other rows.
+    Table(Vec<Vec<String>>),
+}
+
+/// Extracted text under construction.
+#[derive(Default)]
+pub(crate) struct Text {
+    extracted: Extracted,
+    /// The part that starts with the next text.
+    part: Option<Part>,
+    is_in_table: bool,
+}
+
+impl Text {
+    /// Starts a part at the next text. A part without text leaves no location.
+    pub(crate) fn locate(&mut self, part: Part) {
+        self.part = Some(part);
+    }
+
+    pub(crate) fn blocks(&mut self, blocks: &[Block]) -> Result<()> {
+        blocks.iter().try_for_each(|block| match block {
+            Block::Heading(level, text) => self.heading(*level, text),
+            Block::Paragraph(text) => self.paragraph(text),
+            Block::Table(rows) => {
+                self.start_table();
+                rows.iter().try_for_each(|row| self.row(row))
+            }
+        })
+    }
+
+    pub(crate) fn heading(&mut self, level: usize, text: &str) -> Result<()> {
+        let marks = &"###### "[6 - level.clamp(1, 6)..];
+        self.block(marks, &one_line(text))
+    }
+
+    /// Writes a paragraph. It keeps its line breaks, and an empty line starts another paragraph.
+    pub(crate) fn paragraph(&mut self, text: &str) -> Result<()> {
+        let lines: Vec<String> = text.lines().map(one_line).collect();
+        lines.split(String::is_empty).try_for_each(|lines| {
+            let text = lines.join("\n");
+            self.block(if text.starts_with(['#', '|']) { " " } else { "" }, &text)
+        })
+    }
+
+    /// Continues the last paragraph, for example on the next page.
+    pub(crate) fn continue_paragraph(&mut self, text: &str) -> Result<()> {
+        self.push(" ", "", &one_line(text))
+    }
+
+    /// Makes the next row a header.
+    pub(crate) const fn start_table(&mut self) {
+        self.is_in_table = false;
+    }
+
+    /// Writes a row without its trailing empty cells. An empty row is omitted.
+    pub(crate) fn row(&mut self, cells: &[String]) -> Result<()> {
+        let cells: Vec<String> = cells.iter().map(|cell| cell_text(cell)).collect();
+        let Some(last) = cells.iter().rposition(|cell| !cell.is_empty()) else {
+            return Ok(());
+        };
+        let separator = if self.is_in_table { "\n" } else { "\n\n" };
+        self.is_in_table = true;
+        self.push(separator, "| ", &(cells[..=last].join(" | ") + " |"))
+    }
+
+    /// Tells the reader that a part of the document is missing from the text.
+    pub(crate) fn unread(&mut self, what: &str, reason: SkipReason) -> Result<()> {
+        self.paragraph(&one_line(&format!("[{what} was not read: {}.]", reason.words())))
+    }
+
+    /// Appends an embedded document, whose parts become `NAME, page 3` and the like.
+    pub(crate) fn embed(&mut self, name: &str, inner: &Extracted) -> Result<()> {
+        self.is_in_table = false;
+        self.locate(Part::Named(name.to_owned()));
+        self.push("\n\n", "", &inner.text)?;
+        let base = (self.extracted.text.len() - inner.text.len()) as u64;
+        let ends = inner.locations.iter().skip(1).map(|next| next.start);
+        for (location, end) in inner.locations.iter().zip(ends.chain([inner.text.len() as u64])) {
+            let mut add = |start: u64, part: &str| {
+                let names: Vec<&str> = [name, part].into_iter().filter(|name| !name.is_empty()).collect();
+                self.add_location(base + start, Part::Named(names.join(", ")));
+            };
+            match &location.part {
+                Part::Page(page) => add(location.start, &format!("page {page}")),
+                Part::Slide(slide) => add(location.start, &format!("slide {slide}")),
+                Part::Named(part) => add(location.start, part),
+                Part::Rows { sheet, row, .. } => {
+                    let [from, to] = [location.start, end].map(|at| usize::try_from(at).unwrap_or_default());
+                    let mut start = location.start;
+                    for (line, row) in inner.text[from..to].trim_end().split('\n').zip(*row..) {
+                        add(start, &format!("sheet {sheet}, row {row}"));
+                        start += line.len() as u64 + 1;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the text, or `reason` if there is none.
+    pub(crate) fn finish(mut self, reason: SkipReason) -> Result<Extracted> {
+        if self.extracted.text.is_empty() {
+            return Err(reason);
+        }
+        self.extracted.text.shrink_to_fit();
+        Ok(self.extracted)
+    }
+
+    fn block(&mut self, prefix: &str, text: &str) -> Result<()> {
+        self.is_in_table = false;
+        self.push("\n\n", prefix, text)
+    }
+
+    fn push(&mut self, separator: &str, prefix: &str, text: &str) -> Result<()> {
+        if text.is_empty() {
+            return Ok(());
+        }
+        if !self.extracted.text.is_empty() {
+            self.extracted.text.push_str(separator);
+        }
+        if self.extracted.text.len() + prefix.len() + text.len() > TEXT_BYTES_MAX {
+            return Err(SkipReason::UnpacksTooLarge);
+        }
+        if let Some(part) = self.part.take() {
+            self.add_location(self.extracted.text.len() as u64, part);
+        }
+        self.extracted.text.extend([prefix, text]);
+        Ok(())
+    }
+
+    fn add_location(&mut self, start: u64, part: Part) {
+        let locations = &mut self.extracted.locations;
+        locations.pop_if(|last| last.start == start);
+        let unnamed = Part::Named(String::new());
+        if *locations.last().map_or(&unnamed, |last| &last.part) != part {
+            locations.push(Location { start, part });
+        }
+    }
+}
+
+/// Collapses white space, drops control and invisible characters, and expands ligatures.
+pub(crate) fn one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    let mut is_spaced = false;
+    for letter in text.chars() {
+        match letter {
+            '!'..='~' => {}
+            _ if letter.is_whitespace() => {
+                is_spaced = !line.is_empty();
+                continue;
+            }
+            '\u{AD}' | '\u{200B}' | '\u{FEFF}' => continue,
+            _ if letter.is_control() => continue,
+            _ => {}
+        }
+        if is_spaced {
+            line.push(' ');
+            is_spaced = false;
+        }
+        match letter {
+            'ﬀ'..='ﬆ' => {
+                line += ["ff", "fi", "fl", "ffi", "ffl", "st", "st"][letter as usize - 'ﬀ' as usize]
+            }
+            _ => line.push(letter),
+        }
+    }
+    line
+}
+
+/// Returns the text as it is written in a cell.
+pub(crate) fn cell_text(text: &str) -> String {
+    let line = one_line(text);
+    if line.contains('|') {
+        line.replace('|', "¦")
+    } else {
+        line
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;
