@@ -18,12 +18,16 @@ use serde_json::Value;
 
 use self::arguments::Arguments;
 use self::files::{ListFiles, ReadFile};
+use self::glob::Glob;
+use self::grep::Grep;
 use self::own::OwnToolRunner;
 use self::search::Search;
 use self::views::{View, Views};
 
 mod arguments;
 mod files;
+mod glob;
+mod grep;
 mod index;
 mod output;
 mod own;
@@ -38,7 +42,7 @@ pub use self::own::{OwnToolPorts, RESULT_BYTES_MAX};
 /// The name of the tool that posts an artifact.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
-/// `list_files`, `read_file` and `search` over the inputs of whatever job asks.
+/// `list_files`, `read_file`, `search`, `grep` and `glob` over the inputs of whatever job asks.
 pub struct StandardToolbox {
     tools: Vec<Arc<Tool>>,
     views: Arc<Views>,
@@ -87,6 +91,8 @@ impl StandardToolbox {
             Tool::new::<ListFiles>(),
             Tool::new::<ReadFile>(),
             Tool::new::<Search>(),
+            Tool::new::<Grep>(),
+            Tool::new::<Glob>(),
         ];
         for tool in &tools {
             crate::metrics::tool_known(&tool.spec.name);

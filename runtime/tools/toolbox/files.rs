@@ -179,7 +179,7 @@ fn decode(bytes: &[u8], start: u64, encoding: Encoding) -> Option<Shown> {
 }
 
 /// Longest character of any encoding, in bytes.
-const CHARACTER_BYTES_MAX: usize = 4;
+pub(super) const CHARACTER_BYTES_MAX: usize = 4;
 
 /// The same for encodings in which a character does not tell where it begins: without the fewest bytes at both ends
 /// that leave text. Offsets that were returned before are borders of characters, so nothing is cut at the start of

@@ -120,7 +120,17 @@ fn every_tool_describes_itself_and_its_arguments() {
         );
     }
     let names: Vec<&str> = specs.iter().map(|spec| spec.name.as_str()).collect();
-    assert_eq!(names, ["list_files", "read_file", "search", "post_artifact"]);
+    assert_eq!(
+        names,
+        [
+            "list_files",
+            "read_file",
+            "search",
+            "grep",
+            "glob",
+            "post_artifact"
+        ]
+    );
 }
 
 /// A tool that panics must not take the runtime with it, nor what other calls share.
