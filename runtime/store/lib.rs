@@ -27,6 +27,7 @@ pub use bundles::BundleFolder;
 pub use encoding::{decode_events, encode_events};
 pub use memory::MemoryKnowledge;
 pub use sqlite::{
-    ControlDb, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, check_formats, verify_trail,
+    CheckStage, ControlDb, Damage, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, backup,
+    check_formats, check_integrity, verify_trail,
 };
 pub use uploads::UploadFolder;

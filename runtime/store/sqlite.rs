@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use crate::metrics;
 use crate::sqlite::blobs::BlobFolder;
 use crate::sqlite::directory::{Claim, JOURNAL_FILE, VIEWS_FILE};
 use crate::sqlite::failure::{Health, read_failure, stopped};
+use crate::sqlite::integrity::Checker;
 use crate::sqlite::projector::{Inbox, Projector, Wanted};
 use crate::sqlite::readers::{Reader, Readers, Tables};
 use crate::sqlite::recent::Recent;
@@ -39,6 +41,7 @@ use crate::sqlite::sweep::Sweep;
 use crate::sqlite::writer::{PreparedAppend, Work, Writer, WriterHandle, WriterPorts, Written};
 
 mod audit;
+pub mod backup;
 mod blobs;
 mod control;
 mod creation;
@@ -47,6 +50,7 @@ pub(crate) mod failure;
 mod formats;
 mod frames;
 mod growth;
+mod integrity;
 mod knowledge;
 mod leases;
 mod options;
@@ -62,6 +66,7 @@ mod writer;
 
 pub use control::{ControlDb, verify_trail};
 pub use growth::{Grown, NewFrame};
+pub use integrity::{CheckStage, Damage, check_integrity};
 pub use knowledge::KnowledgeDb;
 pub use options::StoreOptions;
 pub use schema::check_formats;
@@ -91,6 +96,9 @@ struct Owner {
     /// Held by the one sweep that may be under way.
     sweeping: tokio::sync::Mutex<()>,
     clock: Arc<dyn Clock>,
+    checker: Arc<Checker>,
+    /// Whether a check has found `views.db` damaged.
+    has_damaged_views: AtomicBool,
     threads: Mutex<Option<Threads>>,
 }
 
@@ -139,6 +147,8 @@ impl SqliteStore {
             health,
             sweeping: tokio::sync::Mutex::default(),
             clock,
+            checker: Arc::default(),
+            has_damaged_views: AtomicBool::new(false),
             threads: Mutex::new(Some(threads)),
         };
         Ok(Self {
@@ -175,6 +185,36 @@ impl SqliteStore {
     /// Why the store takes no writes any more; nothing where it does.
     pub fn failure(&self) -> Option<StoreError> {
         self.owner.as_ref()?.health.verdict().err()
+    }
+
+    /// Runs one stage of a check of the whole data directory, on connections of its own. Closing the store ends it with an error.
+    pub async fn check(&self, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
+        let owner = self.owner()?;
+        let (checker, readers) = (Arc::clone(&owner.checker), Arc::clone(&self.readers));
+        let (damage, of_views) = on_disk(move || {
+            let damage = checker.check(readers.dir(), stage)?;
+            let of_views = match (stage, &damage) {
+                (CheckStage::Pages, None) => checker.pages(readers.dir(), VIEWS_FILE)?,
+                _ => None,
+            };
+            Ok((damage, of_views))
+        })
+        .await?;
+        owner
+            .has_damaged_views
+            .fetch_or(of_views.is_some(), Ordering::Relaxed);
+        Ok(damage)
+    }
+
+    /// Whether a check has found the projections damaged. Closing the store then discards them, and opening it rebuilds them.
+    pub fn has_damaged_views(&self) -> bool {
+        let owner = self.owner.as_ref();
+        owner.is_some_and(|owner| owner.has_damaged_views.load(Ordering::Relaxed))
+    }
+
+    /// Whether a read has failed in a way that suggests damage since the last call. Only a [check](Self::check) confirms it.
+    pub fn take_suspicion(&self) -> bool {
+        self.readers.is_suspect.swap(false, Ordering::Relaxed)
     }
 
     /// Waits until the tables that people read are brought up to date. `false` where nothing does that any more: then reads
@@ -297,6 +337,7 @@ impl Close for SqliteStore {
     fn close(&self) -> Result<(), StoreError> {
         self.readers.close();
         let Some(owner) = &self.owner else { return Ok(()) };
+        owner.checker.cancel();
         self.folder.close();
         owner.recent.clear();
         owner.inbox.tails.clear();
@@ -325,6 +366,9 @@ impl Close for SqliteStore {
             tracing::error!("the projector thread panicked");
         }
         drop(journal);
+        if self.has_damaged_views() {
+            projector::remove_tables(&claim.path);
+        }
         tracing::info!(path = self.path, "the store is closed");
         drop(claim);
         owner.health.verdict()
@@ -404,6 +448,8 @@ impl JournalStore for SqliteStore {
                 .run(move |reader| audit::verify(reader, job_id, &|| waiting.strong_count() > 0));
             let report = walking.await;
             drop(caller);
+            let has_flaws = report.as_ref().is_ok_and(|report| !report.flaws.is_empty());
+            self.readers.is_suspect.fetch_or(has_flaws, Ordering::Relaxed);
             report
         })
     }

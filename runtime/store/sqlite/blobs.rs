@@ -233,6 +233,22 @@ impl BlobFolder {
         Ok(())
     }
 
+    /// Visits the path of every blob that is stored in a file.
+    pub(crate) fn visit_files(
+        &self,
+        conn: &Connection,
+        visit: &mut impl FnMut(PathBuf),
+    ) -> rusqlite::Result<()> {
+        let mut query = conn.prepare("SELECT digest, form FROM blobs WHERE form >= ?1")?;
+        let mut rows = query.query([Form::FilePlain as i64])?;
+        while let Some(row) = rows.next()? {
+            if let Some(form) = Form::of(row.get(1)?) {
+                visit(self.path(Digest::from_bytes(row.get(0)?), form));
+            }
+        }
+        Ok(())
+    }
+
     fn hold(&self, digest: Digest) -> FileHold {
         let mut held = self.held();
         held.retain(|_, hold| is_held(hold));

@@ -87,6 +87,20 @@ impl ControlDb {
         Ok(Self { dir, open })
     }
 
+    /// Opens the facts of a data directory for a short look, without changing or migrating anything; `None` if it has none.
+    pub fn open_read_only(dir: &Path) -> Result<Option<Self>, StoreError> {
+        let path = dir.join(CONTROL_FILE);
+        if !path.exists() {
+            return Ok(None);
+        }
+        let refused = |error: rusqlite::Error| open_failure(dir, &error);
+        let conn = schema::open_to_inspect(&path).map_err(refused)?;
+        formats::CONTROL.check(schema::user_version(&conn).map_err(refused)?)?;
+        let open = Arc::new(Mutex::new(Open::of(conn, dir)?));
+        let dir = dir.to_owned();
+        Ok(Some(Self { dir, open }))
+    }
+
     /// Keeps the text of the first admin's key in a file that only the owner of the data directory may read, and answers
     /// which one. Replaces an older one; blocks on the disk.
     pub fn keep_admin_key(&self, text: &str) -> Result<PathBuf, StoreError> {
@@ -214,6 +228,10 @@ impl Open {
         if found < FORMAT {
             make_tables(&mut conn).map_err(refused)?;
         }
+        Self::of(conn, dir)
+    }
+
+    fn of(conn: Connection, dir: &Path) -> Result<Self, StoreError> {
         Ok(Self {
             conn,
             file: OpenFile::of(dir, CONTROL_FILE)?,

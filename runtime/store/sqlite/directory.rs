@@ -26,6 +26,10 @@ pub(crate) const CONTROL_FILE: &str = "control.db";
 const LOCK_FILE: &str = "lock";
 const KNOWLEDGE_LOCK_FILE: &str = "knowledge.lock";
 const CONTROL_LOCK_FILE: &str = "control.lock";
+/// Every lock of the directory.
+pub(crate) const LOCK_FILES: [&str; 3] = [LOCK_FILE, KNOWLEDGE_LOCK_FILE, CONTROL_LOCK_FILE];
+/// Exists while a restore moves files, and after one was interrupted.
+pub(crate) const RESTORE_MARKER: &str = "restoring";
 /// Most bytes that are read of what a holder says of itself.
 const HOLDER_BYTES_MAX: u64 = 200;
 
@@ -53,6 +57,50 @@ impl Drop for Claim {
     }
 }
 
+/// Every lock of a data directory, held until the value is dropped.
+pub(crate) struct AllLocks {
+    journal: Claim,
+    _knowledge: Claim,
+    control: Claim,
+}
+
+impl AllLocks {
+    /// Takes them, whatever state the directory is in.
+    pub(crate) fn take(dir: &Path) -> Result<Self, StoreError> {
+        let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
+        let claim = |lock: File| Claim {
+            path: path.clone(),
+            lock,
+        };
+        let journal = claim(take_lock(&path, LOCK_FILE)?);
+        let knowledge = claim(take_lock(&path, KNOWLEDGE_LOCK_FILE)?);
+        let control = claim(open_lock(&path, CONTROL_LOCK_FILE)?);
+        control.lock.lock().map_err(|error| io_failure(&path, &error))?;
+        Ok(Self {
+            journal,
+            _knowledge: knowledge,
+            control,
+        })
+    }
+
+    /// Records durably which databases the directory has now, so that only their loss is reported later.
+    pub(crate) fn sign_for_contents(&mut self) -> Result<(), StoreError> {
+        for (claim, file) in [
+            (&mut self.journal, JOURNAL_FILE),
+            (&mut self.control, CONTROL_FILE),
+        ] {
+            let written = if claim.path.join(file).exists() {
+                write_holder(&mut claim.lock)
+            } else {
+                claim.lock.set_len(0)
+            };
+            let synced = written.and_then(|()| claim.lock.sync_all());
+            synced.map_err(|error| io_failure(&claim.path, &error))?;
+        }
+        Ok(())
+    }
+}
+
 /// Makes the directory if needed and takes its lock.
 pub(crate) fn claim(dir: &Path) -> Result<Claim, StoreError> {
     create(dir)?;
@@ -72,6 +120,7 @@ pub(crate) fn claim_knowledge(dir: &Path) -> Result<Claim, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
     let mut lock = take_lock(&path, KNOWLEDGE_LOCK_FILE)?;
+    check_restored(&path)?;
     write_holder(&mut lock).map_err(|error| io_failure(&path, &error))?;
     Ok(Claim { path, lock })
 }
@@ -87,6 +136,7 @@ pub(crate) fn share(
     let lock = open_lock(&path, CONTROL_LOCK_FILE)?;
     lock.lock().map_err(|error| io_failure(&path, &error))?;
     let mut claim = Claim { path, lock };
+    check_restored(&claim.path)?;
     make(&claim.path)?;
     sync(&claim.path)?;
     if !is_signed(&claim.path, CONTROL_LOCK_FILE) {
@@ -110,6 +160,28 @@ pub(crate) fn check_control(dir: &Path) -> Result<(), StoreError> {
              without them"
         );
         return Err(StoreError::Corrupt { detail });
+    }
+    check_not_emptied(dir, CONTROL_LOCK_FILE, CONTROL_FILE)
+}
+
+/// Refuses a database that was truncated to nothing, which `SQLite` would take for a new one.
+fn check_not_emptied(dir: &Path, lock: &str, file: &str) -> Result<(), StoreError> {
+    let is_empty = fs::metadata(dir.join(file)).is_ok_and(|about| about.is_file() && about.len() == 0);
+    if is_empty && is_signed(dir, lock) {
+        let detail = format!("`{file}` is empty");
+        return Err(StoreError::Corrupt { detail });
+    }
+    Ok(())
+}
+
+/// Refuses a directory that a restore has left with only some of its files.
+fn check_restored(dir: &Path) -> Result<(), StoreError> {
+    if dir.join(RESTORE_MARKER).exists() {
+        let detail =
+            "a restore is running or was interrupted; no data is lost, and running it again completes it";
+        return Err(StoreError::Corrupt {
+            detail: detail.to_owned(),
+        });
     }
     Ok(())
 }
@@ -136,11 +208,12 @@ pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
 
 /// Refuses where the journal is gone that processes have had here.
 pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
+    check_restored(dir)?;
     let journal = dir.join(JOURNAL_FILE);
     if is_signed(dir, LOCK_FILE) && is_missing(&fs::metadata(&journal)) {
         return Err(gone(&journal));
     }
-    Ok(())
+    check_not_emptied(dir, LOCK_FILE, JOURNAL_FILE)
 }
 
 /// What a failure to open the data directory's files means. Where its journal is gone, that counts above all else.

@@ -18,17 +18,16 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::store::StoreError;
-use rusqlite::Connection;
+use rusqlite::{Connection, ffi};
 use tokio::sync::oneshot;
 
 use crate::fold::{Delta, JobFold};
 use crate::metrics;
 use crate::sqlite::directory::VIEWS_FILE;
-use crate::sqlite::failure::read_failure;
 use crate::sqlite::growth::Growth;
-use crate::sqlite::leases::{self, LeaseRow};
+use crate::sqlite::leases::{self, LeaseRow, ListedLease};
 use crate::sqlite::tail::{Appended, Tails};
-use crate::sqlite::{frames, schema, views};
+use crate::sqlite::{frames, integrity, schema, views};
 
 /// Frames after which a transaction is committed, and most frames of one job in it.
 const ROUND_FRAMES_MAX: u64 = 20_000;
@@ -50,6 +49,9 @@ const KEPT_IDLE_MIN: Duration = Duration::from_secs(5);
 
 /// The same for each of its tasks, so that folding a large job again takes a small share of the time.
 const KEPT_IDLE_PER_TASK: Duration = Duration::from_millis(1);
+
+/// Maximum size of a `views.db` whose pages are checked when it is opened. A daemon checks a larger one in the background.
+const CHECKED_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Whose rows a reader needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -308,23 +310,26 @@ impl Projector {
     /// Opens both files and announces what the tables lack. Tables that cannot be read are made anew.
     pub(crate) fn open(dir: &Path, inbox: Arc<Inbox>, clock: Arc<dyn Clock>) -> Result<Self, StoreError> {
         let journal = schema::open_journal_to_read(dir)?;
-        let views = match open_tables(dir) {
+        let leases = leases::load_all(&journal)?;
+        let open = || {
+            let views = open_tables(dir)?;
+            announce_backlog(&views, &leases, &inbox).map(|()| views)
+        };
+        let views = match open() {
             Ok(views) => views,
             Err(error) => {
                 tracing::warn!(%error, "failed to read `views.db`; rebuilding it from the journal");
                 remove_tables(dir);
-                open_tables(dir).map_err(|error| crate::sqlite::directory::open_failure(dir, &error))?
+                open().map_err(|error| crate::sqlite::directory::open_failure(dir, &error))?
             }
         };
-        let projector = Self {
+        Ok(Self {
             inbox,
             journal,
             views,
             clock,
             kept: HashMap::new(),
-        };
-        projector.announce_backlog()?;
-        Ok(projector)
+        })
     }
 
     /// Works until the inbox is closed.
@@ -345,35 +350,6 @@ impl Projector {
         if let Err(error) = schema::checkpoint(&self.views, "TRUNCATE") {
             tracing::warn!(%error, "failed to checkpoint `views.db`");
         }
-    }
-
-    /// Compares all cursors with all heads once, so that the tables also follow a journal that came from elsewhere.
-    fn announce_backlog(&self) -> Result<(), StoreError> {
-        let mut cursors: HashMap<_, _> = views::cursors(&self.views)
-            .map_err(read_failure)?
-            .into_iter()
-            .collect();
-        let mut lagging = Vec::new();
-        for lease in leases::load_all(&self.journal)? {
-            // A damaged row is named when that job is read.
-            let Ok(lease) = lease else { continue };
-            let cursor = cursors.remove(&lease.job_id);
-            let is_even = cursor.map_or(lease.head.last_seq == 0, |cursor| {
-                (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)
-            });
-            if !is_even {
-                lagging.push(lease.job_id);
-            }
-        }
-        let tx = self.views.unchecked_transaction().map_err(read_failure)?;
-        for unknown in cursors.into_keys() {
-            views::forget(&tx, unknown).map_err(read_failure)?;
-        }
-        tx.commit().map_err(read_failure)?;
-        if !lagging.is_empty() {
-            self.inbox.announce(lagging, 0, None);
-        }
-        Ok(())
     }
 
     /// Takes the new frames of these jobs in. Answers the jobs whose journals it could not read.
@@ -536,14 +512,47 @@ impl Round {
     }
 }
 
+/// Compares all cursors with all heads once, so that the tables also follow a journal that came from elsewhere.
+fn announce_backlog(views: &Connection, leases: &[ListedLease], inbox: &Inbox) -> rusqlite::Result<()> {
+    let mut cursors: HashMap<_, _> = views::cursors(views)?.into_iter().collect();
+    let mut lagging = Vec::new();
+    // A damaged row is named when that job is read.
+    for lease in leases.iter().flatten() {
+        let cursor = cursors.remove(&lease.job_id);
+        let is_even = cursor.map_or(lease.head.last_seq == 0, |cursor| {
+            (cursor.seq, cursor.head) == (lease.head.last_seq, lease.head.head)
+        });
+        if !is_even {
+            lagging.push(lease.job_id);
+        }
+    }
+    let tx = views.unchecked_transaction()?;
+    for unknown in cursors.into_keys() {
+        views::forget(&tx, unknown)?;
+    }
+    tx.commit()?;
+    if !lagging.is_empty() {
+        inbox.announce(lagging, 0, None);
+    }
+    Ok(())
+}
+
 fn open_tables(dir: &Path) -> rusqlite::Result<Connection> {
     let mut views = schema::open_views(dir)?;
     views::set_up(&mut views)?;
-    views::cursors(&views)?;
+    if schema::database_bytes(&views)? <= CHECKED_BYTES_MAX
+        && let Some(flaw) = integrity::first_corrupt_page(&views)?
+    {
+        return Err(rusqlite::Error::SqliteFailure(
+            ffi::Error::new(ffi::SQLITE_CORRUPT),
+            Some(flaw),
+        ));
+    }
     Ok(views)
 }
 
-fn remove_tables(dir: &Path) {
+/// Removes `views.db`, so that the next start rebuilds it.
+pub(crate) fn remove_tables(dir: &Path) {
     for suffix in ["", "-wal", "-shm"] {
         let path: PathBuf = dir.join(format!("{VIEWS_FILE}{suffix}"));
         // What is not there need not be removed; what cannot be is told by the next attempt to open it.

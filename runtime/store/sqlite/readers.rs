@@ -56,6 +56,8 @@ pub(crate) struct Readers {
     idle: Mutex<Vec<Reader>>,
     closed: AtomicBool,
     folder: Arc<BlobFolder>,
+    /// Set when a read fails in a way that suggests damage.
+    pub(crate) is_suspect: AtomicBool,
 }
 
 impl Readers {
@@ -66,6 +68,7 @@ impl Readers {
             permits,
             idle: Mutex::default(),
             closed: AtomicBool::new(false),
+            is_suspect: AtomicBool::new(false),
             folder,
         }
     }
@@ -88,7 +91,14 @@ impl Readers {
             pool.put_back(reader);
             answer
         });
-        task.await.unwrap_or_else(|_| Err(closed()))
+        let answer = task.await.unwrap_or_else(|_| Err(closed()));
+        if matches!(
+            answer,
+            Err(StoreError::Corrupt { .. } | StoreError::NoBlob { .. })
+        ) {
+            self.is_suspect.store(true, Ordering::Relaxed);
+        }
+        answer
     }
 
     /// Closes the idle connections and refuses further reads.
@@ -146,7 +156,8 @@ struct Folded {
 }
 
 impl Reader {
-    fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
+    /// Opens the connections.
+    pub(crate) fn open(dir: &Path, folder: Arc<BlobFolder>) -> Result<Self, StoreError> {
         let journal = schema::open_journal_to_read(dir)?;
         let views = schema::open_views_to_read(dir).ok().filter(views::are_known);
         Ok(Self {

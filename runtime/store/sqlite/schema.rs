@@ -29,6 +29,7 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const WRITER_CACHE_KIB: i64 = 32 * 1024;
 const READER_CACHE_KIB: i64 = 8 * 1024;
 const PAGE_BYTES: u64 = 4096;
+const READER_FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_ONLY.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
 /// One entry per version: what leads from the version before to it.
 const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
@@ -159,16 +160,28 @@ pub(crate) fn checkpoint(conn: &Connection, mode: &str) -> rusqlite::Result<bool
 
 /// Opens a database for reading only.
 pub(crate) fn open_to_read(path: &Path) -> rusqlite::Result<Connection> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let mut conn = Connection::open_with_flags(path, flags)?;
+    let mut conn = Connection::open_with_flags(path, READER_FLAGS)?;
     // The first read tells whether the write-ahead log can be shared. It cannot where the folder is read-only; then
     // no process writes either, and the file may be taken as it is unless a log was left behind.
     if user_version(&conn).is_err() && !has_log(path) {
-        let frozen = format!("file:{}?immutable=1", escape(path));
-        conn = Connection::open_with_flags(frozen, flags | OpenFlags::SQLITE_OPEN_URI)?;
+        conn = open_immutable(path)?;
     }
     configure(&conn, READER_CACHE_KIB)?;
     Ok(conn)
+}
+
+/// Like [`open_to_read`], but creates no files beside a database that no process has open. Reads may fail if one then starts to write.
+pub(crate) fn open_to_inspect(path: &Path) -> rusqlite::Result<Connection> {
+    if path.with_extension("db-wal").exists() {
+        return open_to_read(path);
+    }
+    let conn = open_immutable(path)?;
+    configure(&conn, READER_CACHE_KIB).map(|()| conn)
+}
+
+fn open_immutable(path: &Path) -> rusqlite::Result<Connection> {
+    let uri = format!("file:{}?immutable=1", escape(path));
+    Connection::open_with_flags(uri, READER_FLAGS | OpenFlags::SQLITE_OPEN_URI)
 }
 
 fn has_log(path: &Path) -> bool {

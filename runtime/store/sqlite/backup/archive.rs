@@ -1,0 +1,223 @@
+//! The backup file: a tar archive that starts with a manifest, followed by one line with the BLAKE3 hash of the archive.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Seek as _, SeekFrom, Write as _};
+use std::path::{Component, Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::StoreError;
+use serde::{Deserialize, Serialize};
+use tar::{Builder, EntryType, Header};
+
+use super::files::{self, failure};
+use super::layout;
+use crate::sqlite::directory;
+
+/// The name of the first entry, and therefore the first bytes of the file.
+const MANIFEST: &str = "anthill-backup.json";
+
+/// The size of a tar header.
+const BLOCK_BYTES: usize = 512;
+
+/// Maximum size of a manifest.
+const MANIFEST_BYTES_MAX: u64 = 64 * 1024;
+
+/// The start of the last line.
+const TRAILER: &str = "\nanthill-backup blake3 ";
+
+/// The size of the last line, with the hash in hexadecimal.
+const TRAILER_BYTES: u64 = TRAILER.len() as u64 + 65;
+
+/// The first bytes of gzip, zstd, xz, bzip2 and zip files.
+const COMPRESSED: [&[u8]; 5] = [
+    b"\x1f\x8b",
+    b"\x28\xb5\x2f\xfd",
+    b"\xfd7zXZ",
+    b"BZh",
+    b"PK\x03\x04",
+];
+
+/// The description of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The format of the file. Each database in it has a format of its own.
+    pub format: u32,
+    /// The version of anthill that wrote it.
+    pub version: String,
+    /// The time at which the backup started. It contains everything that was acknowledged before.
+    pub created_at: Timestamp,
+    /// The absolute path of the data directory.
+    pub data_dir: String,
+    /// The number of jobs.
+    pub jobs: u64,
+    /// The number of jobs that can resume.
+    pub unfinished_jobs: u64,
+    /// The number of those that read uploads, which they refer to by absolute path.
+    pub unfinished_jobs_with_uploads: u64,
+}
+
+impl Manifest {
+    /// The newest format that this version reads.
+    pub const FORMAT: u32 = 1;
+}
+
+/// The one field that the manifests of all formats have.
+#[derive(Deserialize)]
+struct Versioned {
+    format: u32,
+}
+
+/// A backup file whose checksum is correct.
+pub(super) struct Archive {
+    pub(super) manifest: Manifest,
+    path: PathBuf,
+    file: File,
+}
+
+impl Archive {
+    /// Opens a file and verifies its checksum.
+    pub(super) fn open(path: &Path) -> Result<Self, UserError> {
+        let unreadable = |error: io::Error| invalid(path, &format!("cannot be read: {error}"));
+        if !fs::metadata(path).map_err(unreadable)?.is_file() {
+            return Err(invalid(path, "is not a regular file"));
+        }
+        let mut file = File::open(path).map_err(unreadable)?;
+        let mut head = Vec::new();
+        let mut start = (&file).take(MANIFEST_BYTES_MAX);
+        start.read_to_end(&mut head).map_err(unreadable)?;
+        if let Some(why) = why_foreign(&head) {
+            return Err(invalid(path, why));
+        }
+        let json = head.get(BLOCK_BYTES..).unwrap_or_default();
+        let json = json.split(|byte| *byte == 0).next().unwrap_or_default();
+        let flaw = checksum_flaw(&mut file).map_err(unreadable)?;
+        // A newer format may end differently.
+        if flaw != Some(MISMATCH)
+            && let Ok(Versioned { format }) = serde_json::from_slice(json)
+            && format > Manifest::FORMAT
+        {
+            let (path, known) = (path.display(), Manifest::FORMAT);
+            let detail =
+                format!("`{path}` has backup format {format}, but this version supports up to {known}");
+            return Err(StoreError::TooNew { detail }.into());
+        }
+        if let Some(why) = flaw {
+            return Err(invalid(path, why));
+        }
+        let manifest = serde_json::from_slice(json);
+        Ok(Self {
+            manifest: manifest
+                .map_err(|error| invalid(path, &format!("has an invalid manifest: {error}")))?,
+            path: path.to_owned(),
+            file,
+        })
+    }
+
+    /// Extracts the data into an empty directory.
+    pub(super) fn unpack(&mut self, dir: &Path) -> Result<(), UserError> {
+        let broken = |error: io::Error| invalid(&self.path, &format!("is damaged: {error}"));
+        self.file.rewind().map_err(broken)?;
+        let mut archive = tar::Archive::new(BufReader::new(&self.file));
+        for entry in archive.entries().map_err(broken)?.skip(1) {
+            let mut entry = entry.map_err(broken)?;
+            let name = entry.path().map_err(broken)?.into_owned();
+            let is_expected = layout::saved().any(|saved| name.starts_with(saved))
+                && name.components().all(|part| matches!(part, Component::Normal(_)));
+            let path = dir.join(&name);
+            let created = match entry.header().entry_type() {
+                EntryType::Directory if is_expected => {
+                    directory::private_folders().recursive(true).create(&path)
+                }
+                EntryType::Regular if is_expected => files::create(&path, &mut entry),
+                _ => {
+                    let why = format!("has the unexpected entry `{}`", name.display());
+                    return Err(invalid(&self.path, &why));
+                }
+            };
+            created.map_err(|error| failure("write", &path, &error))?;
+        }
+        Ok(())
+    }
+}
+
+/// Writes the archive of the directory `data` to an empty file, syncs it, and returns its size.
+pub(super) fn write(mut file: &File, manifest: &Manifest, data: &Path) -> io::Result<u64> {
+    let header = |kind: EntryType, bytes: u64| {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(kind);
+        header.set_mode(if kind.is_dir() { 0o700 } else { 0o600 });
+        header.set_size(bytes);
+        header.set_mtime(manifest.created_at.0 / 1000);
+        header
+    };
+    let mut builder = Builder::new(BufWriter::new(file));
+    // The reader finds the end of the text by the zeros that pad its last block.
+    let mut json = serde_json::to_vec_pretty(manifest)?;
+    if json.len().is_multiple_of(BLOCK_BYTES) {
+        json.push(b'\n');
+    }
+    builder.append_data(
+        &mut header(EntryType::Regular, json.len() as u64),
+        MANIFEST,
+        &*json,
+    )?;
+    for name in layout::saved() {
+        files::walk(data, Path::new(name), |path, about| {
+            if about.is_dir() {
+                return builder.append_data(&mut header(EntryType::Directory, 0), path, io::empty());
+            }
+            let content = File::open(data.join(path))?;
+            builder.append_data(&mut header(EntryType::Regular, about.len()), path, content)
+        })?;
+    }
+    builder.into_inner()?.flush()?;
+    seal(file)?;
+    file.sync_all()?;
+    file.stream_position()
+}
+
+/// Appends the checksum of everything in a file.
+pub(super) fn seal(mut file: &File) -> io::Result<()> {
+    file.rewind()?;
+    let trailer = trailer_of(file)?;
+    file.write_all(trailer.as_bytes())
+}
+
+fn trailer_of(content: impl Read) -> io::Result<String> {
+    let hash = blake3::Hasher::new().update_reader(content)?.finalize();
+    Ok(format!("{TRAILER}{hash}\n"))
+}
+
+const MISMATCH: &str = "is damaged: its checksum does not match its content";
+
+fn checksum_flaw(file: &mut File) -> io::Result<Option<&'static str>> {
+    let content_bytes = file.metadata()?.len().saturating_sub(TRAILER_BYTES);
+    let mut trailer = Vec::new();
+    file.seek(SeekFrom::Start(content_bytes))?;
+    file.take(TRAILER_BYTES).read_to_end(&mut trailer)?;
+    if !trailer.starts_with(TRAILER.as_bytes()) {
+        return Ok(Some("is truncated or has a damaged end: its checksum is missing"));
+    }
+    file.rewind()?;
+    let expected = trailer_of(file.take(content_bytes))?;
+    Ok((expected.as_bytes() != trailer).then_some(MISMATCH))
+}
+
+fn why_foreign(head: &[u8]) -> Option<&'static str> {
+    if head.is_empty() {
+        Some("is empty")
+    } else if COMPRESSED.iter().any(|magic| head.starts_with(magic)) {
+        Some("is a compressed file, not an anthill backup; if it contains one, decompress it first")
+    } else if head.starts_with(MANIFEST.as_bytes()) || MANIFEST.as_bytes().starts_with(head) {
+        None
+    } else {
+        Some("is not an anthill backup")
+    }
+}
+
+/// The error for a file that cannot be restored. `why` continues a sentence that starts with its name.
+pub(super) fn invalid(path: &Path, why: &str) -> UserError {
+    UserError::new(&codes::BACKUP_INVALID, format!("`{}` {why}", path.display()))
+}

@@ -1,0 +1,207 @@
+//! Reads the differences between a data directory and a backup, without changing either.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::path::Path;
+
+use anthill_contracts::id::{JobId, TenantId, ToolCallId};
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::{JobStatus, StoreError};
+use rusqlite::Connection;
+use serde::Serialize;
+
+use crate::fold::{Delta, JobFold};
+use crate::sqlite::directory::{JOURNAL_FILE, KNOWLEDGE_FILE, open_failure};
+use crate::sqlite::failure::read_failure;
+use crate::sqlite::formats::{self, Format};
+use crate::sqlite::leases::{self, LeaseRow};
+use crate::sqlite::{frames, removed, schema};
+
+/// The first journal format that records the costs of removed jobs.
+const FORMAT_WITH_REMOVED_COSTS: u32 = 4;
+
+/// Everything in the journal that a restore rolls back.
+#[derive(Debug, Default, Serialize)]
+pub struct JournalChanges {
+    /// The jobs that differ.
+    pub jobs: Vec<JobChange>,
+    /// The amount that each tenant has spent since the backup.
+    pub spending: BTreeMap<TenantId, Amount>,
+    /// The writes that were sent since the backup.
+    pub writes: Vec<LostWrite>,
+    /// The number of jobs that could not be read to their end, so that the lists may be incomplete.
+    pub unreadable_jobs: u64,
+}
+
+/// A job that differs between the data directory and the backup.
+#[derive(Debug, Serialize)]
+pub struct JobChange {
+    /// The job.
+    pub job_id: JobId,
+    /// Its name.
+    pub name: String,
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// Its status before the restore; `None` if it was removed since the backup.
+    pub before: Option<JobStatus>,
+    /// Its status after the restore; `None` if it is lost.
+    pub after: Option<JobStatus>,
+}
+
+/// A write that may have taken effect, and that the backup has no record of.
+#[derive(Debug, Serialize)]
+pub struct LostWrite {
+    /// The job.
+    pub job_id: JobId,
+    /// The call.
+    pub call_id: ToolCallId,
+    /// The tool's name.
+    pub tool: String,
+    /// The state of the call before the restore.
+    pub state: CallState,
+}
+
+/// One of the two journals. A directory without a journal has no jobs.
+#[derive(Default)]
+struct Side {
+    conn: Option<Connection>,
+    leases: BTreeMap<JobId, LeaseRow>,
+    spent: BTreeMap<TenantId, Amount>,
+    unreadable_jobs: u64,
+}
+
+impl Side {
+    fn open(dir: &Path, since: Timestamp) -> Result<Self, StoreError> {
+        let mut side = Self::default();
+        if !dir.join(JOURNAL_FILE).exists() {
+            return Ok(side);
+        }
+        let conn = open(dir, formats::JOURNAL)?;
+        for lease in leases::load_all(&conn)? {
+            match lease {
+                Ok(lease) => drop(side.leases.insert(lease.job_id, lease)),
+                Err(_) => side.unreadable_jobs += 1,
+            }
+        }
+        if schema::user_version(&conn).map_err(read_failure)? >= FORMAT_WITH_REMOVED_COSTS {
+            for (tenant, costs) in removed::spent(&conn, since).map_err(read_failure)? {
+                side.add(tenant, costs.known);
+            }
+        }
+        side.conn = Some(conn);
+        Ok(side)
+    }
+
+    fn add(&mut self, tenant: TenantId, amount: Amount) {
+        let sum = self.spent.entry(tenant).or_default();
+        *sum = sum.plus(amount);
+    }
+
+    /// Folds a job as far as it can be read, and adds its costs.
+    fn fold(&mut self, job_id: JobId, since: Timestamp) -> JobFold {
+        let mut fold = JobFold::new(job_id);
+        if let (Some(conn), Some(lease)) = (&self.conn, self.leases.get(&job_id)) {
+            let walked = frames::walk(conn, lease, 1, |frame| {
+                fold.apply(frame, &mut Delta::default());
+                Ok(ControlFlow::Continue(()))
+            });
+            self.unreadable_jobs += u64::from(walked.is_err());
+        }
+        if let Some(tenant) = fold.tenant() {
+            self.add(tenant.clone(), fold.costs(since..).known);
+        }
+        fold
+    }
+
+    fn head(&self, job_id: JobId) -> Option<impl PartialEq + use<>> {
+        self.leases.get(&job_id).map(|lease| lease.head.head)
+    }
+}
+
+/// Compares the journal in `current` with that of a backup from `created_at`. Holds one job in memory at a time.
+pub fn compare_journals(
+    current: &Path,
+    backup: &Path,
+    created_at: Timestamp,
+) -> Result<JournalChanges, StoreError> {
+    let since = created_at.start_of_hour();
+    let (mut current, mut backup) = (Side::open(current, since)?, Side::open(backup, since)?);
+    let mut jobs: Vec<JobId> = current
+        .leases
+        .keys()
+        .chain(backup.leases.keys())
+        .copied()
+        .collect();
+    jobs.retain(|job_id| current.head(*job_id) != backup.head(*job_id));
+    jobs.sort_unstable();
+    jobs.dedup();
+    let mut changes = JournalChanges::default();
+    for job_id in jobs {
+        let (before, after) = (current.fold(job_id, since), backup.fold(job_id, since));
+        changes.writes.extend(lost_writes(&before, &after));
+        let rows = [before.job(), after.job()];
+        let [before, after] = rows.each_ref().map(|row| row.as_ref().map(|row| row.status));
+        changes
+            .jobs
+            .extend(rows.into_iter().flatten().next().map(|row| JobChange {
+                job_id,
+                name: row.name,
+                tenant: row.tenant,
+                before,
+                after,
+            }));
+    }
+    for (tenant, spent) in current.spent {
+        let since = spent.minus(backup.spent.remove(&tenant).unwrap_or_default());
+        if !since.is_zero() {
+            changes.spending.insert(tenant, since);
+        }
+    }
+    changes.unreadable_jobs = current.unreadable_jobs;
+    Ok(changes)
+}
+
+fn lost_writes(before: &JobFold, after: &JobFold) -> Vec<LostWrite> {
+    let recorded: BTreeMap<ToolCallId, u32> = after.calls().map(|call| (call.call_id, call.sends)).collect();
+    let lost = before.calls().filter(|call| {
+        let is_new = call.sends > recorded.get(&call.call_id).copied().unwrap_or_default();
+        is_new && call.effect.writes() && call.state != CallState::Failed
+    });
+    lost.map(|call| LostWrite {
+        job_id: call.job_id,
+        call_id: call.call_id,
+        tool: call.tool,
+        state: call.state,
+    })
+    .collect()
+}
+
+/// Visits the key and the value of every row of facts in a directory's knowledge.
+pub fn visit_facts(dir: &Path, mut visit: impl FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
+    if !dir.join(KNOWLEDGE_FILE).exists() {
+        return Ok(());
+    }
+    let conn = open(dir, formats::KNOWLEDGE)?;
+    let mut query = conn
+        .prepare("SELECT key, value FROM facts")
+        .map_err(read_failure)?;
+    let rows = query.query_map([], |row| {
+        Ok((row.get::<_, Vec<u8>>(0)?, row.get::<_, Vec<u8>>(1)?))
+    });
+    for row in rows.map_err(read_failure)? {
+        let (key, value) = row.map_err(read_failure)?;
+        visit(&key, &value);
+    }
+    Ok(())
+}
+
+/// Opens a database in a read transaction.
+fn open(dir: &Path, format: Format) -> Result<Connection, StoreError> {
+    let refused = |error: rusqlite::Error| open_failure(dir, &error);
+    let conn = schema::open_to_inspect(&dir.join(format.file)).map_err(refused)?;
+    conn.execute_batch("BEGIN").map_err(refused)?;
+    format.check(schema::user_version(&conn).map_err(refused)?)?;
+    Ok(conn)
+}

@@ -1,0 +1,75 @@
+//! The entries of a data directory, by their part in a backup.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::Path;
+
+use super::scratch;
+use crate::sqlite::directory::{LOCK_FILES, RESTORE_MARKER, VIEWS_FILE};
+use crate::sqlite::integrity::DATABASES;
+
+/// Blobs that are too large for the journal.
+pub(super) const BLOBS: &str = "blobs";
+/// Uploaded documents, in one directory for each tenant and upload.
+pub(super) const UPLOADS: &str = "uploads";
+/// Pushed bundles.
+pub(super) const BUNDLES: &str = "bundles";
+/// The keys, certificates and members of the fleet.
+pub(super) const FLEET: &str = "fleet";
+
+/// Small files that a database may refer to, or that are independent of all databases.
+pub(super) const SETTINGS: [&str; 5] = [
+    "admin.key",
+    "has-policy",
+    "job-policies",
+    "prices.json",
+    "outputs",
+];
+
+/// The prefix of the directories in which a restore keeps the data that it replaced.
+pub(super) const REPLACED: &str = "replaced-";
+
+/// Entries that anthill recreates when it needs them, apart from the projections.
+const DERIVED: [&str; 3] = ["programs", "anthill.sock", "admin.key.new"];
+
+/// The endings of a database's name and of the files that belong to it.
+const DATABASE_SUFFIXES: [&str; 5] = ["", "-wal", "-shm", "-journal", ".new"];
+
+/// The entries that a backup contains.
+pub(super) fn saved() -> impl Iterator<Item = &'static str> {
+    let trees = [BLOBS, UPLOADS, BUNDLES, FLEET];
+    DATABASES.into_iter().chain(trees).chain(SETTINGS)
+}
+
+/// The entries that a restore moves aside. A leftover write-ahead log would corrupt the restored database.
+pub(super) fn replaced() -> impl Iterator<Item = String> {
+    let databases = DATABASES.into_iter().chain([VIEWS_FILE]);
+    let files = databases.flat_map(|name| DATABASE_SUFFIXES.map(|suffix| format!("{name}{suffix}")));
+    let others = saved().filter(|name| !DATABASES.contains(name)).chain(DERIVED);
+    files.chain(others.map(str::to_owned))
+}
+
+/// Whether a directory has anything that a restore would move aside.
+pub(super) fn has_data(dir: &Path) -> bool {
+    replaced().any(|name| fs::symlink_metadata(dir.join(name)).is_ok())
+}
+
+/// Whether anthill uses an entry of this name.
+pub(super) fn is_own(name: &OsStr) -> bool {
+    let mut fixed = LOCK_FILES.into_iter().chain([RESTORE_MARKER]);
+    fixed.any(|own| name == own) || replaced().any(|own| name == own.as_str())
+}
+
+/// The names of the entries that anthill did not create.
+pub(super) fn foreign_entries(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names = entries
+        .map(|entry| entry.file_name())
+        .filter(|name| !is_own(name));
+    let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
+    // The last two are temporary files, and the file system's own directory.
+    let expected = [REPLACED, scratch::PREFIX, ".tmp", "lost+found"];
+    names.retain(|name| !expected.iter().any(|prefix| name.starts_with(prefix)));
+    names.sort();
+    names
+}

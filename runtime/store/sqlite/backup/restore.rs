@@ -1,0 +1,211 @@
+//! Replaces the contents of a data directory with a verified backup.
+//!
+//! The directory itself stays, because it may be a mount point. Its entries are moved to `replaced-TIME.partial`, which is then renamed
+//! to `replaced-TIME`, and the backup's entries are moved in. A marker with that name exists throughout, and keeps every other
+//! command from opening the directory. After a crash, the next restore moves a partial directory back, or continues after a complete one.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::StoreError;
+
+use super::archive::{Archive, Manifest, invalid};
+use super::files::{self, failure, if_present};
+use super::layout::{self, REPLACED};
+use super::scratch::Scratch;
+use crate::sqlite::directory::{self, AllLocks, RESTORE_MARKER};
+use crate::sqlite::integrity::check_integrity;
+
+/// A verified backup in a temporary directory.
+pub struct Unpacked {
+    manifest: Manifest,
+    scratch: Scratch,
+}
+
+impl Unpacked {
+    /// Verifies a backup, using a temporary directory in `parent`.
+    pub fn open(file: &Path, parent: &Path) -> Result<Self, UserError> {
+        Self::of(Archive::open(file)?, file, parent)
+    }
+
+    fn of(mut archive: Archive, file: &Path, parent: &Path) -> Result<Self, UserError> {
+        let scratch = Scratch::new(parent).map_err(|error| failure("write to", parent, &error))?;
+        archive.unpack(&scratch.data())?;
+        check_integrity(&scratch.data()).map_err(|error| match error {
+            StoreError::Corrupt { detail } => invalid(file, &format!("contains damaged data: {detail}")),
+            error => error.into(),
+        })?;
+        let manifest = archive.manifest;
+        Ok(Self { manifest, scratch })
+    }
+
+    /// Returns the description of the backup.
+    pub const fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// Returns the directory with the backup's data.
+    pub fn path(&self) -> PathBuf {
+        self.scratch.data()
+    }
+}
+
+/// A restore that holds the data directory and has not replaced anything yet.
+pub struct Restore {
+    unpacked: Unpacked,
+    dir: PathBuf,
+    locks: AllLocks,
+}
+
+impl Restore {
+    /// Locks the data directory, creating it if needed, and verifies the backup in it.
+    pub fn prepare(file: &Path, dir: &Path) -> Result<Self, UserError> {
+        let archive = Archive::open(file)?;
+        directory::create(dir)?;
+        let unwritable = |error: io::Error| failure("write to", dir, &error);
+        check_owner(dir).map_err(unwritable)??;
+        let locks = AllLocks::take(dir)?;
+        let unpacked = Unpacked::of(archive, file, dir)?;
+        undo_partial(dir).map_err(unwritable)?;
+        Ok(Self {
+            unpacked,
+            dir: dir.to_owned(),
+            locks,
+        })
+    }
+
+    /// Returns the backup.
+    pub const fn unpacked(&self) -> &Unpacked {
+        &self.unpacked
+    }
+
+    /// Whether there is data to move aside.
+    pub fn replaces_data(&self) -> bool {
+        layout::has_data(&self.dir)
+    }
+
+    /// Moves the backup into place, and returns the directory with the replaced data, if there was any.
+    pub fn commit(mut self, now: Timestamp) -> Result<Option<PathBuf>, UserError> {
+        let (dir, staged) = (&self.dir, self.unpacked.path());
+        let failed = |error: io::Error| failure("restore into", dir, &error);
+        let synced = files::walk(&staged, Path::new(""), |path, _| sync(&staged.join(path)));
+        synced.map_err(failed)?;
+        let aside = move_aside(dir, now).map_err(failed)?;
+        move_entries(layout::saved(), &staged, dir).map_err(failed)?;
+        self.locks.sign_for_contents()?;
+        let finished = fs::remove_file(dir.join(RESTORE_MARKER)).and_then(|()| sync(dir));
+        finished.map_err(failed)?;
+        Ok(aside)
+    }
+}
+
+/// Returns the directory with the data that a restore into `dir` rolls back, if there is any that can be read.
+pub fn current_data(dir: &Path) -> Option<PathBuf> {
+    let current = marked(dir).ok()?.unwrap_or_else(|| dir.to_owned());
+    layout::has_data(&current).then_some(current)
+}
+
+/// Refuses the superuser in another user's directory, whose daemon could not open the restored files.
+fn check_owner(dir: &Path) -> io::Result<Result<(), UserError>> {
+    let (owner, writer) = (
+        fs::metadata(dir)?.uid(),
+        tempfile::tempfile_in(dir)?.metadata()?.uid(),
+    );
+    if writer != 0 || owner == 0 {
+        return Ok(Ok(()));
+    }
+    let message = format!(
+        "`{}` belongs to user {owner}, who could not open files that root restores; run the restore as that user",
+        dir.display()
+    );
+    Ok(Err(UserError::new(&codes::DATA_NOT_WRITABLE, message)))
+}
+
+/// Returns the directory that the marker of an unfinished restore names.
+fn marked(dir: &Path) -> io::Result<Option<PathBuf>> {
+    let Some(name) = if_present(fs::read_to_string(dir.join(RESTORE_MARKER)))? else {
+        return Ok(None);
+    };
+    let is_valid = name.starts_with(REPLACED) && !name.contains('/');
+    Ok(Some(dir.join(if is_valid { &name } else { REPLACED })))
+}
+
+fn partial(aside: &Path) -> PathBuf {
+    let mut name = aside.as_os_str().to_owned();
+    name.push(".partial");
+    name.into()
+}
+
+/// Empties the directory and leaves the marker in it. Returns the directory with the data from before the first attempt.
+pub(super) fn move_aside(dir: &Path, now: Timestamp) -> io::Result<Option<PathBuf>> {
+    let name = format!("{REPLACED}{}", now.to_string().replace(['-', ':'], ""));
+    let aside = dir.join(&name);
+    if let Some(earlier) = marked(dir)? {
+        // These entries come from the backup of an interrupted restore.
+        if layout::has_data(dir) {
+            directory::private_folders().create(&aside)?;
+            move_entries(layout::replaced(), dir, &aside)?;
+        }
+        return Ok(Some(earlier).filter(|earlier| earlier.is_dir()));
+    }
+    let has_data = layout::has_data(dir);
+    if has_data {
+        directory::private_folders().create(partial(&aside))?;
+        sync(dir)?;
+    }
+    let mut marker = tempfile::NamedTempFile::new_in(dir)?;
+    io::Write::write_all(&mut marker, name.as_bytes())?;
+    marker.as_file().sync_all()?;
+    marker.persist(dir.join(RESTORE_MARKER))?;
+    sync(dir)?;
+    if !has_data {
+        return Ok(None);
+    }
+    let moved = move_entries(layout::replaced(), dir, &partial(&aside));
+    if let Err(error) = moved.and_then(|()| fs::rename(partial(&aside), &aside)) {
+        undo_partial(dir)?;
+        return Err(error);
+    }
+    sync(dir).map(|()| Some(aside))
+}
+
+/// Moves data back that was only partly moved aside.
+fn undo_partial(dir: &Path) -> io::Result<()> {
+    let Some(partial) = marked(dir)?
+        .map(|aside| partial(&aside))
+        .filter(|path| path.is_dir())
+    else {
+        return Ok(());
+    };
+    move_entries(layout::replaced(), &partial, dir)?;
+    fs::remove_file(dir.join(RESTORE_MARKER))?;
+    sync(dir)?;
+    fs::remove_dir(partial)
+}
+
+/// Durably moves those of the named entries that exist. Never overwrites one.
+fn move_entries(names: impl Iterator<Item = impl AsRef<Path>>, from: &Path, to: &Path) -> io::Result<()> {
+    for name in names {
+        let (source, target) = (from.join(&name), to.join(&name));
+        if if_present(fs::symlink_metadata(&source))?.is_none() {
+            continue;
+        }
+        let moved = match if_present(fs::symlink_metadata(&target))? {
+            Some(_) => Err(io::ErrorKind::AlreadyExists.into()),
+            None => fs::rename(&source, &target),
+        };
+        let described = |error: io::Error| format!("cannot move `{}`: {error}", source.display());
+        moved.map_err(|error| io::Error::new(error.kind(), described(error)))?;
+    }
+    sync(to)?;
+    sync(from)
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}

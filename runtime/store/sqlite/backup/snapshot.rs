@@ -1,0 +1,222 @@
+//! Copies a data directory that may be in use, so that all references in the copy resolve.
+//!
+//! Blobs, uploads and bundles never change. Each is written before the row that refers to it, and removed after that row. They are
+//! copied before the databases are pinned and again right after, so the copy misses only one that was both created and removed
+//! between the two passes. The references are checked for that, and the databases are then pinned again.
+//!
+//! The journal is pinned first, because a job's receipts and its idempotency key are written before its frames. The fleet's files are
+//! copied before the pin, because a certificate is written after the node's number in `knowledge.db`. The settings are copied last,
+//! because a job's policy is recorded after its first frame.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io;
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::ports::colony::BundleVersion;
+use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::store::StoreError;
+use rusqlite::Connection;
+use serde::de::IgnoredAny;
+
+use super::files::{self, children, failure, if_present};
+use super::layout::{BLOBS, BUNDLES, FLEET, SETTINGS, UPLOADS};
+use crate::bundles::BundleFolder;
+use crate::sqlite::blobs::BlobFolder;
+use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, OpenFile, open_failure};
+use crate::sqlite::failure::read_failure;
+use crate::sqlite::integrity::DATABASES;
+use crate::sqlite::leases::{self, LeaseRow};
+use crate::sqlite::{creation, frames, schema};
+
+/// Maximum number of times that the databases are pinned.
+const ATTEMPTS_MAX: usize = 20;
+
+/// A summary of a copy.
+#[derive(Debug, Default)]
+pub(super) struct Taken {
+    pub(super) jobs: u64,
+    pub(super) unfinished_jobs: u64,
+    pub(super) unfinished_jobs_with_uploads: u64,
+    /// Files that the databases refer to and the copy lacks, relative to the directory.
+    pub(super) missing: BTreeSet<PathBuf>,
+}
+
+/// A database in a read transaction.
+struct Pinned {
+    file: &'static str,
+    conn: Connection,
+}
+
+/// Copies the data directory `dir` into the empty directory `copy`.
+pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
+    schema::check_formats(dir)?;
+    let uncopied = |error: io::Error| failure(&format!("copy `{}` to", dir.display()), copy, &error);
+    // The first pass may be long. It keeps the two around the pin short.
+    copy_immutable(dir, copy).map_err(uncopied)?;
+    copy_fleet(dir, copy).map_err(uncopied)?;
+    let (mut missing_before, mut attempts) = (BTreeSet::new(), 0);
+    let (pinned, taken) = loop {
+        copy_immutable(dir, copy).map_err(uncopied)?;
+        let pinned = pin(dir)?;
+        copy_immutable(dir, copy).map_err(uncopied)?;
+        let taken = survey(&pinned, dir, copy)?;
+        // A file that is missing twice in a row is missing from the data directory, too.
+        if taken.missing.is_subset(&missing_before) {
+            break (pinned, taken);
+        }
+        attempts += 1;
+        if attempts == ATTEMPTS_MAX {
+            let error = io::Error::other("garbage collection keeps removing new files; try again");
+            return Err(uncopied(error));
+        }
+        missing_before = taken.missing;
+    };
+    for Pinned { file, conn } in pinned {
+        creation::create(copy, file, |to| creation::copy(&conn, to))?;
+    }
+    for name in SETTINGS {
+        files::copy(dir, copy, Path::new(name)).map_err(uncopied)?;
+    }
+    Ok(taken)
+}
+
+/// Opens all databases, and only then starts their transactions, so that they show nearly the same moment.
+fn pin(dir: &Path) -> Result<Vec<Pinned>, StoreError> {
+    let refused = |error: rusqlite::Error| open_failure(dir, &error);
+    let mut pinned = Vec::new();
+    for file in DATABASES.into_iter().filter(|file| dir.join(file).exists()) {
+        let conn = schema::open_to_read(&dir.join(file)).map_err(refused)?;
+        pinned.push(Pinned { file, conn });
+    }
+    for Pinned { conn, .. } in &pinned {
+        conn.execute_batch("BEGIN").map_err(refused)?;
+        schema::user_version(conn).map_err(refused)?;
+    }
+    Ok(pinned)
+}
+
+/// Copies the blobs, bundles and uploads that the copy does not have yet, apart from those that are still being written.
+fn copy_immutable(dir: &Path, copy: &Path) -> io::Result<()> {
+    for tree in [BLOBS, BUNDLES, UPLOADS] {
+        let mut groups = children(dir, Path::new(tree))?;
+        groups.retain(|group| {
+            let is_draft = group.ends_with(".unfinished") || group == Path::new("blobs/unfinished");
+            !is_draft && dir.join(group).is_dir()
+        });
+        for group in groups {
+            for path in children(dir, &group)? {
+                if copy.join(&path).exists() || path.extension().is_some_and(|ending| ending == "part") {
+                    continue;
+                }
+                copy_whole(dir, copy, &path)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Copies a file or an upload completely, or not at all. An upload is renamed before its files are removed.
+fn copy_whole(dir: &Path, copy: &Path, path: &Path) -> io::Result<()> {
+    let source = dir.join(path);
+    // The handle keeps the inode's number from being reused.
+    let (Some(_open), Ok(identity)) = (if_present(File::open(&source))?, OpenFile::at(source)) else {
+        return Ok(());
+    };
+    files::copy(dir, copy, path)?;
+    if identity.is_gone() && copy.join(path).is_dir() {
+        fs::remove_dir_all(copy.join(path))?;
+    }
+    Ok(())
+}
+
+/// Copies the fleet's files under the lock that their writers take.
+fn copy_fleet(dir: &Path, copy: &Path) -> io::Result<()> {
+    let lock = if_present(File::open(dir.join(FLEET).join("lock")))?;
+    lock.as_ref().map(File::lock_shared).transpose()?;
+    files::copy(dir, copy, Path::new(FLEET))
+}
+
+/// Counts the jobs, and looks up every file that the pinned databases refer to.
+fn survey(pinned: &[Pinned], dir: &Path, copy: &Path) -> Result<Taken, StoreError> {
+    let mut taken = Taken::default();
+    let mut missing = BTreeSet::new();
+    let mut require = |path: PathBuf| {
+        if !copy.join(&path).exists() {
+            missing.insert(path);
+        }
+    };
+    for Pinned { file, conn } in pinned {
+        if *file == JOURNAL_FILE {
+            let blobs = BlobFolder::new(Path::new(""));
+            blobs.visit_files(conn, &mut require).map_err(read_failure)?;
+            survey_jobs(conn, dir, &mut taken, &mut require)?;
+        } else if *file == CONTROL_FILE {
+            visit_bundles(conn, &mut require).map_err(read_failure)?;
+        }
+    }
+    Ok(Taken { missing, ..taken })
+}
+
+/// Counts the jobs, and visits the uploads that the unfinished ones read. Damaged jobs are left to the verification.
+fn survey_jobs(
+    journal: &Connection,
+    dir: &Path,
+    taken: &mut Taken,
+    visit: &mut impl FnMut(PathBuf),
+) -> Result<(), StoreError> {
+    let root = dir.join(UPLOADS);
+    let root = root.canonicalize().unwrap_or(root);
+    for lease in leases::load_all(journal)?.into_iter().flatten() {
+        let Some(last) = frame(journal, &lease, lease.head.last_seq.max(1)) else {
+            continue;
+        };
+        taken.jobs += 1;
+        if last.events.iter().any(JobEvent::ends_job) {
+            continue;
+        }
+        taken.unfinished_jobs += 1;
+        let first = frame(journal, &lease, 1);
+        let inputs = first.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
+        let uploads = inputs.filter_map(|input| input.path.strip_prefix(&root).ok());
+        let uploads: Vec<PathBuf> = uploads.map(|below| below.iter().take(2).collect()).collect();
+        taken.unfinished_jobs_with_uploads += u64::from(!uploads.is_empty());
+        for upload in uploads {
+            visit(Path::new(UPLOADS).join(upload));
+        }
+    }
+    Ok(())
+}
+
+fn frame(journal: &Connection, lease: &LeaseRow, seq: u64) -> Option<Frame> {
+    let mut found = None;
+    let walked = frames::walk(journal, lease, seq, |frame| {
+        found = Some(frame);
+        Ok(ControlFlow::Break(()))
+    });
+    walked.ok().and(found)
+}
+
+/// Visits the file of every version of every pushed bundle. A row is named `TENANT/BUNDLE`, and its record starts with the versions.
+fn visit_bundles(control: &Connection, visit: &mut impl FnMut(PathBuf)) -> rusqlite::Result<()> {
+    let folder = BundleFolder::new(Path::new(""));
+    let mut query = control.prepare("SELECT name, value FROM facts WHERE space = ?1")?;
+    let mut rows = query.query([ControlSpace::Bundles.as_str()])?;
+    while let Some(row) = rows.next()? {
+        let (name, value): (String, Vec<u8>) = (row.get(0)?, row.get(1)?);
+        let tenant = name
+            .split('/')
+            .next()
+            .and_then(|name| name.parse::<TenantId>().ok());
+        let record = rmp_serde::from_slice::<(Vec<BundleVersion>, IgnoredAny)>(&value);
+        if let (Some(tenant), Ok((versions, _))) = (tenant, record) {
+            let addresses = versions.iter().map(|version| version.address);
+            addresses.for_each(|address| visit(folder.place(&tenant, address)));
+        }
+    }
+    Ok(())
+}

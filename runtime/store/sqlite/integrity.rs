@@ -1,0 +1,190 @@
+//! Checks a data directory for damage without changing it, also while a process writes to it.
+//!
+//! Rows of `control.db` and `knowledge.db` that fail their own checksums do not count: their readers skip and report them one by one.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::store::StoreError;
+use rusqlite::{Connection, ErrorCode, InterruptHandle};
+
+use crate::sqlite::blobs::{self, BlobFolder};
+use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, open_failure};
+use crate::sqlite::failure::{cannot_open, exhausted, read_failure, stopped};
+use crate::sqlite::readers::Reader;
+use crate::sqlite::{audit, schema};
+
+/// The databases that cannot be rebuilt.
+pub(crate) const DATABASES: [&str; 3] = [JOURNAL_FILE, KNOWLEDGE_FILE, CONTROL_FILE];
+
+/// The two parts of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CheckStage {
+    /// The pages and indexes of every database.
+    Pages,
+    /// The hash chain of every job, and every blob. This takes longer.
+    Contents,
+}
+
+/// The first damage that a check found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Damage {
+    /// The kind of damage. It names no job and no path, so any caller may read it.
+    pub summary: String,
+    /// The exact location, for the operator.
+    pub detail: String,
+}
+
+impl From<Damage> for StoreError {
+    fn from(Damage { summary, detail }: Damage) -> Self {
+        let detail = format!("{summary}: {detail}");
+        Self::Corrupt { detail }
+    }
+}
+
+/// Runs checks, until it is cancelled from another thread.
+#[derive(Default)]
+pub(crate) struct Checker {
+    is_cancelled: AtomicBool,
+    running: Mutex<Option<InterruptHandle>>,
+}
+
+impl Checker {
+    /// Ends the running check and all later ones with an error.
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::SeqCst);
+        if let Some(running) = &*self.running.lock().unwrap_or_else(PoisonError::into_inner) {
+            running.interrupt();
+        }
+    }
+
+    /// Runs one stage. An error means that the check could not be completed.
+    pub(crate) fn check(&self, dir: &Path, stage: CheckStage) -> Result<Option<Damage>, StoreError> {
+        let found = match stage {
+            CheckStage::Pages => {
+                let mut found = DATABASES.iter().map(|file| self.pages(dir, file));
+                found.find_map(Result::transpose).transpose()
+            }
+            CheckStage::Contents => self.contents(dir),
+        };
+        // Either condition makes reads fail on an undamaged store.
+        self.check_wanted()?;
+        if cannot_open(dir) {
+            return Err(exhausted(dir));
+        }
+        found
+    }
+
+    /// Checks the pages of one database, if it exists.
+    pub(crate) fn pages(&self, dir: &Path, file: &str) -> Result<Option<Damage>, StoreError> {
+        self.check_wanted()?;
+        let path = dir.join(file);
+        if !path.exists() {
+            return Ok(None);
+        }
+        let verdict = schema::open_to_read(&path).and_then(|conn| {
+            self.register(&conn);
+            first_corrupt_page(&conn)
+        });
+        let detail = match verdict {
+            Ok(None) => return Ok(None),
+            Ok(Some(flaw)) => flaw,
+            Err(error) => match error.sqlite_error_code() {
+                Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => error.to_string(),
+                _ => return Err(open_failure(dir, &error)),
+            },
+        };
+        let summary = format!("`{file}` has corrupt pages");
+        Ok(Some(Damage { summary, detail }))
+    }
+
+    fn contents(&self, dir: &Path) -> Result<Option<Damage>, StoreError> {
+        if !dir.join(JOURNAL_FILE).exists() {
+            return Ok(None);
+        }
+        let detail = match self.first_flaw(dir) {
+            Err(StoreError::Corrupt { detail }) => Some(detail),
+            flaw => flaw?,
+        };
+        Ok(detail.map(|detail| Damage {
+            summary: "a journal frame or a blob is missing or damaged".to_owned(),
+            detail,
+        }))
+    }
+
+    fn first_flaw(&self, dir: &Path) -> Result<Option<String>, StoreError> {
+        let reader = Reader::open(dir, Arc::new(BlobFolder::new(dir)))?;
+        self.register(&reader.journal);
+        let report = audit::verify(&reader, None, &|| self.check_wanted().is_ok())?;
+        if let Some(flaw) = report.flaws.first() {
+            return Ok(Some(format!(
+                "job {}, frame {}: {}",
+                flaw.job_id, flaw.seq, flaw.detail
+            )));
+        }
+        self.read_blobs(&reader).map(|()| None)
+    }
+
+    /// Reads every blob. The audit reads only those that events name, which leaves out the files of bundles.
+    fn read_blobs(&self, reader: &Reader) -> Result<(), StoreError> {
+        let mut after = 0;
+        loop {
+            let page = blobs_after(&reader.journal, after).map_err(read_failure)?;
+            let Some(&(last, _)) = page.last() else {
+                return Ok(());
+            };
+            after = last;
+            for (_, digest) in page {
+                self.check_wanted()?;
+                // A sweep may remove the row and its file during the read.
+                if reader.blob(digest).is_err()
+                    && blobs::exists(&reader.journal, digest).map_err(read_failure)?
+                {
+                    reader.blob(digest)?;
+                }
+            }
+        }
+    }
+
+    fn register(&self, conn: &Connection) {
+        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(conn.get_interrupt_handle());
+    }
+
+    fn check_wanted(&self) -> Result<(), StoreError> {
+        if self.is_cancelled.load(Ordering::SeqCst) {
+            return Err(stopped("the store is closed".to_owned()));
+        }
+        Ok(())
+    }
+}
+
+/// Describes the first corrupt page or index of a database, if it has one.
+pub(crate) fn first_corrupt_page(conn: &Connection) -> rusqlite::Result<Option<String>> {
+    let verdict: String = conn.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
+    Ok(verdict
+        .lines()
+        .last()
+        .filter(|line| *line != "ok")
+        .map(str::to_owned))
+}
+
+fn blobs_after(conn: &Connection, after: i64) -> rusqlite::Result<Vec<(i64, Digest)>> {
+    let sql = "SELECT blob_no, digest FROM blobs WHERE blob_no > ?1 ORDER BY blob_no LIMIT 1000";
+    let mut statement = conn.prepare_cached(sql)?;
+    let rows = statement.query_map([after], |row| Ok((row.get(0)?, Digest::from_bytes(row.get(1)?))))?;
+    rows.collect()
+}
+
+/// Runs both stages, and fails with the first damage. Blocks on the disk.
+pub fn check_integrity(dir: &Path) -> Result<(), StoreError> {
+    schema::check_formats(dir)?;
+    let checker = Checker::default();
+    for stage in [CheckStage::Pages, CheckStage::Contents] {
+        if let Some(damage) = checker.check(dir, stage)? {
+            return Err(damage.into());
+        }
+    }
+    Ok(())
+}
