@@ -12,7 +12,6 @@ use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Receipt, SignalBody, Visibility};
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
 use anthill_gossip::{Outgoing, Pending};
 use anthill_otp::mailbox::{Mail, MailPermit};

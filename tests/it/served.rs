@@ -1,8 +1,8 @@
 //! A daemon as its callers meet it: the real program, over its socket and over HTTP.
 
 mod audit;
-pub(crate) mod backup;
-mod budgets;
+mod backup;
+pub(crate) mod budgets;
 mod bundles;
 pub(crate) mod collection;
 pub(crate) mod commands;

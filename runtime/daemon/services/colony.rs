@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::services::holds::{HoldService, KnownNames};
+use crate::services::holds::{HoldService, NameCheckedHolds};
 use crate::services::jobs::JobService;
 use crate::services::knowledge::KnowledgeService;
 use crate::services::tenants::TenantService;
@@ -60,7 +60,9 @@ impl ColonyGate for LocalGate {
             Box::pin(async move { jobs.runs_on(&tenant, &bundle).await })
         });
         let (jobs, bundles) = (self.jobs.reads(caller), self.bundles.control(caller, runs_on));
-        let names = KnownNames {
+        let holds = NameCheckedHolds {
+            holds: self.holds.control(caller),
+            tenant: caller.tenant.clone(),
             jobs: Arc::clone(&jobs),
             bundles: Arc::clone(&bundles),
             keys: self.keys.clone(),
@@ -75,7 +77,7 @@ impl ColonyGate for LocalGate {
             uploads: intake::uploads(Arc::clone(&self.uploads), self.serve.clone(), caller),
             bundles,
             keys: self.keys.control(caller),
-            holds: self.holds.control(caller, names),
+            holds: Arc::new(holds),
             tenants: self.tenants.reads(caller),
             upkeep: self.upkeep.of(caller),
             fleet: self.fleet.of(caller),

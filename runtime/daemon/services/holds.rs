@@ -31,7 +31,7 @@ use super::jobs::JobService;
 mod levels;
 mod names;
 
-pub(crate) use names::KnownNames;
+pub(crate) use names::NameCheckedHolds;
 
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 1000;
@@ -111,11 +111,10 @@ impl HoldService {
     }
 
     /// Holds and levels as a caller may change them.
-    pub(crate) fn control(&self, caller: &Caller, names: KnownNames) -> Arc<dyn HoldControl> {
+    pub fn control(&self, caller: &Caller) -> Arc<dyn HoldControl> {
         Arc::new(HoldDesk {
             service: self.clone(),
             caller: caller.clone(),
-            names,
         })
     }
 }
@@ -326,7 +325,6 @@ fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &Scope) -> boo
 struct HoldDesk {
     service: HoldService,
     caller: Caller,
-    names: KnownNames,
 }
 
 impl HoldDesk {
@@ -397,9 +395,7 @@ impl HoldControl for HoldDesk {
                 // Jobs may have met it before it was taken back.
                 self.service.jobs.go_on_with_held();
             }
-            let hold = held?;
-            let warning = self.names.warning(&hold.scope, self.caller.tenant.as_ref()).await;
-            Ok(Hold { warning, ..hold })
+            held
         })
     }
 
@@ -442,9 +438,7 @@ impl HoldControl for HoldDesk {
             self.check(&request.scope, &request.because).await?;
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
             let degrading = async move { Ok((shared.degrade(request, &caller).await?, ready(()))) };
-            let set = self.service.jobs.carry_out(degrading).await?;
-            let warning = self.names.warning(&set.scope, self.caller.tenant.as_ref()).await;
-            Ok(Degradation { warning, ..set })
+            self.service.jobs.carry_out(degrading).await
         })
     }
 }

@@ -10,8 +10,10 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::event::Frame;
-use anthill_contracts::ports::colony::{BundleControl, JobReads};
-use anthill_contracts::ports::operations::Scope;
+use anthill_contracts::ports::colony::{Answer, BundleControl, JobReads};
+use anthill_contracts::ports::operations::{
+    Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
+};
 use anthill_contracts::ports::store::JobFilter;
 use anthill_models::Registry;
 
@@ -22,8 +24,12 @@ use crate::services::keys::Keys;
 /// Number of recent jobs whose tenants and bundles count as known.
 const JOBS_MAX: usize = 1000;
 
-/// Sources of the names that one caller may know.
-pub(crate) struct KnownNames {
+/// A caller's holds, with warnings based on the names that the caller may know.
+pub(crate) struct NameCheckedHolds {
+    /// The caller's holds.
+    pub(crate) holds: Arc<dyn HoldControl>,
+    /// The caller's tenant, if it is limited to one.
+    pub(crate) tenant: Option<TenantId>,
     /// The caller's jobs.
     pub(crate) jobs: Arc<dyn JobReads>,
     /// The caller's bundles.
@@ -36,12 +42,42 @@ pub(crate) struct KnownNames {
     pub(crate) models: Arc<Registry>,
 }
 
-impl KnownNames {
-    /// Returns a warning if the scope names nothing that a caller of this tenant knows. A failed lookup gives none.
-    pub(super) async fn warning(&self, scope: &Scope, own: Option<&TenantId>) -> Option<String> {
+impl HoldControl for NameCheckedHolds {
+    fn list(&self) -> Answer<'_, Vec<Hold>> {
+        self.holds.list()
+    }
+
+    fn hold(&self, request: HoldRequest) -> Answer<'_, Hold> {
+        Box::pin(async move {
+            let hold = self.holds.hold(request).await?;
+            let warning = self.warning(&hold.scope).await;
+            Ok(Hold { warning, ..hold })
+        })
+    }
+
+    fn lift(&self, scope: Scope) -> Answer<'_, ()> {
+        self.holds.lift(scope)
+    }
+
+    fn degraded(&self) -> Answer<'_, Vec<Degradation>> {
+        self.holds.degraded()
+    }
+
+    fn degrade(&self, request: DegradeRequest) -> Answer<'_, Degradation> {
+        Box::pin(async move {
+            let set = self.holds.degrade(request).await?;
+            let warning = self.warning(&set.scope).await;
+            Ok(Degradation { warning, ..set })
+        })
+    }
+}
+
+impl NameCheckedHolds {
+    /// Returns a warning if the scope names nothing that the caller knows. A failed lookup gives none.
+    async fn warning(&self, scope: &Scope) -> Option<String> {
         let (kind, name, known) = match scope {
             Scope::All | Scope::Effects | Scope::Job(_) => return None,
-            Scope::Tenant(_) if own.is_some() => return None,
+            Scope::Tenant(_) if self.tenant.is_some() => return None,
             Scope::Tenant(tenant) => ("tenant", tenant.as_str(), self.tenants(tenant).await.ok()?),
             Scope::Provider(name) => ("provider", name.as_str(), self.models.provider_names()),
             Scope::Bundle(name) => {

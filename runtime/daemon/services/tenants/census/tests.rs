@@ -106,7 +106,7 @@ fn jobs_without_progress_for_half_an_hour_are_stuck() {
     for (at, expected) in [(0, 0), (1800, 0), (1801, 2)] {
         let jobs = [(1, 7, false), (2, 7, false), (3, 7, true), (4, at, false)];
         let jobs = jobs.map(|(number, signs, only_waits)| led(number, (signs, only_waits)));
-        census.take(&seen(&[], jobs.to_vec()), seconds(at));
+        census.take(&seen(&[], jobs.into()), seconds(at));
         assert_eq!(census.figures["census"].stuck, expected, "at {at}");
     }
 }
