@@ -30,6 +30,9 @@ const INPUTS_MAX: usize = 64;
 const PATTERNS_MAX: usize = 64;
 const PATTERN_BYTES_MAX: usize = 512;
 
+/// Maximum number of plans that an error lists.
+const PLANS_LISTED_MAX: usize = 12;
+
 /// The first thing that is wrong with a spec, with its code and what is allowed.
 pub fn validate_spec(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     texts(spec)?;
@@ -189,6 +192,15 @@ fn shape(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     if spec.shape == Shape::Auto {
         let usual = [0, 2].map(|documents| roles.bundle().usual_plan(documents));
         return match usual.into_iter().find(|name| !plans.contains_key(*name)) {
+            Some(_) if !plans.is_empty() => {
+                let names = plans.keys().take(PLANS_LISTED_MAX).map(String::as_str);
+                let more = (plans.len() > PLANS_LISTED_MAX).then_some("...");
+                Err(refused(format!(
+                    "the bundle `{}` has no default plan: set `shape` to one of {}",
+                    roles.bundle().name,
+                    names.chain(more).collect::<Vec<_>>().join(", ")
+                )))
+            }
             Some(_) => Err(refused(format!(
                 "the bundle `{}` has no default plan: add `plans/default.toml`, or set `shape`",
                 roles.bundle().name

@@ -1,20 +1,15 @@
 //! Bundles of this program: its own, those that lie in folders, and those that were pushed.
-//!
-//! A folder is read whole before anything is made of it, with a bound on every file; links in it are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::{fs, io};
 
 use anthill_actors::{claims, planner};
 use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
-use anthill_bundle::folder::{
-    self, Files, Flaw, KNOWLEDGE, Known, MANIFEST, POLICY, PROGRAMS, Reading, TOOLS,
-};
+use anthill_bundle::folder::{self, Files, Flaw, Known, MANIFEST, Reading};
 use anthill_bundle::join::{JOIN, Join};
-use anthill_bundle::roles::Roles;
+use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
@@ -30,14 +25,13 @@ use anthill_store::BundleFolder;
 use anthill_supervisors::node::BundlePorts;
 use anthill_tools::toolbox::{StandardToolbox, post_artifact_spec};
 
+use self::files::{files_of, name_of};
 use crate::config;
 
 pub(crate) mod archive;
+mod files;
 
 pub use archive::pack;
-
-/// The folders of a bundle beside its manifest.
-const FOLDERS: [&str; 6] = ["roles", "contracts", "plans", TOOLS, KNOWLEDGE, PROGRAMS];
 
 /// The folder of a data directory in which the files of bundles are laid out for their programs.
 pub(crate) const LAID_OUT: &str = "programs";
@@ -45,20 +39,8 @@ pub(crate) const LAID_OUT: &str = "programs";
 /// Where programs are looked for where nothing says so.
 const USUAL_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
-/// What interpreters leave beside their programs.
-const LEFTOVERS: &str = "__pycache__";
-
-/// Why a link is refused: what it points to may change, or be private.
-const LINK: &str = "symbolic links are not followed: replace the link with its target";
-
-/// Most files of a bundle.
-const FILES_MAX: usize = 512;
-
 /// Maximum number of cached bundles.
 const OPENED_MAX: usize = 64;
-
-/// Most bytes of one file.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// What a node over this data directory needs to know of bundles.
 pub fn ports(data_dir: &Path) -> BundlePorts {
@@ -170,7 +152,7 @@ pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
             bundle: bundle_of(&body)?,
             ..Reading::default()
         },
-        None => read_files(&files, &known()),
+        None => read_folder(path, &files),
     };
     demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
     let roles = Roles::new(Arc::new(reading.bundle));
@@ -216,7 +198,30 @@ fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
 
 /// Everything that is wrong with the bundle of a folder, its plans included.
 pub fn read(path: &Path) -> Result<Reading, UserError> {
-    Ok(read_files(&files_of(path)?, &known()))
+    Ok(read_folder(path, &files_of(path)?))
+}
+
+/// Returns the warnings about the agent files among some roles of the bundle in a folder.
+pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
+    let agents: Vec<_> = roles.iter().filter(|role| role.spec.verbatim).collect();
+    if agents.is_empty() {
+        return Vec::new();
+    }
+    let mut reading = read(path).unwrap_or_default();
+    let files: Vec<_> = agents
+        .iter()
+        .filter_map(|role| reading.role_files.get(&role.name))
+        .collect();
+    reading.warnings.retain(|warning| files.contains(&&warning.file));
+    reading.warnings
+}
+
+fn read_folder(path: &Path, files: &Files) -> Reading {
+    let mut reading = read_files(files, &known());
+    if !files.contains_key(MANIFEST) {
+        reading.bundle.name = name_of(path);
+    }
+    reading
 }
 
 fn read_files(files: &Files, known: &Known) -> Reading {
@@ -281,81 +286,6 @@ fn plan_flaws(roles: &Roles, lines: &BTreeMap<String, BTreeMap<String, usize>>) 
         })
     });
     flaws.collect()
-}
-
-/// The files of a bundle's folder.
-fn files_of(path: &Path) -> Result<Files, UserError> {
-    let refused = |path: &Path, error: &dyn std::fmt::Display| {
-        let message = format!("the bundle `{}`: {error}", path.display());
-        UserError::new(&codes::BUNDLE_INVALID, message)
-    };
-    let mut files = BTreeMap::new();
-    if !path.is_dir() {
-        return Err(refused(path, &"no such directory"));
-    }
-    let is_link = |path: &Path| fs::symlink_metadata(path).is_ok_and(|found| found.is_symlink());
-    // A dangling link must not pass for a bundle without rules.
-    if is_link(&path.join(POLICY)) {
-        return Err(refused(&path.join(POLICY), &LINK));
-    }
-    for name in [MANIFEST, POLICY] {
-        let file = path.join(name);
-        if file.exists() {
-            let bytes = read_file(&file).map_err(|error| refused(&file, &error))?;
-            files.insert(name.to_owned(), bytes);
-        }
-    }
-    let mut folders: Vec<String> = FOLDERS.map(str::to_owned).into();
-    while let Some(folder) = folders.pop() {
-        let inside = path.join(&folder);
-        if is_link(&inside) {
-            return Err(refused(&inside, &LINK));
-        }
-        let entries = match fs::read_dir(&inside) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => return Err(refused(&inside, &error)),
-        };
-        for entry in entries {
-            let entry = entry.map_err(|error| refused(&inside, &error))?;
-            let Ok(name) = entry.file_name().into_string() else {
-                return Err(refused(&entry.path(), &"the file name is not valid UTF-8"));
-            };
-            let kind = entry
-                .file_type()
-                .map_err(|error| refused(&entry.path(), &error))?;
-            if name.starts_with('.') || name == LEFTOVERS {
-                continue;
-            }
-            if kind.is_symlink() {
-                return Err(refused(&entry.path(), &LINK));
-            }
-            if kind.is_dir() && folder.starts_with(PROGRAMS) {
-                folders.push(format!("{folder}/{name}"));
-            }
-            if !kind.is_file() {
-                continue;
-            }
-            let bytes = read_file(&entry.path()).map_err(|error| refused(&entry.path(), &error))?;
-            files.insert(format!("{folder}/{name}"), bytes);
-            if files.len() > FILES_MAX {
-                return Err(refused(
-                    path,
-                    &format!("the bundle has more than {FILES_MAX} files"),
-                ));
-            }
-        }
-    }
-    Ok(files)
-}
-
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let length = fs::metadata(path)?.len();
-    if length > FILE_BYTES_MAX {
-        let message = format!("the file has {length} bytes; the limit is {FILE_BYTES_MAX}");
-        return Err(io::Error::other(message));
-    }
-    fs::read(path)
 }
 
 /// A bundle by the body that was kept of it.

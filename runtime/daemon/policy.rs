@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use anthill_bundle::folder;
+use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
@@ -48,6 +50,18 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
             let summary = Flaw::summary(PolicyFile::IN_BUNDLE, &flaws);
             invalid(format!("the bundle `{}`: {summary}", bundle.name))
         })
+}
+
+/// Returns a warning for each tool that a bundle's rules name and the bundle lacks. Such a rule never applies.
+pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
+    let unknown = file.tools().into_iter().filter(|tool| roles.tool(tool).is_none());
+    let warnings = unknown.map(|tool| folder::Flaw {
+        file: folder::POLICY.to_owned(),
+        line: 0,
+        message: format!("the bundle has no tool `{tool}`"),
+        remedy: "fix the name in `tools`".to_owned(),
+    });
+    warnings.collect()
 }
 
 /// Records whether a daemon restricts calls, so that its jobs cannot continue without its rules while it is stopped.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use anthill_bundle::folder::{Flaw, POLICY, Reading};
+use anthill_bundle::folder::{Flaw, MANIFEST, POLICY, Reading};
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -15,7 +15,7 @@ use anthill_contracts::ports::colony::BundleRow;
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use anthill_contracts::ports::tool::ToolRun;
-use anthill_daemon::policy::{Author, PolicyFile};
+use anthill_daemon::policy::{self, Author, PolicyFile};
 use comfy_table::Table;
 use serde::Serialize;
 use serde_json::json;
@@ -90,14 +90,16 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
     let Reading {
         bundle,
         mut flaws,
+        check_errors,
         mut warnings,
         ..
     } = bundles::read(dir)?;
-    let checked = anthill_daemon::policy::check_bundle(&bundle);
+    flaws.extend(check_errors);
+    let checked = policy::check_bundle(&bundle);
     flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
-    warnings.extend(unknown_tools(&bundle));
+    warnings.extend(policy_warnings(&bundle));
     // They are jobs, which can be read only where the roles can.
-    if flaws.is_empty() && dir.join(evals::FOLDER).is_dir() {
+    if flaws.is_empty() && dir.join(MANIFEST).is_file() && dir.join(evals::FOLDER).is_dir() {
         let problem = evals::ready(dir, dir, None).err();
         flaws.extend(problem.map(|problem| flaw_of(evals::FOLDER, problem)));
     }
@@ -125,6 +127,12 @@ fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> 
             tools => format!(", {}", words::counted(tools as u64, "tool")),
         };
         console.line(format!("`{}` is valid: {roles}, {plans}{tools}", bundle.name))?;
+        let has_default = bundle.plans.contains_key(&bundle.usual_plan.one);
+        if let Some(plan) = bundle.plans.keys().next().filter(|_| !has_default) {
+            console.line(format!(
+                "a job chooses its role with `shape`, such as `shape = \"{plan}\"`"
+            ))?;
+        }
     }
     Ok(0)
 }
@@ -139,23 +147,17 @@ fn flaw_of(file: &str, problem: UserError) -> Flaw {
     }
 }
 
-/// Returns a warning for each tool that the bundle's rules name and the bundle lacks. Such a rule never applies.
-fn unknown_tools(bundle: &Bundle) -> Vec<Flaw> {
+/// Returns the warnings about a bundle's rules.
+fn policy_warnings(bundle: &Bundle) -> Vec<Flaw> {
     let file = bundle
         .policy
         .as_ref()
         .and_then(|text| PolicyFile::parse(text, Author::Bundle).ok());
-    let Some((file, roles)) = file.zip(Roles::new(Arc::new(bundle.clone())).ok()) else {
-        return Vec::new();
-    };
-    let unknown = file.tools().into_iter().filter(|tool| roles.tool(tool).is_none());
-    let warnings = unknown.map(|tool| Flaw {
-        file: POLICY.to_owned(),
-        line: 0,
-        message: format!("the bundle has no tool `{tool}`"),
-        remedy: "fix the name in `tools`".to_owned(),
+    let warnings = file.and_then(|file| {
+        let roles = Roles::new(Arc::new(bundle.clone())).ok()?;
+        Some(policy::unknown_tools(&file, &roles))
     });
-    warnings.collect()
+    warnings.unwrap_or_default()
 }
 
 /// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.

@@ -180,14 +180,12 @@ impl Sources {
         let Some((roles, path)) = self.roles.as_ref().zip(self.bundle.path.as_ref()) else {
             return Vec::new();
         };
-        let tools = self.bundle.file.tools().into_iter();
-        let warnings = tools
-            .filter(|tool| roles.tool(tool).is_none())
-            .map(|tool| Remark {
-                file: path.clone(),
-                line: None,
-                message: format!("the bundle has no tool `{tool}`; fix the name in `tools`"),
-            });
+        let unknown = policy::unknown_tools(&self.bundle.file, roles).into_iter();
+        let warnings = unknown.map(|warning| Remark {
+            file: path.clone(),
+            line: None,
+            message: format!("{}; {}", warning.message, warning.remedy),
+        });
         warnings.collect()
     }
 }

@@ -51,6 +51,9 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
         model,
     } = command;
     let roles = bundles::open(&bundle)?;
+    for warning in bundles::agent_warnings(&bundle, &Vec::from_iter(roles.get(&role))) {
+        notices::notice(&format!("warning: {warning}"));
+    }
     let file = (input.or_else(|| list.clone()), list.is_some());
     let bundle = with_given(Bundle::clone(roles.bundle()), &role, (file.0.as_deref(), file.1))?;
     let input = file.0;

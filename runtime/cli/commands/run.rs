@@ -3,6 +3,7 @@
 use anthill_actors::planner;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{InvalidWork, Resumption};
@@ -18,7 +19,7 @@ use crate::job_file::{self, BudgetFlag, JobFlags};
 use crate::session::{Continuation, Session, has_ended, watching};
 use crate::setting::Setting;
 use crate::view::Audience;
-use crate::{blocking, boot, bundles, config, connect};
+use crate::{blocking, boot, bundles, config, connect, notices};
 
 /// What a person thinks of a task's work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -76,6 +77,9 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
     spec.draft |= draft;
+    if !common.quiet {
+        warn_about_agents(&spec);
+    }
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
@@ -88,6 +92,17 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
         }
         Box::pin(session.run(spec, ending.out)).await
     })
+}
+
+/// Prints what the agent files that a job uses ask for and do not get.
+fn warn_about_agents(spec: &JobSpec) {
+    if let Some(BundleRef::Folder(path)) = &spec.bundle
+        && let Ok(roles) = bundles::of_job(spec)
+    {
+        for warning in bundles::agent_warnings(path, &planner::asking(spec, &roles)) {
+            notices::notice(&format!("warning: {warning}"));
+        }
+    }
 }
 
 /// Refuses a job whose models are not there or have no key.
