@@ -24,6 +24,20 @@ pub fn word_count(text: &str) -> usize {
     text.split_whitespace().count()
 }
 
+/// Returns a text with at most this many words; `…` marks a cut.
+pub(crate) fn within(text: &str, words_max: usize) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    if words.len() <= words_max {
+        return text.to_owned();
+    }
+    format!(
+        "{}…",
+        words[..words_max]
+            .join(" ")
+            .trim_end_matches(['.', ',', ';', ':'])
+    )
+}
+
 /// A text with every run of white space as one space, and none at its ends.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")

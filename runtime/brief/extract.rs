@@ -1,30 +1,31 @@
-//! `builtin/extract`: answers from the request's matter by ranking sentences; no language model, no network, no cost.
+//! `builtin/extract`: answers requests from their data by ranking passages, without a language model, a network or any cost.
 //!
-//! Extractive on purpose: every claim is a sentence of a source, so its quotation is there word for word, and equal
-//! requests have equal answers. Two measures are combined: how much of the question a sentence covers, and how central
-//! it is among the candidates (a random walk over their similarities, as in `LexRank`). Rejected: plain term frequency,
-//! which prefers long lists, and position alone, which prefers introductions. A document without a sentence that
-//! covers enough of the question is answered with no claim at all.
+//! Every claim is an excerpt of a source, so its quotations are always there, and equal requests have equal answers.
 //!
-//! Scoring lives in small pure functions (`words`, `sentences`, `relevance`, `ranking`); what is done with the scores
-//! has one file per matter (`read`, `write`, `judge`).
+//! A reader splits its document into `pieces`, completes each to an `excerpt`, matches that against the `question`
+//! (`relevance`), and reports the best ones with their `evidence`. Before the writer starts, `corpus` ranks the claims of
+//! all readers by the rarity of the terms in all documents. `write` puts the remaining ones into sections.
 
+mod corpus;
+mod evidence;
+mod excerpt;
 mod judge;
-mod ranking;
+mod markup;
+mod pieces;
+mod question;
 mod read;
 mod relevance;
+mod search;
 mod sections;
 mod sentences;
+mod similarity;
 mod strategy;
 mod titles;
 mod words;
 mod write;
 
-use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::model::{Draft, Message, ModelRequest, StopReason, usual_tokens};
-use anthill_contracts::ports::tool::ToolCall;
 use serde::Serialize;
-use serde_json::json;
 use strategy::Strategy;
 
 use crate::answer::FindingsAnswer;
@@ -32,8 +33,9 @@ use crate::asked::Asked;
 
 pub use strategy::STRATEGIES;
 
-/// The tool that it knows how to use.
-const SEARCH: &str = "search";
+pub(crate) use corpus::rank;
+pub(crate) use evidence::Report;
+
 /// Sentences of a summary.
 const SUMMARY_SENTENCES: usize = 3;
 
@@ -49,27 +51,49 @@ pub fn answer(request: &ModelRequest) -> Draft {
             claims_max,
             strategy,
             ..
-        } => findings(
-            (question, passages),
-            *claims_max,
-            tokens_max,
-            Strategy::of(strategy.as_deref()),
-        ),
-        Asked::Write { .. } => fit(write::outline(&asked), tokens_max, |outline| {
-            write::drop_last(outline)
-        }),
+        } => {
+            let strategy = Strategy::of(strategy.as_deref());
+            fit(
+                read::report(question, passages, *claims_max as usize, strategy),
+                tokens_max,
+                shrink,
+            )
+        }
+        Asked::Write {
+            findings,
+            sections_max,
+            claims_max,
+            words_max,
+            ..
+        } => {
+            let room = write::Room {
+                sections: *sections_max as usize,
+                claims: *claims_max as usize,
+                words: *words_max as usize,
+            };
+            fit(write::outline(findings, room), tokens_max, write::drop_last)
+        }
         Asked::Answer {
             question,
             found,
             claims_max,
-        } => match search_call(request, question, found) {
-            Some(call) => Draft {
-                text: String::new(),
-                tool_calls: vec![call],
-                stop: StopReason::ToolCalls,
-            },
-            None => findings((question, found), *claims_max, tokens_max, Strategy::default()),
-        },
+        } => {
+            let tool_calls = search::next_calls(request, question, found);
+            if !tool_calls.is_empty() {
+                return Draft {
+                    text: String::new(),
+                    tool_calls,
+                    stop: StopReason::ToolCalls,
+                };
+            }
+            let report = read::report(
+                question,
+                &search::in_order(found),
+                *claims_max as usize,
+                Strategy::default(),
+            );
+            fit(report, tokens_max, shrink)
+        }
         Asked::Judge { claims, .. } => fit(judge::opinion(claims), tokens_max, |opinion| {
             opinion.reasons.pop().is_some()
         }),
@@ -77,33 +101,15 @@ pub fn answer(request: &ModelRequest) -> Draft {
     }
 }
 
-fn findings(
-    (question, passages): (&str, &[Passage]),
-    claims_max: u32,
-    tokens_max: u32,
-    strategy: Strategy,
-) -> Draft {
-    let answer: FindingsAnswer = read::findings(question, passages, claims_max as usize, strategy);
-    fit(answer, tokens_max, |answer| answer.claims.pop().is_some())
-}
-
-/// One search, with the content words of the question; never a second one, which would find the same.
-fn search_call(request: &ModelRequest, question: &str, found: &[Passage]) -> Option<ToolCall> {
-    let offered = request.offers_tools() && request.tools.iter().any(|tool| tool.name == SEARCH);
-    let searched = request.hints.folded_messages > 0
-        || request
-            .messages
-            .iter()
-            .any(|message| matches!(message, Message::Tool { tool, .. } if tool == SEARCH));
-    let query = words::content_words(question);
-    if !found.is_empty() || searched || !offered || query.is_empty() {
-        return None;
+/// Drops the last claim of a report. The evidence goes before the best claim does.
+fn shrink(report: &mut Report<FindingsAnswer>) -> bool {
+    if report.body.claims.len() <= 1 && report.evidence.take().is_some() {
+        return true;
     }
-    Some(ToolCall {
-        call: "search_1".to_owned(),
-        tool: SEARCH.to_owned(),
-        args: json!({ "query": query.join(" ") }),
-    })
+    if let Some(evidence) = &mut report.evidence {
+        evidence.matches.pop();
+    }
+    report.body.claims.pop().is_some()
 }
 
 /// The JSON of an answer, made shorter by `shrink` until it keeps the limit on its tokens.

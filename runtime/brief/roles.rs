@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::{Violation, body_of};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
@@ -23,6 +24,7 @@ use crate::answer::{FindingsAnswer, OutlineAnswer};
 use crate::brief::{Brief, Finding, Findings};
 use crate::check::{FindingsRule, Wanted, check_brief, check_findings};
 use crate::compose;
+use crate::extract::{self, Report};
 use crate::limits::Limits;
 
 /// What every template of these roles may name beside what is common to all.
@@ -33,6 +35,9 @@ const LIMITS: &[&str] = &[
     "sections_max",
     "words_max",
 ];
+
+/// Version of the built-in model's ranking. Work of another version is not reused.
+const RANKING_VERSION: u32 = 2;
 
 /// One document becomes findings.
 pub(crate) struct FindingsComposer;
@@ -88,7 +93,7 @@ impl Composer for FindingsComposer {
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        json!(Limits::of(spec).claims_per_document_max)
+        versioned(spec, json!(Limits::of(spec).claims_per_document_max))
     }
 }
 
@@ -113,12 +118,15 @@ impl Composition for Reading {
     }
 
     fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
-        let parsed: FindingsAnswer = read(answer.value)?;
-        let placed = compose::findings(parsed, Some(&self.slice.path), &self.passages, sources);
+        let Report { body, evidence } = read(answer.value)?;
+        let placed = compose::findings(body, Some(&self.slice.path), &self.passages, sources);
         let findings = placed.map_err(|error| AgentFailure::from(&error))?;
         // What no longer stands there is no fault of the answer.
         listed::demand_unchanged(sources, Some(&self.slice))?;
-        Ok(body_of(&findings))
+        Ok(body_of(&located(Report {
+            body: findings,
+            evidence,
+        })))
     }
 }
 
@@ -129,22 +137,26 @@ impl Composer for OutlineComposer {
 
     fn begin(&self, task: &TaskView, sources: &dyn Sources) -> Result<Box<dyn Composition>, NativeError> {
         let mut reports = reports(task)?;
-        let changed = listed::changed(sources, &task.coverage, compose::quoted_in(&reports))?;
+        let changed = listed::changed(sources, &task.coverage, quoted_in(&reports))?;
         if !changed.is_empty() {
             return Err(NativeError::Changed(changed));
         }
         for report in &mut reports {
-            compose::retain_known(report, &task.coverage);
+            compose::retain_known(&mut report.body, &task.coverage);
         }
         Ok(Box::new(Writing {
-            findings: compose::select_findings(&task.spec.goal, reports, &Limits::of(&task.spec)),
+            findings: compose::select_findings(
+                &task.spec.goal,
+                extract::rank(reports),
+                &Limits::of(&task.spec),
+            ),
             spec: Arc::clone(&task.spec),
             coverage: Arc::clone(&task.coverage),
         }))
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        json!(Limits::of(spec))
+        versioned(spec, json!(Limits::of(spec)))
     }
 
     fn for_critic(&self, body: &[u8]) -> Option<Material> {
@@ -154,13 +166,13 @@ impl Composer for OutlineComposer {
     fn partial(&self, task: &TaskView, sources: &dyn Sources) -> Result<Option<Vec<u8>>, NativeError> {
         let mut reports = reports(task)?;
         let mut coverage = Coverage::clone(&task.coverage);
-        let changed = listed::changed(sources, &coverage, compose::quoted_in(&reports))?;
+        let changed = listed::changed(sources, &coverage, quoted_in(&reports))?;
         coverage.set_aside(changed);
         for report in &mut reports {
-            compose::retain_known(report, &coverage);
+            compose::retain_known(&mut report.body, &coverage);
         }
         let spec = &task.spec;
-        let brief = compose::partial_brief(&spec.goal, reports, &coverage, &Limits::of(spec));
+        let brief = compose::partial_brief(&spec.goal, extract::rank(reports), &coverage, &Limits::of(spec));
         Ok(Some(body_of(&compose::with_provenance(brief, sources)?)))
     }
 }
@@ -202,7 +214,7 @@ impl Composer for AnswerComposer {
     }
 
     fn wishes(&self, spec: &JobSpec) -> Value {
-        json!(Limits::of(spec))
+        versioned(spec, json!(Limits::of(spec)))
     }
 
     fn for_critic(&self, body: &[u8]) -> Option<Material> {
@@ -222,8 +234,17 @@ impl Composition for Searching {
 
     /// Takes nothing from documents that have changed since.
     fn compose(&self, answer: Answered<'_>, sources: &dyn Sources) -> Result<Vec<u8>, AnswerError> {
-        let parsed: FindingsAnswer = read(answer.value)?;
+        let Report::<FindingsAnswer> {
+            body: mut parsed,
+            mut evidence,
+        } = read(answer.value)?;
         let had_claims = !parsed.claims.is_empty();
+        if let Some(evidence) = &mut evidence {
+            let set_aside = &self.coverage.set_aside;
+            evidence.retain(&mut parsed.claims, |claim| {
+                claim.quotes.iter().all(|quote| !set_aside.contains(&quote.path))
+            });
+        }
         let parsed = compose::without_quotes_of(parsed, &self.coverage.set_aside);
         if had_claims && parsed.claims.is_empty() {
             let paths: Vec<&str> = self.coverage.set_aside.iter().map(String::as_str).collect();
@@ -239,7 +260,10 @@ impl Composition for Searching {
         if !changed.is_empty() {
             return Err(AnswerError::Hindered(NativeError::Changed(changed)));
         }
-        let findings = findings.map_err(|error| AgentFailure::from(&error))?;
+        let body = findings.map_err(|error| AgentFailure::from(&error))?;
+        let findings = extract::rank(vec![located(Report { body, evidence })])
+            .pop()
+            .unwrap_or_default();
         let coverage = Coverage {
             opened: Some(answer.opened.clone()),
             ..Coverage::clone(&self.coverage)
@@ -321,8 +345,31 @@ fn unreadable(work: &WorkView, error: &serde_json::Error) -> Verdict {
     }
 }
 
+/// Adds the ranking's version to the params that work depends on, if the built-in model does the work.
+fn versioned(spec: &JobSpec, wishes: Value) -> Value {
+    if spec.model == ModelName::default() {
+        json!([wishes, RANKING_VERSION])
+    } else {
+        wishes
+    }
+}
+
+/// Drops the built-in model's claims whose quotations could not be located. It would repeat them if it were asked again.
+fn located(mut report: Report<Findings>) -> Report<Findings> {
+    if let Some(evidence) = &mut report.evidence {
+        evidence.retain(&mut report.body.claims, |claim| {
+            claim.quotes.iter().all(|quote| quote.place.is_some())
+        });
+    }
+    report
+}
+
+fn quoted_in(reports: &[Report<Findings>]) -> BTreeSet<String> {
+    compose::quoted_in(reports.iter().map(|report| &report.body))
+}
+
 /// What readers have reported.
-fn reports(task: &TaskView) -> Result<Vec<Findings>, AgentFailure> {
+fn reports(task: &TaskView) -> Result<Vec<Report<Findings>>, AgentFailure> {
     let decoded = task.outputs.iter().map(|body| {
         let digest = body.digest();
         serde_json::from_slice(body.bytes())

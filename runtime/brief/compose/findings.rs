@@ -199,32 +199,27 @@ pub fn select_findings(question: &str, findings: Vec<Findings>, output: &Limits)
 fn merged(findings: Vec<Findings>) -> Vec<(usize, Finding)> {
     let mut merged: Vec<(usize, Finding)> = Vec::new();
     let mut known: BTreeMap<String, usize> = BTreeMap::new();
+    let mut absorbed = BTreeSet::new();
     for claims in findings.into_iter().map(|findings| findings.claims) {
         for (rank, mut finding) in claims.into_iter().enumerate() {
             finding.quotes.retain(|quote| quote.place.is_some());
             if finding.quotes.is_empty() {
                 continue;
             }
-            if let Some(index) = known.get(&compared(&finding.text)) {
-                let (best, kept) = &mut merged[*index];
+            let index = *known.entry(compared(&finding.text)).or_insert(merged.len());
+            finding
+                .quotes
+                .retain(|quote| absorbed.insert((index, quote.path.clone(), quote.place)));
+            if let Some((best, kept)) = merged.get_mut(index) {
                 *best = rank.min(*best);
-                absorb(kept, finding);
+                kept.relevance_milli = kept.relevance_milli.max(finding.relevance_milli);
+                kept.quotes.append(&mut finding.quotes);
             } else {
-                known.insert(compared(&finding.text), merged.len());
                 merged.push((rank, finding));
             }
         }
     }
     merged
-}
-
-fn absorb(kept: &mut Finding, other: Finding) {
-    kept.relevance_milli = kept.relevance_milli.max(other.relevance_milli);
-    for quote in other.quotes {
-        if !kept.quotes.contains(&quote) {
-            kept.quotes.push(quote);
-        }
-    }
 }
 
 /// The documents that an answer names, each once.
@@ -254,8 +249,8 @@ pub fn retain_known(findings: &mut Findings, coverage: &Coverage) {
 }
 
 /// The documents that findings quote, each once.
-pub fn quoted_in(reports: &[Findings]) -> BTreeSet<String> {
-    let claims = reports.iter().flat_map(|report| &report.claims);
+pub fn quoted_in<'a>(reports: impl IntoIterator<Item = &'a Findings>) -> BTreeSet<String> {
+    let claims = reports.into_iter().flat_map(|report| &report.claims);
     let quotes = claims.flat_map(|claim| &claim.quotes);
     let placed = quotes.filter(|quote| quote.place.is_some());
     placed.map(|quote| quote.path.clone()).collect()

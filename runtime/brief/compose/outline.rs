@@ -7,7 +7,7 @@ use anthill_contracts::job::extracted::Provenance;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_text::word::compared;
 
-use super::{Coverage, flaw, one_line, select_findings, word_count};
+use super::{Coverage, flaw, one_line, select_findings, within, word_count};
 use crate::answer::{OutlineAnswer, OutlineClaim};
 use crate::brief::{Brief, Citation, Claim, Finding, Findings, Quote, Section};
 use crate::limits::Limits;
@@ -219,14 +219,17 @@ pub(crate) fn missing_quote(place: &str, quote: &Quote) -> String {
     )
 }
 
-/// A brief without any model, from what readers have found so far: for a job that stops before its writer.
+/// A brief without any model, from what readers have found so far: for a job whose writer has failed or not started.
 pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverage, output: &Limits) -> Brief {
     let mut words_left = usize::try_from(output.words_max).unwrap_or(usize::MAX);
     let mut chosen = Vec::new();
-    for finding in select_findings(question, findings, output) {
+    for mut finding in select_findings(question, findings, output) {
         let is_full = chosen.len() >= usize::try_from(output.claims_max).unwrap_or(usize::MAX);
         if is_full {
             break;
+        }
+        if chosen.is_empty() {
+            finding.text = within(&finding.text, words_left);
         }
         if let Some(left) = words_left.checked_sub(word_count(&finding.text)) {
             words_left = left;
@@ -236,16 +239,20 @@ pub fn partial_brief(question: &str, findings: Vec<Findings>, coverage: &Coverag
     by_document(question, &chosen, coverage, output)
 }
 
-/// Claims grouped by the document of their first quotation, in the order of paths and places.
+/// Claims grouped by the document of their first quotation, in the order of the findings.
 fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output: &Limits) -> Brief {
-    let mut grouped: BTreeMap<&str, Vec<&Finding>> = BTreeMap::new();
+    let mut grouped: Vec<(&str, Vec<&Finding>)> = Vec::new();
     let mut seen = BTreeSet::new();
     for finding in findings {
         let Some(first) = finding.quotes.first() else {
             continue;
         };
-        if seen.insert(compared(&finding.text)) {
-            grouped.entry(first.path.as_str()).or_default().push(finding);
+        if !seen.insert(compared(&finding.text)) {
+            continue;
+        }
+        match grouped.iter_mut().find(|(path, _)| *path == first.path) {
+            Some((_, group)) => group.push(finding),
+            None => grouped.push((&first.path, vec![finding])),
         }
     }
     let sections_max = usize::try_from(output.sections_max).unwrap_or(usize::MAX).max(1);
@@ -253,8 +260,7 @@ fn by_document(question: &str, findings: &[Finding], coverage: &Coverage, output
     let own_sections = if has_rest { sections_max - 1 } else { grouped.len() };
     let mut numbering = Numbering::new(coverage);
     let mut sections: Vec<Section> = Vec::new();
-    for (index, (path, mut group)) in grouped.into_iter().enumerate() {
-        group.sort_by_key(|finding| finding.quotes.first().and_then(|quote| quote.place));
+    for (index, (path, group)) in grouped.into_iter().enumerate() {
         let claims = group
             .into_iter()
             .filter_map(|finding| cited_claim(finding, &mut numbering));

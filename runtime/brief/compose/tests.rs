@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::artifact::body_of;
-use anthill_contracts::job::document::{Encoding, Passage, Place, SkipReason, Skipped};
+use anthill_contracts::job::document::{Encoding, Passage, Place, SkipReason, Skipped, Structure};
 use anthill_contracts::ports::sources::SourceError;
 use memory::MemorySources;
 use proptest::prelude::*;
@@ -111,6 +111,7 @@ fn quotations_are_placed_with_the_files_own_text() {
         end: 90,
         text: String::new(),
         heading: Some("Food".to_owned()),
+        structure: Structure::default(),
     }];
     let found = findings(answer, Some("food.md"), &passages, &sources).expect("the sources are readable");
     assert_eq!(found.claims[0].text, "Ants follow trails.");

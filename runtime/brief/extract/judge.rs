@@ -1,16 +1,16 @@
-//! An opinion on claims: each must share its subject with at least one of its quotations.
+//! An opinion on claims: each must share its subject with its quotations.
 
 use anthill_contracts::ports::model::OpinionAnswer;
 
 use super::words::{Language, head};
 use crate::brief::Finding;
 
-/// Share of a claim's terms that must stand in one quotation.
+/// Share of a claim's terms that must stand in its quotations.
 const SHARED_MIN: f64 = 0.5;
 const REASONS_MAX: usize = 8;
 const SHOWN_BYTES_MAX: usize = 120;
 
-/// Accepts when every claim is carried by one of its quotations.
+/// Accepts when every claim is carried by its quotations.
 pub(super) fn opinion(claims: &[Finding]) -> OpinionAnswer {
     let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
     let language = Language::of(&texts.join("\n"));
@@ -26,11 +26,15 @@ pub(super) fn opinion(claims: &[Finding]) -> OpinionAnswer {
 
 fn is_carried(claim: &Finding, language: &Language) -> bool {
     let terms = language.terms(&claim.text);
-    claim.quotes.iter().any(|quote| {
-        let quoted = language.terms(&quote.quote);
-        let shared = terms.iter().filter(|term| quoted.contains(term)).count();
-        shared > 0 && shared as f64 >= SHARED_MIN * terms.len() as f64
-    })
+    let quoted: Vec<String> = claim
+        .quotes
+        .iter()
+        .flat_map(|quote| language.terms(&quote.quote))
+        .collect();
+    let shared = terms.iter().filter(|term| quoted.contains(term)).count();
+    // A table row or a line of code is claimed with its header or heading, which may be longer than it is.
+    let is_labelled = quoted.iter().all(|term| terms.contains(term));
+    shared > 0 && (is_labelled || shared as f64 >= SHARED_MIN * terms.len() as f64)
 }
 
 fn reason(claim: &Finding) -> String {

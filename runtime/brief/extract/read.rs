@@ -1,82 +1,80 @@
-//! Reading: the sentences of some passages that answer a question.
+//! Reading: the excerpts of some passages that answer a question best, with the evidence for ranking them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use anthill_contracts::job::document::Passage;
+use anthill_text::word::compared;
 
-use super::ranking::{Candidate, Vector, above_share_of_best, centrality, choose, vectors};
-use super::relevance::{Answer, Question};
-use super::sentences::{self, Sentence};
+use super::evidence::{Evidence, Match, Report, TermCount, fraction, milli, weight};
+use super::excerpt::Excerpt;
+use super::pieces::{Kind, Text};
+use super::question::Question;
+use super::relevance::matched;
+use super::sentences;
+use super::similarity::{Similarity, centrality, vectors};
 use super::strategy::{Rank, Strategy};
 use super::words::Language;
-use crate::answer::{ClaimAnswer, FindingsAnswer, QuoteAnswer};
+use crate::answer::FindingsAnswer;
 
-/// Most sentences that are compared with each other.
-const CANDIDATES_MAX: usize = 400;
-/// Shares of a sentence's score: what it covers of the question, and how central it is.
-const RELEVANCE_SHARE: f64 = 0.75;
-const CENTRALITY_SHARE: f64 = 0.25;
-/// A sentence whose score is below this share of the best one for the same part of the question is left out.
-const SCORE_MIN_OF_BEST: f64 = 0.5;
+/// Maximum number of sentences that are compared with each other.
+const COMPARED_MAX: usize = 400;
+/// Number of excerpts that are compared for each claim that is wanted.
+const CANDIDATES_PER_CLAIM: usize = 8;
+/// Share of centrality in the score of the `blend` strategy.
+const CENTRALITY_SHARE: f64 = 0.1;
+/// Share of a heading's terms that the question must have for the `sections` strategy to look below it.
+const HEADING_SHARE_MIN: f64 = 0.5;
+/// Amount of text from which the language is detected, in bytes.
+const SAMPLE_BYTES: usize = 16 * 1024;
 
-/// What a heading counts that shares no word with the question, where another heading does.
-const OTHER_SECTION: f64 = 0.2;
-/// What a sentence below a fitting heading is relevant at least, as a share of the most relevant one.
-const BELOW_HEADING: f64 = 0.8;
-
-/// A sentence that may become a claim.
-struct Scored {
-    sentence: Sentence,
-    terms: Vec<String>,
-    relevance: f64,
-    /// The part of the question that it answers.
-    part: usize,
+/// An excerpt that matches, with its score within the document.
+#[derive(Clone)]
+struct Candidate {
+    excerpt: Excerpt,
+    matched: Match,
+    score: f64,
 }
 
-/// The claims that answer the question, best first; none where nothing does.
-pub(super) fn findings(
-    question: &str,
+/// Returns the claims that answer the question, best first; none if nothing does.
+pub(super) fn report(
+    asked: &str,
     passages: &[Passage],
     claims_max: usize,
     strategy: Strategy,
-) -> FindingsAnswer {
-    let language = Language::of(&sample(question, passages));
-    let all = sentences::of_passages(passages, language);
-    let compared = candidates(question, all, strategy, language);
-    let terms: Vec<Vec<String>> = compared.iter().map(|one| one.terms.clone()).collect();
-    let vectors = vectors(&terms);
-    let lifted = lifts(question, &compared, strategy, language);
-    let scores: Vec<f64> = merits(&compared, &vectors, strategy)
-        .into_iter()
-        .zip(&compared)
-        .zip(&lifted)
-        .map(|((merit, one), lift)| merit * lift * one.sentence.shape)
-        .collect();
-    let parts: Vec<usize> = compared.iter().map(|one| one.part).collect();
-    let choices: Vec<Candidate<'_>> = above_share_of_best(&scores, &parts, SCORE_MIN_OF_BEST)
-        .into_iter()
-        .zip(&vectors)
-        .zip(&parts)
-        .map(|((score, vector), part)| Candidate {
-            score,
-            vector,
-            group: *part,
-        })
-        .collect();
-    let claims = choose(&choices, strategy.claims_max(claims_max))
-        .into_iter()
-        .map(|index| claim(&compared[index], scores[index]))
-        .collect();
-    FindingsAnswer { claims }
+) -> Report<FindingsAnswer> {
+    let language = Language::of(&sample(asked, passages));
+    let question = Question::new(asked, language);
+    let text = Text::new(passages, &question, language);
+    let claims_max = strategy.claims_max(claims_max);
+    if question.parts.is_empty() {
+        return Report {
+            body: summary(&text, strategy, claims_max),
+            evidence: Some(Evidence::default()),
+        };
+    }
+    let mut evidence = statistics(&text, &question);
+    let candidates = candidates(&text, &question, &evidence);
+    let mut chosen = choose(candidates, &text, strategy, claims_max);
+    apply_strategy(&mut chosen, &text, strategy, claims_max);
+    let mut seen = HashSet::new();
+    let mut claims = Vec::new();
+    for candidate in chosen {
+        let claim = candidate.excerpt.claim(&text, milli(candidate.score.min(1.0)));
+        if seen.insert(compared(&claim.text)) {
+            claims.push(claim);
+            evidence.matches.push(candidate.matched);
+        }
+    }
+    Report {
+        body: FindingsAnswer { claims },
+        evidence: Some(evidence),
+    }
 }
 
-/// Most text that is looked at to tell its language, in bytes.
-const SAMPLE_BYTES: usize = 16 * 1024;
-
-/// A question with the start of what is read for it.
+/// Returns the question with the start of the text.
 fn sample(question: &str, passages: &[Passage]) -> String {
     let mut sample = format!("{question}\n");
-    for passage in passages {
+    for passage in passages.iter().filter(|passage| !passage.structure.is_code) {
         sample.push_str(&passage.text);
         sample.push('\n');
         if sample.len() >= SAMPLE_BYTES {
@@ -86,161 +84,207 @@ fn sample(question: &str, passages: &[Passage]) -> String {
     sample
 }
 
-/// How good each sentence is by the strategy's measure, the best one about 1.
-fn merits(compared: &[Scored], vectors: &[Vector], strategy: Strategy) -> Vec<f64> {
-    match strategy.rank {
-        Rank::Blend => compared
-            .iter()
-            .zip(centrality(vectors))
-            .map(|(one, central)| RELEVANCE_SHARE * one.relevance + CENTRALITY_SHARE * central)
-            .collect(),
-        Rank::Overlap => compared.iter().map(|one| one.relevance).collect(),
-        Rank::Centrality => centrality(vectors),
-        Rank::Lead => (0..compared.len())
-            .map(|position| 1.0 / (1.0 + position as f64))
-            .collect(),
-        Rank::Frequency => frequency(compared),
-    }
-}
-
-/// The mean count of a sentence's words in the whole text, the best one being 1.
-fn frequency(compared: &[Scored]) -> Vec<f64> {
-    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
-    for term in compared.iter().flat_map(|one| &one.terms) {
-        *counts.entry(term).or_insert(0) += 1;
-    }
-    let means: Vec<f64> = compared
-        .iter()
-        .map(|one| {
-            let sum: u32 = one.terms.iter().map(|term| counts[term.as_str()]).sum();
-            f64::from(sum) / one.terms.len().max(1) as f64
-        })
-        .collect();
-    let top = means.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
-    means.into_iter().map(|mean| mean / top).collect()
-}
-
-/// What the heading above each sentence does to its score: nothing, unless headings are looked at and one of them
-/// shares words with the question.
-fn lifts(question: &str, compared: &[Scored], strategy: Strategy, language: &Language) -> Vec<f64> {
-    let question: BTreeSet<String> = language.terms(question).into_iter().collect();
-    let fits = |one: &Scored| {
-        let heading = one.sentence.heading.as_deref().unwrap_or_default();
-        language.terms(heading).iter().any(|term| question.contains(term))
+fn statistics(text: &Text<'_>, question: &Question) -> Evidence {
+    let passages: Vec<_> = text.passage_hits().collect();
+    let count = |index: &usize| {
+        let term = &question.terms[*index];
+        let with = passages.iter().filter(|hits| hits.has(*index)).count();
+        TermCount(term.text.clone(), milli(term.importance()), with)
     };
-    let fitting: Vec<bool> = compared
-        .iter()
-        .map(|one| strategy.sections && fits(one))
-        .collect();
-    if !fitting.contains(&true) {
-        return vec![1.0; compared.len()];
+    Evidence {
+        passages: passages.len(),
+        parts: question
+            .parts
+            .iter()
+            .map(|part| part.terms.iter().map(count).collect())
+            .collect(),
+        matches: Vec::new(),
     }
-    fitting
+}
+
+/// Returns the matching excerpts, best first, and in the order of the text among equals.
+fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<Candidate> {
+    let weigh = |TermCount(_, importance, with): &TermCount| weight(*importance, *with, evidence.passages);
+    let weights: Vec<Vec<f64>> = evidence
+        .parts
+        .iter()
+        .map(|terms| terms.iter().map(weigh).collect())
+        .collect();
+    let candidate = |main: usize| {
+        let excerpt = Excerpt::around(main, text);
+        let matched = matched(&excerpt, text, question)?;
+        let score = matched.coverage(&weights[matched.part]) * fraction(matched.form);
+        Some(Candidate {
+            excerpt,
+            matched,
+            score,
+        })
+    };
+    let mut candidates: Vec<Candidate> = (0..text.pieces.len()).filter_map(candidate).collect();
+    candidates.sort_by(|one, other| other.score.total_cmp(&one.score));
+    candidates
+}
+
+/// Chooses the best excerpts that neither overlap nor repeat each other. The parts of the question take turns.
+fn choose(
+    mut candidates: Vec<Candidate>,
+    text: &Text<'_>,
+    strategy: Strategy,
+    wanted: usize,
+) -> Vec<Candidate> {
+    let mut used = BTreeSet::new();
+    candidates.retain(|candidate| {
+        let is_new = candidate.excerpt.body().all(|piece| !used.contains(&piece));
+        if is_new {
+            used.extend(candidate.excerpt.body());
+        }
+        is_new
+    });
+    candidates = in_turns(candidates);
+    candidates.truncate(wanted.saturating_mul(CANDIDATES_PER_CLAIM).min(COMPARED_MAX));
+    if strategy.rank == Rank::Blend {
+        let mains: Vec<usize> = candidates
+            .iter()
+            .map(|candidate| candidate.excerpt.main)
+            .collect();
+        for (candidate, central) in candidates.iter_mut().zip(merits(text, &mains, Rank::Centrality)) {
+            candidate.score *= 1.0 - CENTRALITY_SHARE * (1.0 - central);
+        }
+        candidates.sort_by(|one, other| other.score.total_cmp(&one.score));
+        candidates = in_turns(candidates);
+    }
+    let wordings: Vec<String> = candidates
+        .iter()
+        .map(|candidate| candidate.excerpt.wording(text))
+        .collect();
+    let distinct = Similarity::new(&wordings).distinct();
+    distinct
         .into_iter()
-        .map(|fits| if fits { 1.0 } else { OTHER_SECTION })
+        .take(wanted)
+        .map(|index| candidates[index].clone())
         .collect()
 }
 
-/// The sentences worth comparing: all that cover enough of the question, or the first ones where it is open. A strategy
-/// that looks beyond the question compares every sentence of a text of which some cover it.
-fn candidates(asked: &str, all: Vec<Sentence>, strategy: Strategy, language: &Language) -> Vec<Scored> {
-    let terms: Vec<Vec<String>> = all
-        .iter()
-        .map(|sentence| language.terms(&sentence.quote))
-        .collect();
-    let question = Question::new(asked, language).weighed(&terms);
-    let mut scored: Vec<Scored> = all
-        .into_iter()
-        .zip(terms)
-        .map(|(sentence, terms)| {
-            let answer = answer(&question, &sentence, &terms, language);
-            Scored {
-                sentence,
-                terms,
-                relevance: answer.covered,
-                part: answer.part,
-            }
-        })
-        .collect();
-    widen(asked, &mut scored, strategy, language);
-    bounded(scored)
+/// Reorders sorted candidates so that each part has its best one before any part has its second.
+fn in_turns(candidates: Vec<Candidate>) -> Vec<Candidate> {
+    let mut turns: BTreeMap<usize, usize> = BTreeMap::new();
+    let with_turn = |candidate: Candidate| {
+        let turn = turns.entry(candidate.matched.part).or_default();
+        *turn += 1;
+        (*turn, candidate)
+    };
+    let mut numbered: Vec<(usize, Candidate)> = candidates.into_iter().map(with_turn).collect();
+    numbered.sort_by_key(|(turn, _)| *turn);
+    numbered.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
-/// Leaves out what the strategy does not compare.
-fn widen(asked: &str, scored: &mut Vec<Scored>, strategy: Strategy, language: &Language) {
-    let best = scored.iter().map(|one| one.relevance).fold(0.0, f64::max);
-    if best > 0.0 && strategy.rank.looks_beyond_question() {
+/// Puts the sentence first that the strategy picks near the best match.
+///
+/// The pick may share no word with the question, so it takes over the best match's evidence. It displaces only the last
+/// of the matches: a strategy that is tried on the wrong kind of document must not cost the answer.
+fn apply_strategy(chosen: &mut Vec<Candidate>, text: &Text<'_>, strategy: Strategy, claims_max: usize) {
+    let Some(best) = chosen.first().cloned() else {
         return;
+    };
+    let own_section = text.pieces[best.excerpt.main].section;
+    let share = |section: &usize| text.sections[*section].heading_share;
+    let titled = (0..text.sections.len()).rev().filter(|section| {
+        strategy.sections && share(section) >= HEADING_SHARE_MIN && share(section) > share(&own_section)
+    });
+    let section = titled
+        .max_by(|one, other| share(one).total_cmp(&share(other)))
+        .unwrap_or(own_section);
+    let in_section = |candidate: &Candidate| text.pieces[candidate.excerpt.main].section == section;
+    let mut sentences = sentences_of(text);
+    sentences.retain(|(index, _)| text.pieces[*index].section == section);
+    let pick = if strategy.rank.looks_beyond_question() {
+        by_merit(text, sentences, strategy.rank)
+            .first()
+            .map(|(index, _)| *index)
+    } else {
+        sentences
+            .first()
+            .map(|(index, _)| *index)
+            .filter(|_| !chosen.iter().any(in_section))
+    };
+    let is_new = |pick: &usize| {
+        !chosen
+            .iter()
+            .any(|candidate| candidate.excerpt.body().any(|piece| piece == *pick))
+    };
+    if let Some(pick) = pick.filter(is_new) {
+        let mut candidate = best;
+        candidate.excerpt = Excerpt::bare(pick);
+        candidate.matched.is_indirect = claims_max > 1;
+        chosen.insert(0, candidate);
+        chosen.truncate(claims_max);
     }
-    let lifted = lifts(asked, scored, strategy, language);
-    if lifted.iter().any(|lift| *lift < 1.0) {
-        // Below a fitting heading a sentence need not repeat the question's words.
-        for (one, lift) in scored.iter_mut().zip(lifted) {
-            if lift >= 1.0 {
-                one.relevance = one.relevance.max(best * BELOW_HEADING);
-            }
-        }
-    }
-    scored.retain(|one| one.relevance > 0.0);
 }
 
-/// The best of them by relevance, in the order of the text, where they are too many to compare.
-fn bounded(mut scored: Vec<Scored>) -> Vec<Scored> {
-    if scored.len() > CANDIDATES_MAX {
-        // Stable, so that of equal ones the earlier stays; then back in the order of the text.
-        let mut order: Vec<usize> = (0..scored.len()).collect();
-        order.sort_by(|a, b| scored[*b].relevance.total_cmp(&scored[*a].relevance));
-        order.truncate(CANDIDATES_MAX);
-        order.sort_unstable();
-        let mut kept = order.into_iter().peekable();
-        let mut index = 0;
-        scored.retain(|_| {
-            let keep = kept.next_if_eq(&index).is_some();
-            index += 1;
-            keep
+/// Answers an open question with the sentences that the strategy rates best.
+fn summary(text: &Text<'_>, strategy: Strategy, claims_max: usize) -> FindingsAnswer {
+    let rated = by_merit(text, sentences_of(text), strategy.rank);
+    let claim = |(index, merit): &(usize, f64)| Excerpt::bare(*index).claim(text, milli(*merit));
+    let claims: Vec<_> = rated.iter().map(claim).collect();
+    let texts: Vec<&str> = claims.iter().map(|claim| claim.text.as_str()).collect();
+    let distinct = Similarity::new(&texts).distinct().into_iter().take(claims_max);
+    FindingsAnswer {
+        claims: distinct.map(|index| claims[index].clone()).collect(),
+    }
+}
+
+/// Returns the index and the shape of every sentence.
+fn sentences_of(text: &Text<'_>) -> Vec<(usize, f64)> {
+    let sentences = text
+        .pieces
+        .iter()
+        .enumerate()
+        .filter_map(|(index, piece)| match piece.kind {
+            Kind::Sentence(shape) => Some((index, shape)),
+            _ => None,
         });
-    }
-    scored
+    sentences.collect()
 }
 
-fn answer(question: &Question, sentence: &Sentence, terms: &[String], language: &Language) -> Answer {
-    if question.is_open() {
-        return Answer {
-            covered: 0.5,
-            part: 0,
-        };
+/// Multiplies the shape of the first sentences by their merit, and sorts them best first.
+fn by_merit(text: &Text<'_>, mut sentences: Vec<(usize, f64)>, rank: Rank) -> Vec<(usize, f64)> {
+    sentences.truncate(COMPARED_MAX);
+    let indexes: Vec<usize> = sentences.iter().map(|(index, _)| *index).collect();
+    for ((_, shape), merit) in sentences.iter_mut().zip(merits(text, &indexes, rank)) {
+        *shape *= merit;
     }
-    let heading = sentence
-        .heading
-        .as_deref()
-        .map(|heading| language.terms(heading))
-        .unwrap_or_default();
-    question.answered_by(&sentence.quote, terms, &heading)
+    sentences.sort_by(|one, other| other.1.total_cmp(&one.1));
+    sentences
 }
 
-fn claim(scored: &Scored, score: f64) -> ClaimAnswer {
-    let sentence = &scored.sentence;
-    ClaimAnswer {
-        text: sentences::as_claim(&sentence.quote),
-        quotes: vec![QuoteAnswer {
-            path: sentence.path.clone(),
-            quote: sentence.quote.clone(),
-            start: sentence.place.map(|(start, _)| start),
-            end: sentence.place.map(|(_, end)| end),
-        }],
-        relevance_milli: milli(score),
+/// Rates pieces without regard to the question. The best one has 1.
+fn merits(text: &Text<'_>, pieces: &[usize], rank: Rank) -> Vec<f64> {
+    let terms: Vec<Vec<String>> = pieces
+        .iter()
+        .map(|index| text.pieces[*index].terms.clone())
+        .collect();
+    match rank {
+        Rank::Blend | Rank::Overlap | Rank::Centrality => centrality(&vectors(&terms)),
+        Rank::Lead => (0..pieces.len())
+            .map(|position| 1.0 / (1.0 + position as f64))
+            .collect(),
+        Rank::Frequency => frequency(&terms),
     }
 }
 
-/// A share as thousandths.
-pub(super) fn milli(share: f64) -> u32 {
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the share is clamped to 0 to 1"
-    )]
-    let milli = (share.clamp(0.0, 1.0) * 1000.0).round() as u32;
-    milli
+/// Returns the mean count of each text's terms in all texts, relative to the highest.
+fn frequency(texts: &[Vec<String>]) -> Vec<f64> {
+    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+    for term in texts.iter().flatten() {
+        *counts.entry(term).or_insert(0) += 1;
+    }
+    let mean = |terms: &Vec<String>| {
+        let sum: u32 = terms.iter().map(|term| counts[term.as_str()]).sum();
+        f64::from(sum) / terms.len().max(1) as f64
+    };
+    let means: Vec<f64> = texts.iter().map(mean).collect();
+    let top = means.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
+    means.into_iter().map(|mean| mean / top).collect()
 }
 
 /// The most central sentences of a text, in their order.
@@ -251,7 +295,7 @@ pub(super) fn most_central(text: &str, wanted: usize) -> Vec<String> {
         .map(|(_, sentence)| sentence)
         .filter(|sentence| sentences::shape(sentence, language).is_some())
         .collect();
-    sentences.truncate(CANDIDATES_MAX);
+    sentences.truncate(COMPARED_MAX);
     let terms: Vec<Vec<String>> = sentences
         .iter()
         .map(|sentence| language.terms(sentence))

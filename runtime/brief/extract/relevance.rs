@@ -1,248 +1,190 @@
-//! How much of a question a text covers.
+//! Matches an excerpt against a question: which terms it has, and how much it looks like an answer.
 //!
-//! Terms of the question weigh by how rare they are among the texts compared, within bounds: a folder about one subject
-//! repeats its name everywhere, and the name must still count. Weak words of the question count little, and a text that
-//! has nothing but those is not relevant.
-//!
-//! A question may ask several things. A sentence that answers one of them answers, and is measured by that part alone.
+//! Nothing here depends on other documents. The rarity of the terms is applied later, in `corpus`.
 
-mod parts;
+use anthill_text::sentence;
 
-use super::words::Language;
+use super::evidence::{Match, milli};
+use super::excerpt::Excerpt;
+use super::pieces::{Kind, Piece, Text};
+use super::question::{Expects, Hits, Part, Question};
+use super::words::has_literal;
 
-const WEAK: f64 = 0.3;
-const RARITY_MIN: f64 = 1.0;
-const RARITY_MAX: f64 = 3.0;
-/// A term that stands only in the heading above counts this much.
-const HEADING: f64 = 0.5;
-/// Two neighbours of the question that are neighbours in the text as well.
-const PAIR_BONUS: f64 = 0.1;
+/// Value of a term by its place, relative to a term in the main piece.
+const IN_LABEL: f64 = 0.9;
+const IN_HEADING: f64 = 0.85;
+const IN_INTRODUCED: f64 = 0.8;
+const IN_CONTINUATION: f64 = 0.5;
+const IN_OUTLINE: f64 = 0.45;
+const IN_PASSAGE: f64 = 0.4;
+
+/// A part with at least this many strong terms needs two of them.
+const LONG_PART: usize = 3;
+/// Coverage that a text needs if it has no term of the other parts: "what keeps them there?" has its subject in another part.
+const WITHOUT_SUBJECT: f64 = 0.8;
+
+/// Bonus for two neighboring terms of the question that are neighbors in the text.
+const PAIR_BONUS: f64 = 0.12;
 const PAIRS_MAX: usize = 2;
-/// How much must be covered of a question of one, two, and more terms.
-const COVERED_MIN: [f64; 3] = [0.9, 0.4, 0.33];
-/// Questions of at least this many strong terms need two of them.
-const LONG_QUESTION: usize = 3;
-/// How much of a part must be covered by a text that has no word of the other parts: "what keeps them there?" names its
-/// subject before, and a text about another one does not answer.
-const OTHER_SUBJECT: f64 = 0.8;
+/// Bonuses for a heading and a piece that consist of the question's terms.
+const HEADING_BONUS: f64 = 0.25;
+const DENSITY_BONUS: f64 = 0.15;
+/// Number of terms above which a piece matches by chance more easily, and the cost of each further such length.
+const USUAL_TERMS: usize = 12;
+const LENGTH_COST: f64 = 0.1;
 
-/// A question with its parts.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Question {
-    parts: Vec<Part>,
-}
-
-/// How well a text answers.
-#[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(super) struct Answer {
-    /// How much it covers of the part that it answers best, 0 to 1; 0 where it is too little to be an answer.
-    pub(super) covered: f64,
-    /// The number of that part.
-    pub(super) part: usize,
-}
-
-impl Question {
-    /// The terms of a question, each once in each part.
-    pub(super) fn new(text: &str, language: &Language) -> Self {
-        let mut parts: Vec<Part> = parts::of(text)
-            .into_iter()
-            .map(|part| Part::new(part, language))
-            .collect();
-        if parts.iter().any(|part| !part.is_open()) {
-            parts.retain(|part| !part.is_open());
-        }
-        Self { parts }
+/// Returns the match with the part of the question that the excerpt covers best, or `None` if it answers no part.
+pub(super) fn matched(excerpt: &Excerpt, text: &Text<'_>, question: &Question) -> Option<Match> {
+    let main = &text.pieces[excerpt.main];
+    let section = &text.sections[main.section];
+    let hits_of = |index: Option<usize>| index.map_or_else(Hits::default, |index| text.pieces[index].hits);
+    let is_named = !(main.hits | hits_of(excerpt.label) | section.heading_hits).is_empty();
+    // A link or title that repeats the question adds nothing to it.
+    let is_echo = main.kind == Kind::Fragment
+        && excerpt.sequel.is_empty()
+        && question.count_in(&main.terms) == main.terms.len()
+        && !sentence::is_ended(&main.text);
+    if !is_named || is_echo || main.kind == Kind::Label {
+        return None;
     }
-
-    /// Whether it names no subject ("summarize these documents"), so that anything answers it.
-    pub(super) fn is_open(&self) -> bool {
-        self.parts.iter().all(Part::is_open)
-    }
-
-    /// The same question with its terms weighed by how rare they are among these texts.
-    pub(super) fn weighed(self, texts: &[Vec<String>]) -> Self {
-        let parts = self.parts.into_iter().map(|part| part.weighed(texts)).collect();
-        Self { parts }
-    }
-
-    /// How well a sentence with these terms, below a heading with those, answers. The form of its text counts a little.
-    pub(super) fn answered_by(&self, text: &str, terms: &[String], heading: &[String]) -> Answer {
-        let mut best = Answer::default();
-        for (number, part) in self.parts.iter().enumerate() {
-            let others = || {
-                self.parts
-                    .iter()
-                    .enumerate()
-                    .filter(|(other, _)| *other != number)
-            };
-            let named = others().any(|(_, other)| other.has_strong_in(terms) || other.has_strong_in(heading));
-            let share = part.covered_by(terms, heading, named);
-            let is_about_it = named || share >= OTHER_SUBJECT || self.parts.len() == 1;
-            let covered = (share * part.form(text)).min(1.0);
-            if is_about_it && covered > best.covered {
-                best = Answer {
-                    covered,
-                    part: number,
-                };
-            }
-        }
-        best
-    }
-}
-
-/// One thing that is asked, as terms.
-#[derive(Debug, Clone, PartialEq)]
-struct Part {
-    terms: Vec<String>,
-    weights: Vec<f64>,
-    strong: usize,
-    asks: Asks,
-}
-
-/// What kind of answer is wanted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asks {
-    What,
-    Why,
-    How,
-    Other,
-}
-
-impl Part {
-    /// The terms of a question, each once.
-    fn new(text: &str, language: &Language) -> Self {
-        let mut terms: Vec<String> = Vec::new();
-        for term in language.terms(text) {
-            if !terms.contains(&term) {
-                terms.push(term);
-            }
-        }
-        let weights: Vec<f64> = terms
+    let in_sequel = if excerpt.introduces {
+        IN_INTRODUCED
+    } else {
+        IN_CONTINUATION
+    };
+    let places = [
+        (main.hits, 1.0),
+        (hits_of(excerpt.label), IN_LABEL),
+        (section.heading_hits, IN_HEADING),
+        (hits_of(excerpt.field), IN_INTRODUCED),
+        (excerpt.sequel_hits(text), in_sequel),
+        (section.outline_hits, IN_OUTLINE),
+        (main.passage_hits, IN_PASSAGE),
+    ];
+    let value = |term: usize| {
+        places
             .iter()
-            .map(|term| if language.is_weak(term) { WEAK } else { 1.0 })
-            .collect();
-        let strong = terms.iter().filter(|term| !language.is_weak(term)).count();
-        Self {
-            asks: asks(text),
-            terms,
-            weights,
-            strong,
+            .map(|(hits, weight)| hits.of(term) * weight)
+            .fold(0.0, f64::max)
+    };
+    let found: Vec<f64> = (0..question.terms.len()).map(value).collect();
+    let parts = question.parts.iter().enumerate().rev();
+    let covered = parts.filter_map(|(number, part)| Some((number, coverage(part, &found, question)?)));
+    let (number, _) = covered.max_by(|one, other| one.1.total_cmp(&other.1))?;
+    let part = &question.parts[number];
+    let form = kind_factor(excerpt, text)
+        * wording_factor(main, part, question)
+        * answer_factor(excerpt, text, part.expects)
+        * (1.0 + HEADING_BONUS * section.heading_share);
+    Some(Match {
+        part: number,
+        found: part.terms.iter().map(|term| milli(found[*term])).collect(),
+        form: milli(form),
+        is_indirect: false,
+    })
+}
+
+/// Returns the share of a part that was found, or `None` if that is too little for an answer.
+fn coverage(part: &Part, found: &[f64], question: &Question) -> Option<f64> {
+    let is_strong = |term: &usize| !question.terms[*term].is_weak;
+    let is_present = |term: &usize| found[*term] >= IN_PASSAGE;
+    let importance = |term: &usize| question.terms[*term].importance();
+    let strong = part.terms.iter().copied().filter(is_strong);
+    let (strong, present) = (strong.clone().count(), strong.filter(is_present).count());
+    let mut others = (0..found.len()).filter(|term| !part.terms.contains(term));
+    let has_subject = others.any(|term| is_strong(&term) && is_present(&term));
+    let share = part
+        .terms
+        .iter()
+        .map(|term| importance(term) * found[*term])
+        .sum::<f64>()
+        / part.terms.iter().map(importance).sum::<f64>();
+    let has_enough = present > 0 && (strong < LONG_PART || present + usize::from(has_subject) >= 2);
+    let is_on_topic = question.parts.len() == 1 || has_subject || share >= WITHOUT_SUBJECT;
+    (has_enough && is_on_topic).then_some(share)
+}
+
+/// Prefers sentences and rows to bare code and fragments, and anything to a changelog.
+fn kind_factor(excerpt: &Excerpt, text: &Text<'_>) -> f64 {
+    let main = &text.pieces[excerpt.main];
+    let factor = match main.kind {
+        Kind::Sentence(shape) if main.text.ends_with(':') && excerpt.sequel.is_empty() => 0.6 * shape,
+        Kind::Sentence(shape) => shape,
+        Kind::Row => 1.0,
+        Kind::Fragment if excerpt.introduces || excerpt.label.is_some() => 0.9,
+        Kind::Field => 0.9,
+        Kind::Code => 0.8,
+        Kind::Fragment
+            if sentence::is_ended(&main.text)
+                || main.text.contains(|letter: char| letter.is_ascii_digit()) =>
+        {
+            0.75
         }
-    }
-
-    const fn is_open(&self) -> bool {
-        self.strong == 0
-    }
-
-    fn weighed(mut self, texts: &[Vec<String>]) -> Self {
-        let count = texts.len().max(1) as f64;
-        for (term, weight) in self.terms.iter().zip(&mut self.weights) {
-            let with = texts.iter().filter(|text| text.contains(term)).count() as f64;
-            let rarity = (1.0 + count / with.max(0.5)).ln();
-            *weight *= rarity.clamp(RARITY_MIN, RARITY_MAX);
-        }
-        self
-    }
-
-    /// How much of the question a text covers, 0 to 1; 0 where it is too little to be an answer.
-    /// `named` where a term of another part stands there too, which tells the subject as well as one of this part.
-    fn covered_by(&self, text: &[String], heading: &[String], named: bool) -> f64 {
-        let all: f64 = self.weights.iter().sum();
-        if self.is_open() || all <= 0.0 {
-            return 0.0;
-        }
-        let (mut covered, mut strong_in_text, mut strong_at_all) = (0.0, 0_usize, usize::from(named));
-        for (term, weight) in self.terms.iter().zip(&self.weights) {
-            let strong = usize::from(*weight >= RARITY_MIN);
-            if text.contains(term) {
-                covered += weight;
-                strong_in_text += strong;
-                strong_at_all += strong;
-            } else if heading.contains(term) {
-                covered += weight * HEADING;
-                strong_at_all += strong;
-            }
-        }
-        let share = covered / all;
-        let share_min = COVERED_MIN[self.strong.clamp(1, COVERED_MIN.len()) - 1];
-        let enough_terms = strong_at_all >= if self.strong >= LONG_QUESTION { 2 } else { 1 };
-        if strong_in_text == 0 || !enough_terms || share < share_min.min(self.strong_share()) {
-            return 0.0;
-        }
-        let pairs = self.pairs_in(text).min(PAIRS_MAX);
-        (share + PAIR_BONUS * pairs as f64).min(1.0)
-    }
-
-    /// A text with the lightest strong term alone must be able to answer a question of one strong term.
-    fn strong_share(&self) -> f64 {
-        let all: f64 = self.weights.iter().sum();
-        let strong: f64 = self.weights.iter().filter(|weight| **weight >= RARITY_MIN).sum();
-        COVERED_MIN[0] * strong / all.max(f64::MIN_POSITIVE)
-    }
-
-    fn has_strong_in(&self, terms: &[String]) -> bool {
-        let mut own = self.terms.iter().zip(&self.weights);
-        own.any(|(term, weight)| *weight >= RARITY_MIN && terms.contains(term))
-    }
-
-    fn pairs_in(&self, text: &[String]) -> usize {
-        self.terms
-            .windows(2)
-            .filter(|pair| text.windows(2).any(|two| two == *pair))
-            .count()
-    }
-
-    /// A factor for the form that an answer to such a question usually has.
-    fn form(&self, text: &str) -> f64 {
-        let lower = format!(" {} ", text.to_lowercase());
-        let has = |phrases: &[&str]| phrases.iter().any(|phrase| lower.contains(phrase));
-        let fits = match self.asks {
-            Asks::What => has(&[
-                " is a",
-                " is the ",
-                " are ",
-                " means ",
-                " refers to ",
-                " consists of ",
-                " is an",
-            ]),
-            Asks::Why => has(&[
-                " because ",
-                " so that ",
-                " therefore ",
-                " in order to ",
-                " reason",
-                " to avoid ",
-                " prevent",
-            ]),
-            Asks::How => has(&[
-                " by ",
-                " using ",
-                " with ",
-                " when ",
-                " must ",
-                " ensures ",
-                " can ",
-            ]),
-            Asks::Other => false,
-        };
-        if fits { 1.1 } else { 1.0 }
+        Kind::Fragment | Kind::Label => 0.55,
+    };
+    if text.sections[main.section].is_history {
+        0.5 * factor
+    } else {
+        factor
     }
 }
 
-fn asks(question: &str) -> Asks {
-    let first = question
-        .split_whitespace()
-        .next()
-        .unwrap_or_default()
-        .to_lowercase();
-    match first.trim_matches(|c: char| !c.is_alphabetic()) {
-        "what" | "which" | "who" | "define" => Asks::What,
-        "why" => Asks::Why,
-        "how" => Asks::How,
-        _ => Asks::Other,
-    }
+/// Prefers short pieces that are worded like the question.
+fn wording_factor(main: &Piece<'_>, part: &Part, question: &Question) -> f64 {
+    let terms = &main.terms;
+    let are_close = |pair: &&[usize]| {
+        let [first, second] = [pair[0], pair[1]].map(|term| &question.terms[term].text);
+        let mut places = (0..terms.len()).filter(|at| terms[*at] == *first);
+        places.any(|at| terms[at.saturating_sub(1)..terms.len().min(at + 3)].contains(second))
+    };
+    let pairs = part.terms.windows(2).filter(are_close).count().min(PAIRS_MAX);
+    let shared = part
+        .terms
+        .iter()
+        .filter(|term| main.hits.of(**term) > 0.0)
+        .count();
+    let density = (shared as f64 / terms.len().max(4) as f64).min(1.0);
+    let excess = terms.len().saturating_sub(USUAL_TERMS) as f64 / USUAL_TERMS as f64;
+    (1.0 + PAIR_BONUS * pairs as f64) * (1.0 + DENSITY_BONUS * density) / (1.0 + LENGTH_COST * excess)
 }
 
-#[cfg(test)]
-mod tests;
+/// Prefers an excerpt that has the kind of answer that the question expects.
+fn answer_factor(excerpt: &Excerpt, text: &Text<'_>, expects: Expects) -> f64 {
+    let has_any = |text: &str, phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
+    let mut body = excerpt.body().map(|index| &text.pieces[index]);
+    let main = &text.pieces[excerpt.main].text;
+    let (fits, factor) = match expects {
+        Expects::Instruction => (
+            body.any(|piece| piece.kind == Kind::Code) || has_literal(&excerpt.wording(text)),
+            1.35,
+        ),
+        Expects::Variable => (excerpt.wording(text).split(' ').any(is_variable), 1.35),
+        Expects::Number => (
+            body.any(|piece| piece.text.contains(|letter: char| letter.is_ascii_digit())),
+            1.25,
+        ),
+        Expects::Location => (
+            body.any(|piece| has_any(&piece.text, &["/", "\\", "director", "folder"])),
+            1.25,
+        ),
+        Expects::Reason => (
+            has_any(
+                main,
+                &["ecause ", " so that ", " in order to ", " reason", " to avoid "],
+            ),
+            1.15,
+        ),
+        Expects::Definition => (
+            has_any(main, &[" is a", " is the ", " are ", " means ", " refers to "]),
+            1.15,
+        ),
+        Expects::Anything => (false, 1.0),
+    };
+    if fits { factor } else { 1.0 }
+}
+
+fn is_variable(word: &str) -> bool {
+    word.as_bytes()
+        .windows(3)
+        .any(|three| three[0].is_ascii_uppercase() && three[1] == b'_' && three[2].is_ascii_uppercase())
+}

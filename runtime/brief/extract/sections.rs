@@ -1,10 +1,8 @@
 //! Groups of claims that belong together, by what they say and where they stand.
 
-use super::ranking::{Vector, cosine};
+use super::similarity::{Vector, cosine};
 
-/// What another part of the question takes from the likeness of two claims.
-const OTHER_PART: f64 = 0.35;
-/// What a common heading and a common document add to it.
+/// What a common heading and a common document add to the likeness of two claims.
 const SAME_HEADING: f64 = 0.35;
 const SAME_DOCUMENT: f64 = 0.2;
 /// How strongly large groups are held back; without it one group would swallow all and leave single claims beside it.
@@ -20,8 +18,6 @@ pub(super) struct Item<'a> {
     pub(super) heading: Option<&'a str>,
     /// Its document.
     pub(super) path: &'a str,
-    /// The part of the question that it answers.
-    pub(super) part: usize,
 }
 
 /// How alike each two items are.
@@ -37,16 +33,6 @@ impl Likeness {
     fn average(&self, a: &[usize], b: &[usize]) -> f64 {
         let sum: f64 = a.iter().flat_map(|i| b.iter().map(|j| self.0[*i][*j])).sum();
         sum / (a.len() * b.len()) as f64
-    }
-
-    /// The item of a group that is most like all the others.
-    pub(super) fn middle(&self, members: &[usize]) -> usize {
-        let closeness = |index: usize| self.average(&[index], members);
-        members
-            .iter()
-            .copied()
-            .max_by(|a, b| closeness(*a).total_cmp(&closeness(*b)).then(b.cmp(a)))
-            .unwrap_or(0)
     }
 }
 
@@ -85,8 +71,7 @@ fn likeness(a: &Item<'_>, b: &Item<'_>) -> f64 {
         0.0
     };
     let document = if a.path == b.path { SAME_DOCUMENT } else { 0.0 };
-    let part = if a.part == b.part { 0.0 } else { OTHER_PART };
-    cosine(a.vector, b.vector) + heading + document - part
+    cosine(a.vector, b.vector) + heading + document
 }
 
 #[cfg(test)]

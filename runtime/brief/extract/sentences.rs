@@ -1,9 +1,5 @@
-//! Sentences of passages: where they begin and end, whether they are sentences at all, and how well they stand alone.
-//!
-//! Documentation is full of text that is no prose: headings, menus, tables, code, tables of contents. Such lines match
-//! questions well and answer nothing, so they are left out here, before anything is scored.
+//! Whether a text is a sentence, and how well it reads on its own.
 
-use anthill_contracts::job::document::Passage;
 use anthill_text::{fold, script, sentence, word};
 use unicode_segmentation::UnicodeSegmentation as _;
 
@@ -17,62 +13,10 @@ const UNSPACED_WEIGHT: usize = 3;
 /// A syllable of Korean is one character of two or three letters.
 const SYLLABLE_WEIGHT: usize = 2;
 /// Longest sentence that can stand as a claim, in characters.
-const CHARS_MAX: usize = 500;
+pub(super) const CHARS_MAX: usize = 500;
 const WORDS_MIN: usize = 5;
 /// Words of a line without a full stop that still may be a sentence, such as an item of a list.
 const WORDS_MIN_UNFINISHED: usize = 8;
-/// Most sentences of one request.
-const SENTENCES_MAX: usize = 20_000;
-
-/// One sentence with its place.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Sentence {
-    /// Path of its document.
-    pub(super) path: String,
-    /// The heading above it.
-    pub(super) heading: Option<String>,
-    /// The text as the passage has it; what is quoted.
-    pub(super) quote: String,
-    /// First byte and byte after the last in the file, where the passage shows the file's bytes as they are.
-    pub(super) place: Option<(u64, u64)>,
-    /// How well it stands alone, above 0 and up to 1.
-    pub(super) shape: f64,
-}
-
-/// The sentences of these passages that can stand as claims.
-pub(super) fn of_passages(passages: &[Passage], language: &Language) -> Vec<Sentence> {
-    let mut sentences = Vec::new();
-    for passage in passages {
-        for (offset, text) in split(&passage.text) {
-            let Some(shape) = shape(text, language) else {
-                continue;
-            };
-            sentences.push(Sentence {
-                path: passage.path.clone(),
-                heading: passage.heading.clone(),
-                quote: text.to_owned(),
-                place: place(passage, offset, text.len()),
-                shape,
-            });
-        }
-        if sentences.len() >= SENTENCES_MAX {
-            break;
-        }
-    }
-    sentences.truncate(SENTENCES_MAX);
-    sentences
-}
-
-/// A rendering of the same length as the file's bytes is taken for the bytes themselves; the user of a place checks
-/// it. Of any other rendering no place is known here.
-fn place(passage: &Passage, offset: usize, length: usize) -> Option<(u64, u64)> {
-    let bytes = passage.end.checked_sub(passage.start)?;
-    if bytes != u64::try_from(passage.text.len()).ok()? {
-        return None;
-    }
-    let start = passage.start.checked_add(u64::try_from(offset).ok()?)?;
-    Some((start, start.checked_add(u64::try_from(length).ok()?)?))
-}
 
 /// How well a text stands alone as a claim, or nothing if it is no sentence.
 pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
@@ -85,7 +29,7 @@ pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
     }
     let words: Vec<String> = text.unicode_words().map(str::to_lowercase).collect();
     let count = word::count(text);
-    let finished = sentence::is_ended(text);
+    let finished = sentence::is_ended(text) || text.ends_with([':', '\u{ff1a}']);
     let words_min = if finished { WORDS_MIN } else { WORDS_MIN_UNFINISHED };
     if count < words_min || is_title(text, words.len()) {
         return None;
@@ -97,22 +41,24 @@ pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
         function_words += 1;
     }
     let mut shape = 1.0;
-    shape *= if finished { 1.0 } else { 0.7 };
-    shape *= if function_words == 0 { 0.6 } else { 1.0 };
-    shape *= beginning(text, &words);
+    shape *= if finished { 1.0 } else { 0.75 };
+    shape *= if function_words == 0 { 0.75 } else { 1.0 };
+    shape *= if refers_back(text) || text.starts_with(['(', ')', ']', ',', ';']) {
+        0.9
+    } else {
+        1.0
+    };
     shape *= if text.ends_with(['?', '\u{ff1f}', '\u{61f}']) {
         0.4
     } else {
         1.0
     };
-    shape *= if text.ends_with([':', '\u{ff1a}']) {
-        0.6
-    } else {
-        1.0
-    };
-    shape *= if count > 45 { 0.8 } else { 1.0 };
-    shape *= if has_any(&joined, &BOILERPLATE) { 0.3 } else { 1.0 };
-    shape *= if has_any(&joined, &SIGNPOSTS) { 0.5 } else { 1.0 };
+    shape *= if has_any(&joined, &BOILERPLATE) { 0.4 } else { 1.0 };
+    let is_pointer = has_any(&joined, &SIGNPOSTS)
+        || words
+            .first()
+            .is_some_and(|word| matches!(word.as_str(), "see" | "refer"));
+    shape *= if is_pointer { 0.7 } else { 1.0 };
     Some(shape)
 }
 
@@ -121,15 +67,14 @@ const fn is_korean(letter: char) -> bool {
 }
 
 /// Phrases of licences, pages and forms.
-const BOILERPLATE: [&str; 9] = [
+const BOILERPLATE: [&str; 8] = [
     " copyright ",
     " all rights reserved ",
     " click here ",
     " table of contents ",
-    " your browser ",
-    " cookies ",
-    " subscribe ",
-    " sign in ",
+    " enable javascript ",
+    " we use cookies ",
+    " subscribe to our ",
     " edit this page ",
 ];
 
@@ -153,10 +98,10 @@ const SIGNPOSTS: [&str; 24] = [
     " we saw ",
     " for now ",
     " so far ",
-    " shown below ",
-    " as follows ",
-    " following example ",
-    " this example ",
+    " more information ",
+    " more details ",
+    " for details ",
+    " learn more ",
     " our code ",
     " our program ",
 ];
@@ -165,19 +110,12 @@ fn has_any(text: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| text.contains(phrase))
 }
 
-/// A beginning that leans on the sentence before makes a claim hard to understand.
-fn beginning(text: &str, words: &[String]) -> f64 {
-    let first = words.first().map_or("", String::as_str);
-    let leans = match first {
-        "it" | "they" | "these" | "those" | "this" | "that" | "he" | "she" | "such" | "here" | "there" => 0.7,
-        "but" | "and" | "or" | "so" | "however" | "also" | "instead" | "therefore" | "then" | "otherwise"
-        | "thus" | "hence" | "moreover" | "furthermore" | "nevertheless" | "similarly" | "finally"
-        | "yes" | "no" => 0.75,
-        _ => 1.0,
-    };
-    let first_char = text.chars().next().unwrap_or(' ');
-    let odd = first_char.is_lowercase() || matches!(first_char, ')' | ']' | ',' | ';' | ':' | '.');
-    leans * if odd { 0.75 } else { 1.0 }
+/// Whether a sentence depends on the one before it.
+pub(super) fn refers_back(text: &str) -> bool {
+    const OPENINGS: &str = "it they these those this that he she such here but and or so however also instead therefore \
+        then otherwise thus hence moreover furthermore nevertheless similarly finally yes no";
+    let first = text.unicode_words().next().unwrap_or_default();
+    text.starts_with("For example") || OPENINGS.split(' ').any(|word| word.eq_ignore_ascii_case(first))
 }
 
 /// Mostly letters and spaces, and few of the characters that code and tables are made of.
@@ -218,8 +156,8 @@ fn is_title(text: &str, words: usize) -> bool {
 /// A sentence as a claim: without the marks of lists and footnotes around it, and ended.
 pub(super) fn as_claim(quote: &str) -> String {
     let joined = quote.split_whitespace().collect::<Vec<_>>().join(" ");
-    let mut text =
-        joined.trim_start_matches(['-', '*', '+', '\u{2022}', '\u{2013}', '\u{2014}', '#', '>', ' ']);
+    let bullet = joined.strip_prefix(['-', '*', '+', '\u{2022}', '\u{2013}', '\u{2014}', '#', '>']);
+    let mut text = bullet.and_then(|rest| rest.strip_prefix(' ')).unwrap_or(&joined);
     let digits = text.chars().take_while(char::is_ascii_digit).count();
     let after = &text[digits..];
     let numbered = after.strip_prefix(". ").or_else(|| after.strip_prefix(") "));

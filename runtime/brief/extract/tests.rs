@@ -234,7 +234,10 @@ fn answering_searches_once_and_then_says_what_it_found() {
     let reply = ask(with_search(Vec::new(), Vec::new()));
     assert_eq!(reply.stop, StopReason::ToolCalls);
     assert_eq!(reply.tool_calls[0].tool, "search");
-    assert_eq!(reply.tool_calls[0].args, json!({"query": "bees tell flowers"}));
+    assert_eq!(
+        reply.tool_calls[0].args,
+        json!({"query": "bees tell flowers", "limit": 20})
+    );
 
     let outcome = Message::Tool {
         call: "search_1".to_owned(),
@@ -242,10 +245,8 @@ fn answering_searches_once_and_then_says_what_it_found() {
         text: String::new(),
     };
     let nothing = ask(with_search(Vec::new(), vec![outcome.clone()]));
-    assert_eq!(
-        (nothing.stop, nothing.text.as_str()),
-        (StopReason::End, "{\"claims\":[]}")
-    );
+    assert_eq!(nothing.stop, StopReason::End);
+    assert!(nothing.text.starts_with("{\"claims\":[]"), "{}", nothing.text);
     let answer = findings(with_search(passages(&BEES), vec![outcome]));
     assert_eq!(answer.claims[0].quotes[0].path, "bees.md");
 
@@ -301,11 +302,14 @@ fn bee_findings() -> Vec<Finding> {
             "Scent",
             "Bees also carry the scent of flowers home, which tells the others what to look for.",
         ),
-        finding(
-            "d.md",
-            "Steel",
-            "Steel is hardened by heating it and cooling it at once.",
-        ),
+        Finding {
+            relevance_milli: 100,
+            ..finding(
+                "d.md",
+                "Steel",
+                "Steel is hardened by heating it and cooling it at once.",
+            )
+        },
     ]
 }
 

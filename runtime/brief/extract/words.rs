@@ -1,4 +1,4 @@
-//! Terms of texts as numbers, and the words of a question that are worth searching for.
+//! Terms of questions and documents, including identifiers and command-line flags.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -26,6 +26,73 @@ impl Vocabulary {
         }
         bag
     }
+}
+
+/// Returns the terms of a question. A flag such as `--dry-run` counts as its words and as a whole.
+pub(super) fn query_terms(text: &str, language: &Language) -> Vec<String> {
+    let mut terms = language.terms(text);
+    let flags = tokens(text).filter(|token| token.starts_with("--") && is_flag(token));
+    terms.extend(flags.map(str::to_lowercase));
+    terms
+}
+
+/// Returns the terms of a document's text. Names such as `build.jobs` and `maxAge` also count as their words.
+pub(super) fn document_terms(text: &str, language: &Language) -> Vec<String> {
+    let mut terms = query_terms(text, language);
+    for token in tokens(text) {
+        let mut start = 0;
+        let mut words = Vec::new();
+        for (at, pair) in token.as_bytes().windows(2).enumerate() {
+            let is_hump = pair[0].is_ascii_lowercase() && pair[1].is_ascii_uppercase();
+            if is_hump || (pair[0] == b'.' && pair[1].is_ascii_alphabetic()) {
+                words.push(&token[start..=at]);
+                start = at + 1;
+            }
+        }
+        if start > 0 {
+            words.push(&token[start..]);
+            terms.extend(language.terms(&words.join(" ")));
+        }
+    }
+    terms
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &str> {
+    let tokens =
+        text.split(|letter: char| !letter.is_ascii_alphanumeric() && !matches!(letter, '-' | '_' | '.'));
+    tokens.map(|token| token.trim_end_matches('.'))
+}
+
+fn is_flag(word: &str) -> bool {
+    word.starts_with('-')
+        && word
+            .trim_start_matches('-')
+            .starts_with(|letter: char| letter.is_ascii_alphabetic())
+}
+
+/// Whether a word is something to type: a flag, an identifier, a call, an assignment or a file name.
+pub(super) fn is_literal(word: &str) -> bool {
+    let word = word.trim_start_matches(['(', '"', '\'']);
+    let is_joined = word.as_bytes().windows(3).any(|three| match *three {
+        [before, b'_' | b'=', _] | [_, before, b'('] => before.is_ascii_alphanumeric(),
+        [b'.', first, second] => first.is_ascii_lowercase() && second.is_ascii_lowercase(),
+        [first, second, third] => {
+            first.is_ascii_lowercase()
+                && second.is_ascii_lowercase()
+                && third.is_ascii_uppercase()
+                && word.starts_with(char::is_lowercase)
+        }
+        _ => false,
+    });
+    is_flag(word)
+        || is_joined
+        || word == "="
+        || (word.starts_with('[') && word[1..].starts_with(char::is_lowercase))
+}
+
+/// Whether any word of a text [`is_literal`].
+pub(super) fn has_literal(text: &str) -> bool {
+    text.split_whitespace().any(is_literal)
 }
 
 /// The words of a question that say what it is about, as they stand, each once.

@@ -7,7 +7,7 @@ use super::*;
 const QUESTION: &str = "What caused the outage of the gateway?";
 
 /// A report that says its conclusion under a heading and in other words than the question's.
-fn report() -> Vec<Passage> {
+fn incident() -> Vec<Passage> {
     let texts = [
         (
             "Summary",
@@ -48,7 +48,7 @@ fn passage(heading: &str, text: &str) -> Passage {
 }
 
 fn first(passages: &[Passage], args: &str) -> String {
-    let answer = findings(QUESTION, passages, 1, Strategy::of(Some(args)));
+    let answer = report(QUESTION, passages, 1, Strategy::of(Some(args))).body;
     answer
         .claims
         .into_iter()
@@ -59,7 +59,7 @@ fn first(passages: &[Passage], args: &str) -> String {
 #[test]
 fn each_strategy_picks_by_its_own_measure() {
     let table = [
-        (r#"{"rank":"overlap"}"#, "The outage of the gateway"),
+        (r#"{"rank":"overlap"}"#, "During the outage the gateway"),
         (
             r#"{"rank":"overlap","sections":true}"#,
             "A certificate had expired",
@@ -68,7 +68,7 @@ fn each_strategy_picks_by_its_own_measure() {
         (r#"{"rank":"lead","sections":true}"#, "A certificate had expired"),
     ];
     for (args, expected) in table {
-        let found = first(&report(), args);
+        let found = first(&incident(), args);
         assert!(found.starts_with(expected), "{args}: {found}");
     }
 }
@@ -106,48 +106,43 @@ fn a_text_that_answers_nothing_stays_without_claims() {
 
 #[test]
 fn a_strategy_may_want_fewer_claims() {
-    let answer = findings(QUESTION, &report(), 4, Strategy::of(Some(r#"{"sentences":1}"#)));
+    let answer = report(QUESTION, &incident(), 4, Strategy::of(Some(r#"{"sentences":1}"#))).body;
     assert_eq!(answer.claims.len(), 1);
 }
 
 #[test]
-fn sentences_are_compared_up_to_the_bound() {
-    let scored = |relevance: f64| Scored {
-        sentence: Sentence {
-            path: "report.md".to_owned(),
-            heading: None,
-            quote: String::new(),
-            place: None,
-            shape: 1.0,
-        },
-        terms: Vec::new(),
-        relevance,
-        part: 0,
-    };
-    let others = (0..CANDIDATES_MAX).map(|_| scored(1.0));
-    let kept = bounded([scored(0.5)].into_iter().chain(others).collect());
-    assert_eq!(kept.len(), CANDIDATES_MAX);
-    assert!(
-        kept.iter().all(|one| one.relevance > 0.9),
-        "the least relevant one goes"
+fn no_strategy_costs_the_best_match() {
+    let mut passages = incident();
+    passages.insert(
+        0,
+        passage("Summary", "This report was written by the team on call."),
     );
-
-    let text = "The borrow checker rejects two mutable references at once. ".repeat(CANDIDATES_MAX + 1);
-    assert_eq!(most_central(&text, usize::MAX).len(), CANDIDATES_MAX);
+    let best = first(&passages, "{}");
+    for args in crate::extract::STRATEGIES {
+        let claims = report(QUESTION, &passages, 2, Strategy::of(Some(args)))
+            .body
+            .claims;
+        assert!(
+            claims.iter().any(|claim| claim.text == best),
+            "{args}: {claims:?}"
+        );
+    }
 }
 
-/// Ranking is quadratic in the number of candidates.
+/// Comparing is quadratic in the number of sentences.
 #[test]
 fn the_number_of_compared_sentences_is_limited() {
-    let sentence = |number| {
-        format!("The outage of the gateway was noticed by the team on floor {number} within minutes.")
-    };
-    let passages: Vec<Passage> = (0..2 * CANDIDATES_MAX)
+    let sentence =
+        |number| format!("The outage of the gateway was noticed on floor {number} within minutes. ");
+    let text: String = (0..=COMPARED_MAX).map(sentence).collect();
+    assert_eq!(most_central(&text, usize::MAX).len(), COMPARED_MAX);
+    let passages: Vec<Passage> = (0..=COMPARED_MAX)
         .map(|number| passage("Summary", &sentence(number)))
         .collect();
-    let language = Language::of(&sample(QUESTION, &passages));
-    let all = sentences::of_passages(&passages, language);
-    assert!(all.len() > CANDIDATES_MAX, "{} sentences", all.len());
-    let compared = candidates(QUESTION, all, Strategy::of(None), language);
-    assert_eq!(compared.len(), CANDIDATES_MAX);
+    for question in ["Summarize this.", "When was the outage noticed?"] {
+        let claims = report(question, &passages, usize::MAX, Strategy::default())
+            .body
+            .claims;
+        assert!((1..=COMPARED_MAX).contains(&claims.len()), "{question}");
+    }
 }

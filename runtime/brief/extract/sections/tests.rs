@@ -1,7 +1,7 @@
 //! Findings that belong together stand together.
 
 use super::{Item, Likeness, group};
-use crate::extract::ranking::vectors;
+use crate::extract::similarity::vectors;
 
 #[test]
 fn what_belongs_together_stands_together() {
@@ -23,7 +23,6 @@ fn what_belongs_together_stands_together() {
             vector,
             heading: None,
             path: "a",
-            part: 0,
         })
         .collect();
     let likeness = Likeness::new(&items);
@@ -39,24 +38,6 @@ fn what_belongs_together_stands_together() {
         1,
         "where there are claims there is a section"
     );
-    assert!([0, 1, 2].contains(&likeness.middle(&[0, 1, 2])));
-}
-
-#[test]
-fn answers_to_different_questions_stand_apart() {
-    let texts = vec![vec!["dance".to_owned()]; 4];
-    let vectors = vectors(&texts);
-    let items: Vec<Item<'_>> = (0..4)
-        .map(|number| Item {
-            vector: &vectors[number],
-            heading: None,
-            path: "a",
-            part: number % 2,
-        })
-        .collect();
-    let mut groups = group(&Likeness::new(&items), 2);
-    groups.sort();
-    assert_eq!(groups, [vec![0, 2], vec![1, 3]]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Terms are what a text is about, whatever their ending.
 
-use super::{Language, Vocabulary, content_words, head};
+use super::{Language, Vocabulary, content_words, document_terms, head, is_literal, query_terms};
 
 fn terms(text: &str) -> Vec<String> {
     Language::english().terms(text)
@@ -41,4 +41,56 @@ fn bags_count_and_share_numbers() {
 fn a_head_ends_between_characters() {
     assert_eq!(head("aé", 2), "a");
     assert_eq!(head("aé", 9), "aé");
+}
+
+#[test]
+fn identifiers_count_whole_and_in_parts() {
+    let language = Language::english();
+    let found = document_terms("Set kiln.heat, maxAge, KILN_DOOR or --dry-run.", language);
+    for question in [
+        "kiln.heat",
+        "heat",
+        "maxAge",
+        "max age",
+        "KILN_DOOR",
+        "door",
+        "--dry-run",
+        "dry",
+    ] {
+        let asked = query_terms(question, language);
+        assert!(
+            asked.iter().all(|term| found.contains(term)),
+            "{question}: {found:?}"
+        );
+    }
+    assert!(!document_terms("a dry run", language).contains(&"--dry-run".to_owned()));
+}
+
+#[test]
+fn literals_are_told_from_words() {
+    for word in [
+        "--force",
+        "-x",
+        "max_age",
+        "open(path)",
+        "a=1",
+        ".kilnrc",
+        "kiln.toml",
+        "maxAge",
+        "[tool]",
+    ] {
+        assert!(is_literal(word), "{word}");
+    }
+    for word in [
+        "well-known",
+        "e.g.",
+        "3.50",
+        "(see",
+        "-",
+        "GitHub",
+        "[1]",
+        "größer",
+    ] {
+        assert!(!is_literal(word), "{word}");
+    }
 }

@@ -1,46 +1,75 @@
-//! A claim names the findings that say the same, and no more findings are compared than the bound allows.
+//! The outline leads with the best findings and is never empty.
 
-use super::{BACKING_MAX, CANDIDATES_MAX, Scored, Wanted, claim, scored};
+use super::{BACKING_MAX, CANDIDATES_MAX, Ranked, Room, outline};
 use crate::brief::{Finding, Quote};
 
-fn finding(document: usize) -> Finding {
+const ROOM: Room = Room {
+    sections: 8,
+    claims: 24,
+    words: 1200,
+};
+
+fn finding(path: &str, text: &str, relevance_milli: u32) -> Finding {
     Finding {
-        text: "Ants follow trails.".to_owned(),
+        text: text.to_owned(),
         quotes: vec![Quote {
-            path: format!("{document}.md"),
-            quote: "Ants follow trails.".to_owned(),
+            path: path.to_owned(),
+            quote: text.to_owned(),
             place: None,
         }],
-        relevance_milli: 500,
+        relevance_milli,
         heading: None,
     }
 }
 
+fn copies(count: usize) -> Vec<Finding> {
+    (0..count)
+        .map(|number| finding(&format!("{number}.md"), "Ants follow trails.", 500))
+        .collect()
+}
+
+fn claims(findings: &[Finding], room: Room) -> Vec<String> {
+    let claims = outline(findings, room)
+        .sections
+        .into_iter()
+        .flat_map(|section| section.claims);
+    claims.map(|claim| claim.text).collect()
+}
+
 #[test]
 fn a_claim_is_backed_by_findings_up_to_the_bound() {
-    let findings: Vec<Finding> = (0..=BACKING_MAX).map(finding).collect();
-    let alike = findings.iter().enumerate().map(|(index, finding)| Scored {
-        number: index + 1,
-        finding,
-        vector: vec![(0, 1.0)],
-        score: 1.0,
-        part: 0,
-    });
-    let alike: Vec<Scored<'_>> = alike.collect();
-    for some in [&alike[..BACKING_MAX], &alike[..]] {
-        assert_eq!(claim(some, 0).findings.len(), BACKING_MAX);
-    }
+    let written = outline(&copies(BACKING_MAX + 1), ROOM);
+    assert_eq!(written.sections[0].claims[0].findings.len(), BACKING_MAX);
 }
 
 #[test]
 fn findings_are_compared_up_to_the_bound() {
-    let findings: Vec<Finding> = (0..=CANDIDATES_MAX).map(finding).collect();
-    let wanted = Wanted {
-        question: "What do ants follow?",
-        findings: &findings,
-        sections_max: 1,
-        claims_max: 1,
-        words_max: 100,
-    };
-    assert_eq!(scored(&wanted).len(), CANDIDATES_MAX);
+    assert_eq!(
+        Ranked::new(&copies(CANDIDATES_MAX + 1)).findings.len(),
+        CANDIDATES_MAX
+    );
+}
+
+#[test]
+fn the_three_best_claims_come_first_whatever_their_documents() {
+    let findings = [
+        finding("a.md", "Fourth is wax.", 700),
+        finding("a.md", "Best is honey.", 1000),
+        finding("b.md", "Second is pollen.", 900),
+        finding("c.md", "Third is nectar.", 800),
+    ];
+    for sections in [1, 2, 8] {
+        let expected = [1, 2, 3, 0].map(|index| findings[index].text.clone());
+        assert_eq!(claims(&findings, Room { sections, ..ROOM }), expected);
+    }
+}
+
+#[test]
+fn a_finding_makes_a_claim_however_weak_or_long() {
+    let findings = [finding("a.md", "Guards smell every bee that comes home.", 0)];
+    assert_eq!(claims(&findings, ROOM), [findings[0].text.clone()]);
+    assert_eq!(
+        claims(&findings, Room { words: 3, ..ROOM }),
+        ["Guards smell every…"]
+    );
 }

@@ -1,8 +1,10 @@
-//! Vectors of texts, how central each is among the others, and a choice that does not say the same thing twice.
+//! Similarity of texts: which state the same, and how central each is among the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::words::Vocabulary;
+use anthill_text::word::compared;
+
+use super::words::{Language, Vocabulary};
 
 /// Similarities below this are noise and no link.
 const LINK_MIN: f64 = 0.08;
@@ -10,16 +12,68 @@ const DAMPING: f64 = 0.85;
 /// Most rounds in which ranks are handed on.
 const ROUNDS_MAX: usize = 40;
 const SETTLED: f64 = 1e-6;
-/// How much a good score outweighs likeness to what is chosen already.
-const SCORE_SHARE: f64 = 0.7;
-/// Above this likeness two texts say the same.
-pub(super) const SAME: f64 = 0.72;
-/// What each earlier choice from the same group costs, and at most.
-const GROUP_COST: f64 = 0.03;
-const GROUP_COST_MAX: f64 = 0.15;
+/// Cosine above which two texts state the same, unless their names or numbers differ.
+const SAME: f64 = 0.72;
+/// Number of texts from which their language is detected.
+const SAMPLE_TEXTS: usize = 100;
 
 /// A text as weighted terms, sorted by term, of length one.
 pub(super) type Vector = Vec<(u32, f64)>;
+
+/// Claims, prepared for comparison.
+pub(super) struct Similarity {
+    vectors: Vec<Vector>,
+    /// The names and numbers of each text.
+    specifics: Vec<BTreeSet<String>>,
+    normalized: Vec<String>,
+}
+
+impl Similarity {
+    pub(super) fn new(texts: &[impl AsRef<str>]) -> Self {
+        let texts: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
+        let language = Language::of(&texts[..texts.len().min(SAMPLE_TEXTS)].join("\n"));
+        let terms: Vec<Vec<String>> = texts.iter().map(|text| language.terms(text)).collect();
+        Self {
+            vectors: vectors(&terms),
+            specifics: texts.iter().map(|text| specifics(text, language)).collect(),
+            normalized: texts.iter().map(|text| compared(text)).collect(),
+        }
+    }
+
+    pub(super) fn vector(&self, index: usize) -> &Vector {
+        &self.vectors[index]
+    }
+
+    /// Whether two texts state the same.
+    pub(super) fn are_same(&self, one: usize, other: usize) -> bool {
+        self.normalized[one] == self.normalized[other]
+            || (self.specifics[one] == self.specifics[other]
+                && cosine(&self.vectors[one], &self.vectors[other]) >= SAME)
+    }
+
+    /// Returns the indexes of the texts that repeat no earlier one. Time is quadratic; the caller limits their number.
+    pub(super) fn distinct(&self) -> Vec<usize> {
+        let mut distinct: Vec<usize> = Vec::new();
+        for index in 0..self.vectors.len() {
+            if !distinct.iter().any(|earlier| self.are_same(*earlier, index)) {
+                distinct.push(index);
+            }
+        }
+        distinct
+    }
+}
+
+/// Returns the numbers of a text, and its capitalized words after the first.
+fn specifics(text: &str, language: &Language) -> BTreeSet<String> {
+    let words = text.split(|letter: char| !letter.is_alphanumeric()).enumerate();
+    let specific = words.filter(|(index, word)| {
+        word.contains(char::is_numeric) || (*index > 0 && word.starts_with(char::is_uppercase))
+    });
+    specific
+        .map(|(_, word)| word.to_lowercase())
+        .filter(|word| !language.is_stop(word))
+        .collect()
+}
 
 /// Vectors by term frequency and rarity among these texts.
 pub(super) fn vectors(texts: &[Vec<String>]) -> Vec<Vector> {
@@ -124,64 +178,6 @@ fn links(vectors: &[Vector]) -> Vec<Vec<(usize, f64)>> {
         }
     }
     links
-}
-
-/// The scores, with 0 in place of those below this share of the best one of their group.
-pub(super) fn above_share_of_best(scores: &[f64], groups: &[usize], share: f64) -> Vec<f64> {
-    let mut best: BTreeMap<usize, f64> = BTreeMap::new();
-    for (score, group) in scores.iter().zip(groups) {
-        let top = best.entry(*group).or_insert(0.0);
-        *top = top.max(*score);
-    }
-    let kept = |(score, group): (&f64, &usize)| {
-        if *score >= best[group] * share {
-            *score
-        } else {
-            0.0
-        }
-    };
-    scores.iter().zip(groups).map(kept).collect()
-}
-
-/// Something to choose from.
-pub(super) struct Candidate<'a> {
-    /// How good it is, 0 to about 1.
-    pub(super) score: f64,
-    /// What it says.
-    pub(super) vector: &'a Vector,
-    /// Where it is from; choices are spread over these.
-    pub(super) group: usize,
-}
-
-/// Chooses up to `wanted` candidates, best first, none like one that is chosen already (maximal marginal relevance).
-/// Candidates with a score of zero are never chosen.
-pub(super) fn choose(candidates: &[Candidate<'_>], wanted: usize) -> Vec<usize> {
-    let mut chosen: Vec<usize> = Vec::new();
-    let mut likeness = vec![0.0_f64; candidates.len()];
-    let mut per_group: BTreeMap<usize, f64> = BTreeMap::new();
-    while chosen.len() < wanted {
-        let value = |index: usize| {
-            let candidate = &candidates[index];
-            let group = per_group.get(&candidate.group).copied().unwrap_or(0.0);
-            SCORE_SHARE * candidate.score
-                - (1.0 - SCORE_SHARE) * likeness[index]
-                - (GROUP_COST * group).min(GROUP_COST_MAX)
-        };
-        let best = (0..candidates.len())
-            .filter(|index| candidates[*index].score > 0.0)
-            .filter(|index| likeness[*index] < SAME && !chosen.contains(index))
-            // Of equal ones the first, so that the order of the document decides.
-            .max_by(|a, b| value(*a).total_cmp(&value(*b)).then(b.cmp(a)));
-        let Some(best) = best else {
-            break;
-        };
-        for (index, candidate) in candidates.iter().enumerate() {
-            likeness[index] = likeness[index].max(cosine(candidate.vector, candidates[best].vector));
-        }
-        *per_group.entry(candidates[best].group).or_insert(0.0) += 1.0;
-        chosen.push(best);
-    }
-    chosen
 }
 
 #[cfg(test)]

@@ -1,0 +1,158 @@
+//! Ranks the claims of all documents against each other, and drops those that are far behind the best.
+//!
+//! A term weighs by its rarity in the whole corpus. Time is linear in the number of claims, apart from one sort.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::evidence::{Evidence, Report, TermCount, fraction, milli, weight};
+use super::similarity::Similarity;
+use crate::brief::Findings;
+
+/// Number of distinct claims that lead the answer to each part of a question.
+pub(super) const LEAD_CLAIMS: usize = 3;
+/// Minimum score of a leading claim, as a share of the best score.
+const LEAD_SHARE: f64 = 0.5;
+/// The same for any further claim.
+const FURTHER_SHARE: f64 = 0.9;
+/// The same for a document's best claim if it covers the whole question: each of many contracts may have its own answer.
+const COMPLETE_SHARE: f64 = 0.75;
+const COMPLETE: f64 = 0.95;
+/// Minimum coverage of any claim.
+const COVERAGE_MIN: f64 = 0.3;
+/// Coverage that the best claim needs in a corpus of at least [`LARGE_CORPUS`] passages, where partial matches occur by chance.
+const LARGE_COVERAGE_MIN: f64 = 0.5;
+const LARGE_CORPUS: usize = 500;
+/// Score of a claim that a reading strategy chose, as a share of its document's best score.
+const INDIRECT_SHARE: f64 = 0.5;
+/// Maximum number of claims that are compared in search of distinct leading ones.
+const COMPARED_MAX: usize = 64;
+
+/// A claim with its score.
+struct Scored<'a> {
+    report: usize,
+    claim: usize,
+    text: &'a str,
+    coverage: f64,
+    score: f64,
+    is_indirect: bool,
+}
+
+/// Returns the findings with their relevance in the corpus, without those that are not worth a claim.
+///
+/// Reports of language models and answers to open questions are returned unchanged.
+pub(crate) fn rank(reports: Vec<Report<Findings>>) -> Vec<Findings> {
+    let claims = reports.iter().map(|report| {
+        let texts = report.body.claims.iter().map(|claim| claim.text.as_str());
+        (report.evidence.as_ref(), texts.collect())
+    });
+    let relevance = relevance(&claims.collect::<Vec<_>>());
+    let ranked = reports.into_iter().enumerate().map(|(index, mut report)| {
+        if report.evidence.is_some_and(|evidence| !evidence.parts.is_empty()) {
+            let claims = report.body.claims.into_iter().enumerate();
+            let kept = claims.filter_map(|(claim, mut finding)| {
+                finding.relevance_milli = *relevance.get(&(index, claim))?;
+                Some(finding)
+            });
+            report.body.claims = kept.collect();
+        }
+        report.body
+    });
+    ranked.collect()
+}
+
+/// Returns the relevance of the claims to keep, by report and claim. The best claim of each part has 1000.
+fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usize), u32> {
+    let corpus = Corpus::of(reports.iter().filter_map(|(evidence, _)| *evidence));
+    let mut parts: BTreeMap<usize, Vec<Scored<'_>>> = BTreeMap::new();
+    for (report, (evidence, texts)) in reports.iter().enumerate() {
+        let Some(evidence) = evidence else { continue };
+        for (claim, (matched, text)) in evidence.matches.iter().zip(texts).enumerate() {
+            let terms = evidence.parts.get(matched.part).into_iter().flatten();
+            let coverage = matched.coverage(&terms.map(|term| corpus.weight(term)).collect::<Vec<_>>());
+            parts.entry(matched.part).or_default().push(Scored {
+                report,
+                claim,
+                text,
+                coverage,
+                score: coverage * fraction(matched.form),
+                is_indirect: matched.is_indirect,
+            });
+        }
+    }
+    let size = (corpus.passages as f64 / LARGE_CORPUS as f64).min(1.0);
+    let best_coverage_min = COVERAGE_MIN + (LARGE_COVERAGE_MIN - COVERAGE_MIN) * size;
+    let answered = parts
+        .into_values()
+        .filter(|claims| claims.iter().any(|claim| claim.coverage >= best_coverage_min));
+    answered.flat_map(select).collect()
+}
+
+/// Selects among the claims that answer one part.
+fn select(mut claims: Vec<Scored<'_>>) -> Vec<((usize, usize), u32)> {
+    claims.retain(|claim| claim.coverage >= COVERAGE_MIN);
+    claims.sort_by(|one, other| other.score.total_cmp(&one.score));
+    let (indirect, direct): (Vec<_>, Vec<_>) = claims.into_iter().partition(|claim| claim.is_indirect);
+    let best = direct
+        .first()
+        .map_or(1.0, |claim| claim.score.max(f64::MIN_POSITIVE));
+    let texts: Vec<&str> = direct.iter().take(COMPARED_MAX).map(|claim| claim.text).collect();
+    let distinct = Similarity::new(&texts).distinct();
+    let lead = distinct.get(LEAD_CLAIMS).copied().unwrap_or(texts.len());
+    let (mut seen, mut cited) = (BTreeSet::new(), BTreeSet::new());
+    let mut kept = Vec::new();
+    for (rank, claim) in direct.iter().enumerate() {
+        let is_complete = seen.insert(claim.report) && claim.coverage >= COMPLETE;
+        let share_min = match (rank < lead, is_complete) {
+            (true, _) => LEAD_SHARE,
+            (false, true) => COMPLETE_SHARE,
+            (false, false) => FURTHER_SHARE,
+        };
+        if claim.score >= share_min * best {
+            cited.insert(claim.report);
+            kept.push(((claim.report, claim.claim), milli(claim.score / best)));
+        }
+    }
+    let indirect = indirect.iter().filter(|claim| cited.contains(&claim.report));
+    kept.extend(indirect.map(|claim| {
+        (
+            (claim.report, claim.claim),
+            milli(INDIRECT_SHARE * claim.score / best),
+        )
+    }));
+    kept
+}
+
+/// Term statistics of all documents.
+#[derive(Default)]
+struct Corpus<'a> {
+    passages: usize,
+    /// For each term, the passages that contain it, and those searched for it: languages stem a word differently.
+    terms: HashMap<&'a str, (usize, usize)>,
+}
+
+impl<'a> Corpus<'a> {
+    fn of(documents: impl Iterator<Item = &'a Evidence>) -> Self {
+        let mut corpus = Self::default();
+        for evidence in documents {
+            corpus.passages = corpus.passages.saturating_add(evidence.passages);
+            let counts = evidence.parts.iter().flatten();
+            let counts: HashMap<&str, usize> = counts
+                .map(|TermCount(term, _, with)| (term.as_str(), *with))
+                .collect();
+            for (term, count) in counts {
+                let (with, searched) = corpus.terms.entry(term).or_default();
+                *with = with.saturating_add(count);
+                *searched = searched.saturating_add(evidence.passages);
+            }
+        }
+        corpus
+    }
+
+    fn weight(&self, TermCount(term, importance, _): &TermCount) -> f64 {
+        let (with, searched) = self.terms.get(term.as_str()).copied().unwrap_or_default();
+        weight(*importance, with, searched)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,96 @@
+//! The data that the built-in reader adds to its claims, so that they can be ranked against those of other documents.
+//!
+//! A reader sees one document, and its work is reused by later jobs over other sets of documents. It therefore reports
+//! counts and matches, not final scores. Fractions are in thousandths.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+
+/// A reader's claims with their evidence. `T` is the answer of a model or the findings made of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report<T> {
+    #[serde(flatten)]
+    pub(crate) body: T,
+    /// Absent if the reader is a language model.
+    #[serde(
+        rename = "ranking",
+        default,
+        deserialize_with = "if_valid",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(crate) evidence: Option<Evidence>,
+}
+
+/// Term statistics of one document, and the match of each claim.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) struct Evidence {
+    /// Number of passages.
+    pub(super) passages: usize,
+    /// The terms of each part of the question. An open question has no parts, and its claims keep their relevance.
+    pub(super) parts: Vec<Vec<TermCount>>,
+    /// One match for each claim.
+    pub(super) matches: Vec<Match>,
+}
+
+/// A term, its importance in the question, and the number of passages that contain it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TermCount(pub(super) String, pub(super) u32, pub(super) usize);
+
+/// How a claim matches one part of the question.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Match {
+    pub(super) part: usize,
+    /// For each term of the part, the value of its best occurrence.
+    pub(super) found: Vec<u32>,
+    /// A factor for how much the claim looks like an answer.
+    pub(super) form: u32,
+    /// Whether a reading strategy chose the claim, and the match is that of the document's best claim.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_indirect: bool,
+}
+
+impl Evidence {
+    /// Keeps the claims that satisfy a condition, and their matches.
+    pub(crate) fn retain<T>(&mut self, claims: &mut Vec<T>, keep: impl Fn(&T) -> bool) {
+        let mut kept = claims.iter().map(&keep);
+        self.matches.retain(|_| kept.next() == Some(true));
+        claims.retain(keep);
+    }
+}
+
+/// Ignores a field of this name that a language model has made up.
+fn if_valid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Evidence>, D::Error> {
+    Ok(serde_json::from_value(Value::deserialize(deserializer)?).ok())
+}
+
+impl Match {
+    /// Returns the share of the part's weight that the claim covers, from 0 to 1.
+    pub(super) fn coverage(&self, weights: &[f64]) -> f64 {
+        let covered = self
+            .found
+            .iter()
+            .zip(weights)
+            .map(|(found, weight)| fraction(*found).min(1.0) * weight);
+        covered.sum::<f64>() / weights.iter().sum::<f64>().max(f64::MIN_POSITIVE)
+    }
+}
+
+/// Returns the weight of a term that occurs in `with` of `passages` passages: its importance times its rarity.
+pub(super) fn weight(importance: u32, with: usize, passages: usize) -> f64 {
+    // Without this allowance, a short text would make the terms that it lacks outweigh all others.
+    const PASSAGES_MIN: f64 = 20.0;
+    fraction(importance) * (1.0 + (passages as f64 + PASSAGES_MIN) / (with as f64 + 1.0)).ln()
+}
+
+pub(super) fn fraction(milli: u32) -> f64 {
+    f64::from(milli) / 1000.0
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast saturates"
+)]
+pub(super) fn milli(fraction: f64) -> u32 {
+    (fraction * 1000.0).round() as u32
+}

@@ -1,0 +1,201 @@
+//! A candidate claim: one piece, with the neighboring pieces that complete it.
+//!
+//! The sentence that matches a question often only introduces the answer, which is in the code, list or sentence after it.
+
+use std::ops::Range;
+
+use anthill_text::line::shortened;
+
+use super::pieces::{Kind, Piece, Text};
+use super::question::Hits;
+use super::sentences::{as_claim, refers_back};
+use super::words::{has_literal, is_literal};
+use crate::answer::{ClaimAnswer, QuoteAnswer};
+use crate::check::CLAIM_BYTES_MAX;
+
+/// Maximum length of the code or list that follows a sentence, in bytes. Its first piece is always included.
+const SEQUEL_BYTES_MAX: usize = 300;
+/// Maximum number of pieces that follow a sentence.
+const SEQUEL_PIECES_MAX: usize = 6;
+/// Maximum length of a sentence between a match and its code, in bytes.
+const BRIDGE_BYTES_MAX: usize = 200;
+/// Maximum distance of a field from the sentence that it belongs to, in pieces.
+const FIELD_DISTANCE_MAX: usize = 4;
+
+/// A piece with its complements. All numbers are indexes into [`Text::pieces`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Excerpt {
+    pub(super) main: usize,
+    /// The pieces directly after the main one.
+    pub(super) sequel: Range<usize>,
+    /// Whether the main piece introduces the sequel, rather than being continued by it.
+    pub(super) introduces: bool,
+    /// The option or identifier that the paragraph describes.
+    pub(super) label: Option<usize>,
+    /// A nearby field that the question names, such as `Default: 30`.
+    pub(super) field: Option<usize>,
+}
+
+impl Excerpt {
+    /// Returns a piece on its own.
+    pub(super) const fn bare(main: usize) -> Self {
+        Self {
+            main,
+            sequel: 0..0,
+            introduces: false,
+            label: None,
+            field: None,
+        }
+    }
+
+    /// Returns a piece with its complements.
+    pub(super) fn around(main: usize, text: &Text<'_>) -> Self {
+        let pieces = &text.pieces;
+        if !matches!(pieces[main].kind, Kind::Sentence(_) | Kind::Fragment) {
+            return Self::bare(main);
+        }
+        let section = pieces[main].section;
+        let after = pieces[main + 1..].iter().take(SEQUEL_PIECES_MAX + 1);
+        let after: Vec<&Piece<'_>> = after.take_while(|piece| piece.section == section).collect();
+        let (length, introduces) = sequel(&pieces[main], &after);
+        let sequel = main + 1..main + 1 + length;
+        Self {
+            main,
+            introduces,
+            label: label(main, pieces),
+            field: field(main, pieces).filter(|field| !sequel.contains(field)),
+            sequel,
+        }
+    }
+
+    /// Returns the pieces without the label, which several excerpts may share.
+    pub(super) fn body(&self) -> impl Iterator<Item = usize> + use<> {
+        std::iter::once(self.main)
+            .chain(self.sequel.clone())
+            .chain(self.field)
+    }
+
+    pub(super) fn sequel_hits(&self, text: &Text<'_>) -> Hits {
+        let sequel = text.pieces[self.sequel.clone()].iter();
+        sequel.fold(Hits::default(), |hits, piece| hits | piece.hits)
+    }
+
+    /// Returns the text of the claim. A piece that does not name its subject gets its label or heading in front.
+    pub(super) fn wording(&self, text: &Text<'_>) -> String {
+        let main = &text.pieces[self.main];
+        let section = &text.sections[main.section];
+        let needs_heading = match main.kind {
+            Kind::Code | Kind::Field => true,
+            Kind::Row => section.heading_hits.adds_to(main.hits),
+            _ => {
+                section.heading.split(' ').next().is_some_and(is_literal)
+                    && !main.text.contains(&section.heading)
+            }
+        };
+        let label = self.label.map(|label| text.pieces[label].text.as_str());
+        let subject = label.or(needs_heading.then_some(section.heading.as_str()));
+        let mut wording = subject
+            .filter(|subject| !subject.is_empty())
+            .map_or_else(String::new, |subject| format!("{subject}: "));
+        let mut last = main;
+        wording.push_str(&main.text);
+        for piece in self.body().skip(1).map(|index| &text.pieces[index]) {
+            let is_item = !piece.shares_passage(last)
+                && last.kind != Kind::Code
+                && wording.ends_with(char::is_alphanumeric);
+            wording.push_str(if is_item { "; " } else { " " });
+            wording.push_str(&piece.text);
+            last = piece;
+        }
+        if matches!(last.kind, Kind::Sentence(_)) {
+            wording = as_claim(&wording);
+        }
+        if wording.len() > CLAIM_BYTES_MAX {
+            wording = shortened(&wording, CLAIM_BYTES_MAX / 4);
+        }
+        wording
+    }
+
+    /// Returns the claim, with one quotation for each passage.
+    pub(super) fn claim(&self, text: &Text<'_>, relevance_milli: u32) -> ClaimAnswer {
+        let pieces: Vec<&Piece<'_>> = self
+            .body()
+            .chain(self.label)
+            .map(|index| &text.pieces[index])
+            .collect();
+        let passages =
+            pieces.chunk_by(|one, next| one.shares_passage(next) && one.range.end <= next.range.start);
+        ClaimAnswer {
+            text: self.wording(text),
+            quotes: passages.map(|run| quote(run[0], run[run.len() - 1])).collect(),
+            relevance_milli,
+        }
+    }
+}
+
+/// Returns how many of the following pieces belong to a piece, and whether it introduces them.
+fn sequel(main: &Piece<'_>, after: &[&Piece<'_>]) -> (usize, bool) {
+    let Some(next) = after.first() else {
+        return (0, false);
+    };
+    if next.kind == Kind::Code || main.text.ends_with([':', '\u{ff1a}']) {
+        return (run_length(after), true);
+    }
+    let is_bridge = next.kind != Kind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
+    if is_bridge && after.get(1).is_some_and(|piece| piece.kind == Kind::Code) {
+        return (2, false);
+    }
+    let continues = if main.shares_passage(next) {
+        let is_specific =
+            has_literal(&next.text) || next.text.contains(|letter: char| letter.is_ascii_digit());
+        refers_back(&next.text) || is_specific || next.hits.adds_to(main.hits)
+    } else {
+        matches!(next.kind, Kind::Row | Kind::Field) && next.text.len() <= SEQUEL_BYTES_MAX
+    };
+    (usize::from(continues), false)
+}
+
+/// Returns how many pieces of a block of code, a table or a list fit into a claim.
+fn run_length(pieces: &[&Piece<'_>]) -> usize {
+    let class = |piece: &Piece<'_>| (piece.kind == Kind::Code, piece.kind == Kind::Row);
+    let mut bytes = 0;
+    let fitting = pieces.iter().take(SEQUEL_PIECES_MAX).take_while(|piece| {
+        bytes += piece.text.len();
+        bytes <= SEQUEL_BYTES_MAX && class(piece) == class(pieces[0])
+    });
+    fitting.count().max(1)
+}
+
+fn label(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
+    let mut before = (0..main).rev().take(SEQUEL_PIECES_MAX);
+    let index = before.find(|index| !pieces[*index].shares_passage(&pieces[main]))?;
+    (pieces[index].kind == Kind::Label && pieces[index].section == pieces[main].section).then_some(index)
+}
+
+/// Returns the nearest field that adds a term of the question. A label starts another entry and ends the search.
+fn field(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
+    let own = &pieces[main];
+    let is_same_entry =
+        |index: &usize| pieces[*index].section == own.section && pieces[*index].kind != Kind::Label;
+    let after = (main + 1..pieces.len())
+        .take(FIELD_DISTANCE_MAX)
+        .take_while(is_same_entry);
+    let before = (0..main).rev().take(FIELD_DISTANCE_MAX).take_while(is_same_entry);
+    let fields = after
+        .chain(before)
+        .filter(|index| pieces[*index].kind == Kind::Field && pieces[*index].hits.adds_to(own.hits));
+    fields.min_by_key(|index| index.abs_diff(main))
+}
+
+/// Quotes a passage from one piece to another. Offsets in the file are known if the passage has the file's length there.
+fn quote(first: &Piece<'_>, last: &Piece<'_>) -> QuoteAnswer {
+    let passage = first.passage;
+    let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);
+    let in_file = |offset: usize| is_verbatim.then(|| passage.start + offset as u64);
+    QuoteAnswer {
+        path: passage.path.clone(),
+        quote: passage.text[first.range.start..last.range.end].to_owned(),
+        start: in_file(first.range.start),
+        end: in_file(last.range.end),
+    }
+}

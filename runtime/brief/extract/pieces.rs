@@ -1,0 +1,254 @@
+//! Splits passages into the smallest units that can be quoted: sentences, table rows and a few lines of code.
+
+use std::ops::Range;
+
+use anthill_contracts::job::document::Passage;
+use anthill_text::{sentence, word};
+
+use super::markup;
+use super::question::{Hits, Question};
+use super::sentences::{CHARS_MAX, shape};
+use super::words::{Language, document_terms, is_literal};
+
+/// Maximum number of pieces of one request.
+const PIECES_MAX: usize = 20_000;
+/// Maximum length of a piece of code, in characters.
+const CODE_CHARS_MAX: usize = 200;
+/// Maximum length of a row that is quoted whole, in bytes.
+const ROW_BYTES_MAX: usize = 1200;
+/// Maximum number of words of a label or a field.
+const SHORT_WORDS_MAX: usize = 6;
+/// Passages that are further apart than this many bytes are not neighbors.
+const GAP_BYTES_MAX: u64 = 2048;
+
+/// One quotable unit.
+pub(super) struct Piece<'a> {
+    pub(super) passage: &'a Passage,
+    /// Its range in the passage's text.
+    pub(super) range: Range<usize>,
+    pub(super) kind: Kind,
+    /// The text as a claim shows it.
+    pub(super) text: String,
+    pub(super) terms: Vec<String>,
+    pub(super) hits: Hits,
+    /// The hits of its whole passage.
+    pub(super) passage_hits: Hits,
+    /// Index of its section.
+    pub(super) section: usize,
+}
+
+/// The kind of a piece.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// A sentence, and how well it reads on its own, from 0 to 1.
+    Sentence(f64),
+    Code,
+    Row,
+    /// A short line such as `Default: 30`.
+    Field,
+    /// An option or identifier on its own line, which the next paragraph describes.
+    Label,
+    /// Any other text: a bullet point, a link, a line of a log.
+    Fragment,
+}
+
+/// Consecutive passages under one heading.
+pub(super) struct Section {
+    pub(super) heading: String,
+    pub(super) heading_hits: Hits,
+    /// The share of the heading's terms that the question has.
+    pub(super) heading_share: f64,
+    /// The hits of the enclosing headings and the path.
+    pub(super) outline_hits: Hits,
+    /// Whether it belongs to a changelog.
+    pub(super) is_history: bool,
+}
+
+/// The pieces of some passages, matched against a question.
+#[derive(Default)]
+pub(super) struct Text<'a> {
+    pub(super) pieces: Vec<Piece<'a>>,
+    pub(super) sections: Vec<Section>,
+}
+
+impl<'a> Text<'a> {
+    pub(super) fn new(passages: &'a [Passage], question: &Question, language: &Language) -> Self {
+        let mut text = Self::default();
+        let mut previous: Option<&Passage> = None;
+        for passage in passages {
+            let before = previous
+                .replace(passage)
+                .filter(|before| are_neighbors(before, passage));
+            if before.is_none() {
+                text.sections.push(Section::new(passage, question, language));
+            }
+            let is_code = passage.structure.is_code
+                || before.is_some_and(|before| markup::announces_code(&before.text));
+            let spans = if is_code {
+                code(&passage.text)
+            } else {
+                spans(passage, language)
+            };
+            let first = text.pieces.len();
+            for (range, kind, shown) in spans.into_iter().take(PIECES_MAX - first) {
+                let terms = document_terms(&shown, language);
+                text.pieces.push(Piece {
+                    passage,
+                    range,
+                    kind,
+                    text: shown,
+                    hits: question.hits(&terms),
+                    terms,
+                    passage_hits: Hits::default(),
+                    section: text.sections.len() - 1,
+                });
+            }
+            let added = &mut text.pieces[first..];
+            let hits = added
+                .iter()
+                .fold(Hits::default(), |hits, piece| hits | piece.hits);
+            for piece in added {
+                piece.passage_hits = hits;
+            }
+            if text.pieces.len() == PIECES_MAX {
+                break;
+            }
+        }
+        text
+    }
+
+    /// Returns the hits of each passage, with those of its heading.
+    pub(super) fn passage_hits(&self) -> impl Iterator<Item = Hits> {
+        let passages = self.pieces.chunk_by(Piece::shares_passage);
+        passages.map(|pieces| pieces[0].passage_hits | self.sections[pieces[0].section].heading_hits)
+    }
+}
+
+impl Piece<'_> {
+    pub(super) fn shares_passage(&self, other: &Self) -> bool {
+        std::ptr::eq(self.passage, other.passage)
+    }
+}
+
+impl Section {
+    fn new(passage: &Passage, question: &Question, language: &Language) -> Self {
+        let heading = markup::plain(passage.heading.as_deref().unwrap_or_default());
+        let heading = heading.trim_end_matches(['\u{b6}', '#', ':', ' ']).to_owned();
+        let terms = document_terms(&heading, language);
+        let path = passage
+            .path
+            .rsplit_once('.')
+            .map_or(passage.path.as_str(), |(stem, _)| stem);
+        let outline = format!("{path} {}", passage.structure.outline.join(" "));
+        let file = path.rsplit('/').next().unwrap_or(path);
+        let is_history = is_history(file)
+            || is_history(&heading)
+            || passage.structure.outline.iter().any(|title| is_history(title));
+        Self {
+            is_history,
+            heading_hits: question.hits(&terms),
+            heading_share: question.count_in(&terms) as f64 / terms.len().max(1) as f64,
+            outline_hits: question.hits(&document_terms(&outline, language)),
+            heading,
+        }
+    }
+}
+
+fn is_history(title: &str) -> bool {
+    let letters = title.chars().filter(|letter| letter.is_alphabetic());
+    let title: String = letters.flat_map(char::to_lowercase).collect();
+    ["changelog", "releasenotes", "whatsnew"]
+        .iter()
+        .any(|name| title.contains(name))
+        || ["changes", "news", "releases", "releasehistory"].contains(&title.as_str())
+}
+
+fn are_neighbors(before: &Passage, passage: &Passage) -> bool {
+    before.path == passage.path
+        && before.heading == passage.heading
+        && passage.start.saturating_sub(before.end) <= GAP_BYTES_MAX
+}
+
+/// A piece before it is matched: its range, kind and text.
+type Span = (Range<usize>, Kind, String);
+
+fn spans(passage: &Passage, language: &Language) -> Vec<Span> {
+    let text = passage.text.as_str();
+    if let Some(header) = &passage.structure.header
+        && text.len() <= ROW_BYTES_MAX
+    {
+        return vec![(0..text.len(), Kind::Row, row(header, text))];
+    }
+    let Some(start) = markup::text_start(text) else {
+        return Vec::new();
+    };
+    let sentences = sentence::split(&text[start..]);
+    let is_alone = sentences.len() == 1;
+    let ranges = sentences
+        .into_iter()
+        .flat_map(|(offset, sentence)| windows(sentence, start + offset, CHARS_MAX));
+    let span = |range: Range<usize>| {
+        let plain = markup::plain(&text[range.clone()]);
+        let is_short =
+            word::count(&plain) <= SHORT_WORDS_MAX && !sentence::is_ended(&plain) && !plain.ends_with(':');
+        let kind = match shape(&plain, language) {
+            Some(shape) => Kind::Sentence(shape),
+            None if is_short && plain.contains(": ") => Kind::Field,
+            None if is_short
+                && is_alone
+                && (start > 0 || plain.split(' ').next().is_some_and(is_literal)) =>
+            {
+                Kind::Label
+            }
+            None => Kind::Fragment,
+        };
+        (range, kind, plain)
+    };
+    ranges.map(span).collect()
+}
+
+fn code(text: &str) -> Vec<Span> {
+    let span = |range: Range<usize>| {
+        let words: Vec<&str> = text[range.clone()].split_whitespace().collect();
+        (range, Kind::Code, words.join(" "))
+    };
+    windows(text, 0, CODE_CHARS_MAX).into_iter().map(span).collect()
+}
+
+/// Returns a row with each cell after its column's name: `Vendor: Acme; Notice: one month`.
+fn row(header: &str, text: &str) -> String {
+    let names = header.split(" | ").map(str::trim).chain(std::iter::repeat(""));
+    let cells = text
+        .split(" | ")
+        .map(|cell| cell.trim_matches(['|', ' ']))
+        .zip(names);
+    let labelled = cells.filter(|(cell, _)| !cell.is_empty()).map(|(cell, name)| {
+        match name.trim_matches(['|', ' ', ':']) {
+            "" => cell.to_owned(),
+            name => format!("{name}: {cell}"),
+        }
+    });
+    markup::plain(&labelled.collect::<Vec<_>>().join("; "))
+}
+
+/// Cuts a text that starts at `offset` into ranges of at most `chars_max` characters, at line ends or spaces if possible.
+fn windows(text: &str, offset: usize, chars_max: usize) -> Vec<Range<usize>> {
+    let mut ranges = Vec::new();
+    let mut rest = text.trim_start();
+    while !rest.is_empty() {
+        let end = rest
+            .char_indices()
+            .nth(chars_max)
+            .map_or(rest.len(), |(limit, _)| {
+                let head = &rest[..limit];
+                head.rfind('\n').or_else(|| head.rfind(' ')).unwrap_or(limit)
+            });
+        let start = offset + text.len() - rest.len();
+        ranges.push(start..start + rest[..end].trim_end().len());
+        rest = rest[end..].trim_start();
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests;

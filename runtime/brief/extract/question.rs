@@ -1,0 +1,197 @@
+//! A question as search terms, and the terms of it that a text contains.
+//!
+//! A question may ask several things. Each part is answered and ranked separately.
+
+mod parts;
+mod synonyms;
+
+use std::collections::HashMap;
+use std::ops::BitOr;
+
+use super::words::{Language, query_terms};
+
+/// Maximum number of terms, one for each bit of [`Hits`].
+const TERMS_MAX: usize = 64;
+/// Maximum number of parts.
+const PARTS_MAX: usize = 8;
+/// Importance of a word such as "use" or "example", relative to a word that names the subject.
+const WEAK: f64 = 0.4;
+/// Value of a synonym, relative to the word itself.
+const SYNONYM: f64 = 0.6;
+
+/// A parsed question.
+pub(super) struct Question {
+    /// The distinct terms.
+    pub(super) terms: Vec<Term>,
+    /// The parts that name a subject. An open question, such as "summarize this", has none.
+    pub(super) parts: Vec<Part>,
+    lookup: HashMap<String, Hits>,
+}
+
+/// One term of a question.
+pub(super) struct Term {
+    pub(super) text: String,
+    pub(super) is_weak: bool,
+}
+
+/// One thing that a question asks.
+pub(super) struct Part {
+    /// Indexes into [`Question::terms`], in the order of the question.
+    pub(super) terms: Vec<usize>,
+    pub(super) expects: Expects,
+}
+
+/// The kind of answer that the wording of an English question calls for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expects {
+    /// A command, option or piece of code.
+    Instruction,
+    /// The name of an environment variable.
+    Variable,
+    Number,
+    /// A path or directory.
+    Location,
+    Reason,
+    Definition,
+    Anything,
+}
+
+/// The terms of a question that a text contains, as bit sets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Hits {
+    exact: u64,
+    synonym: u64,
+}
+
+impl Question {
+    pub(super) fn new(text: &str, language: &Language) -> Self {
+        let mut question = Self {
+            terms: Vec::new(),
+            parts: Vec::new(),
+            lookup: HashMap::new(),
+        };
+        for part in parts::of(text).into_iter().take(PARTS_MAX) {
+            let mut terms = Vec::new();
+            for term in query_terms(part, language) {
+                let index = question.index_of(term, language);
+                terms.extend(index.filter(|index| !terms.contains(index)));
+            }
+            if terms.iter().any(|index| !question.terms[*index].is_weak) {
+                let expects = Expects::of(part);
+                question.parts.push(Part { terms, expects });
+            }
+        }
+        question
+    }
+
+    /// Returns the index of a term, and adds the term if it is new and there is room.
+    fn index_of(&mut self, text: String, language: &Language) -> Option<usize> {
+        if let Some(index) = self.terms.iter().position(|term| term.text == text) {
+            return Some(index);
+        }
+        let index = self.terms.len();
+        if index == TERMS_MAX {
+            return None;
+        }
+        for synonym in synonyms::of(&text, language) {
+            self.lookup.entry(synonym.clone()).or_default().synonym |= 1 << index;
+        }
+        self.lookup.entry(text.clone()).or_default().exact |= 1 << index;
+        let is_weak = language.is_weak(&text);
+        self.terms.push(Term { text, is_weak });
+        Some(index)
+    }
+
+    /// Returns the question's terms among these.
+    pub(super) fn hits(&self, terms: &[String]) -> Hits {
+        let found = terms.iter().filter_map(|term| self.lookup.get(term));
+        found.copied().fold(Hits::default(), BitOr::bitor)
+    }
+
+    /// Counts the terms that are the question's or their synonyms.
+    pub(super) fn count_in(&self, terms: &[String]) -> usize {
+        terms
+            .iter()
+            .filter(|term| self.lookup.contains_key(*term))
+            .count()
+    }
+}
+
+impl Term {
+    pub(super) const fn importance(&self) -> f64 {
+        if self.is_weak { WEAK } else { 1.0 }
+    }
+}
+
+impl Hits {
+    /// Returns 1 if the text has the term, less if it has a synonym, and otherwise 0.
+    pub(super) const fn of(self, term: usize) -> f64 {
+        if self.has(term) {
+            1.0
+        } else if self.synonym >> term & 1 == 1 {
+            SYNONYM
+        } else {
+            0.0
+        }
+    }
+
+    pub(super) const fn has(self, term: usize) -> bool {
+        self.exact >> term & 1 == 1
+    }
+
+    pub(super) const fn is_empty(self) -> bool {
+        self.exact | self.synonym == 0
+    }
+
+    /// Whether these include a term that the others lack.
+    pub(super) const fn adds_to(self, others: Self) -> bool {
+        self.exact & !others.exact != 0
+    }
+}
+
+impl BitOr for Hits {
+    type Output = Self;
+
+    fn bitor(self, other: Self) -> Self {
+        Self {
+            exact: self.exact | other.exact,
+            synonym: self.synonym | other.synonym,
+        }
+    }
+}
+
+impl Expects {
+    fn of(question: &str) -> Self {
+        let lower = question.to_lowercase();
+        let words = lower.split(|letter: char| !letter.is_alphanumeric());
+        let words: Vec<&str> = words
+            .filter(|word| !word.is_empty())
+            .skip_while(|word| matches!(*word, "and" | "or" | "but"))
+            .collect();
+        let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(word));
+        match words[..] {
+            [
+                "how",
+                "many" | "much" | "long" | "often" | "large" | "big" | "old",
+                ..,
+            ] => Self::Number,
+            ["how", "to", ..] | ["how", _, "i" | "we" | "you" | "one", ..] | ["can", "i", ..] => {
+                Self::Instruction
+            }
+            ["which" | "what", ..] if has(&["variable"]) && has(&["environment", "env"]) => Self::Variable,
+            [
+                "which" | "what",
+                "option" | "flag" | "command" | "setting" | "key" | "function" | "method",
+                ..,
+            ] => Self::Instruction,
+            ["where", ..] => Self::Location,
+            ["why", ..] => Self::Reason,
+            _ if has(&["default", "maximum", "minimum", "version", "versions", "port"]) => Self::Number,
+            ["what", "is" | "are", ..] if words.len() <= 5 => Self::Definition,
+            _ => Self::Anything,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,61 @@
+//! Central sentences rank first, and twins do not crowd out others.
+
+use std::cell::Cell;
+
+use super::{ROUNDS_MAX, Similarity, centrality, cosine, settled, vectors};
+
+fn texts(lines: &[&str]) -> Vec<Vec<String>> {
+    lines
+        .iter()
+        .map(|line| line.split_whitespace().map(str::to_owned).collect())
+        .collect()
+}
+
+#[test]
+fn likeness_runs_from_nothing_to_one() {
+    let vectors = vectors(&texts(&["a b c", "a b c", "d e", "a d", ""]));
+    assert!((cosine(&vectors[0], &vectors[1]) - 1.0).abs() < 1e-9);
+    assert!(cosine(&vectors[0], &vectors[2]) <= 0.0);
+    let some = cosine(&vectors[0], &vectors[3]);
+    assert!(some > 0.0 && some < 1.0, "{some}");
+    assert!(
+        cosine(&vectors[4], &vectors[4]) <= 0.0,
+        "an empty text is like nothing"
+    );
+}
+
+#[test]
+fn the_text_in_the_middle_is_central() {
+    let ranks = centrality(&vectors(&texts(&["a b", "a b c d", "c d", "x y"])));
+    assert!((ranks[1] - 1.0).abs() < 1e-9, "{ranks:?}");
+    assert!(ranks[3] < ranks[0] && ranks[3] > 0.0, "{ranks:?}");
+    assert_eq!(centrality(&[]), Vec::<f64>::new());
+}
+
+#[test]
+fn a_repetition_is_dropped_unless_a_name_or_number_differs() {
+    let texts = [
+        "The lease of the depot in Oslo ends with written notice after 12 months.",
+        "After 12 months, the lease of the depot in Oslo ends with written notice.",
+        "The lease of the depot in Oslo ends with written notice after 18 months.",
+        "The lease of the depot in Graz ends with written notice after 12 months.",
+        "It is so.",
+        "it is so",
+    ];
+    assert_eq!(Similarity::new(&texts).distinct(), [0, 2, 3, 4]);
+}
+
+#[test]
+fn ranks_that_never_settle_are_handed_on_up_to_the_bound() {
+    let rounds_until = |settles_in: usize| {
+        let rounds = Cell::new(0);
+        settled(vec![0.0], |ranks| {
+            rounds.set(rounds.get() + 1);
+            let step = if rounds.get() < settles_in { 1.0 } else { 0.0 };
+            vec![ranks[0] + step]
+        });
+        rounds.get()
+    };
+    assert_eq!(rounds_until(3), 3);
+    assert_eq!(rounds_until(usize::MAX), ROUNDS_MAX);
+}
