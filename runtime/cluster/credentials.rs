@@ -95,7 +95,9 @@ impl Credentials {
                     .to_owned()
             } else {
                 let folder = folder.display();
-                format!("this node already belongs to a fleet; remove `{folder}` to leave it permanently")
+                format!(
+                    "this node already belongs to a fleet; to leave it, rename `{folder}`, and keep it for its keys"
+                )
             };
             return Err(UserError::new(&codes::USAGE, message));
         }

@@ -4,7 +4,7 @@
 //! leaves a new random number in the file `revision` behind its work, by which a running daemon notices it. To tell the
 //! daemon over its socket was rejected: commands must work without one, and keys would pass through it.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{
     DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown,
@@ -85,15 +85,23 @@ impl Folder {
         }
     }
 
-    /// What a file holds that no other user may read.
+    /// Reads a file that no other user may read.
+    ///
+    /// Kubernetes gives a pod's `fsGroup` access to every file of a volume at each mount, so access for the group alone is removed.
     pub(crate) fn read_key(&self, name: &str) -> Result<Option<String>, UserError> {
         let Some(bytes) = self.read(name)? else {
             return Ok(None);
         };
-        let about = fs::metadata(self.path(name)).map_err(|error| self.invalid(name, error))?;
+        let path = self.path(name);
+        let about = fs::metadata(&path).map_err(|error| self.invalid(name, error))?;
         let mode = about.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(self.invalid(name, format!("invalid mode {mode:o}: expected 600")));
+            let private = Permissions::from_mode(mode & 0o600);
+            if mode & 0o007 != 0 || fs::set_permissions(&path, private).is_err() {
+                let remedy = format!("run `chmod 600 {}` as the file's owner", path.display());
+                return Err(self.invalid(name, format!("invalid mode {mode:o}: expected 600; {remedy}")));
+            }
+            tracing::warn!(path = %path.display(), "removed the group's access to a key");
         }
         let text = String::from_utf8(bytes);
         text.map(Some)
@@ -138,6 +146,11 @@ impl Folder {
         let path = self.path(name);
         UserError::new(&codes::FLEET_INVALID, format!("`{}`: {what}", path.display()))
     }
+}
+
+/// Whether the folder has a node's key but no certificate: a join has not completed, or the certificate was lost. Blocks on the disk.
+pub fn lacks_certificate(folder: &Path) -> bool {
+    folder.join(NODE_KEY).exists() && !folder.join(NODE_CERTIFICATE).exists()
 }
 
 /// Keeps in the folder of a fleet where the node is to take links. A daemon that runs looks at it when the node joins.

@@ -281,7 +281,7 @@ pub async fn join(
     let is_same = fleet.is_some_and(|fleet| fingerprint(&fleet) == token.authority);
     if !is_same && place.read(NODE_CERTIFICATE)?.is_some() {
         let message = format!(
-            "this node belongs to another fleet; remove `{}` to leave it permanently",
+            "this node belongs to another fleet; to leave it, rename `{}`, and keep it for its keys",
             folder.display()
         );
         return Err(UserError::new(&codes::USAGE, message));

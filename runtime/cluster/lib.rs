@@ -22,7 +22,7 @@ mod tokens;
 
 pub use authority::Enrolled;
 pub use credentials::Credentials;
-pub use folder::{FOLDER, keep_listen, kept_listen};
+pub use folder::{FOLDER, keep_listen, kept_listen, lacks_certificate};
 pub use frame::{Frame, Hello};
 pub use join::join;
 pub use links::{AskError, Links, LinksArguments};

@@ -225,6 +225,12 @@ impl Links {
         in_order(nodes.into_values().collect())
     }
 
+    /// Returns the reason why the fleet excludes this node, if it does.
+    pub fn exclusion(&self) -> Option<&'static str> {
+        let shared = self.shared();
+        shared.state().membership.exclusion(shared.clock.now())
+    }
+
     /// Says for whom this node works now.
     pub fn set_card(&self, card: PeerCard) {
         self.shared().step(|membership, _| membership.change_card(card));

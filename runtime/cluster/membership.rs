@@ -517,6 +517,16 @@ impl Membership {
         }
     }
 
+    /// Returns the reason why the fleet excludes this node, if it does. Peers that are down are no such reason.
+    pub fn exclusion(&self, wall: Timestamp) -> Option<&'static str> {
+        if self.is_revoked(self.number()) {
+            return Some("it was revoked; its machine can join as a new node with a different `--data-dir`");
+        }
+        let expired = "its certificate has expired; join again with `anthill node join ADDRESS TOKEN`";
+        self.own_problem()
+            .or_else(|| (self.ends <= wall).then_some(expired))
+    }
+
     /// Why this node has no links, or loses them, for a reason of its own.
     fn own_problem(&self) -> Option<&'static str> {
         if self.is_copied {

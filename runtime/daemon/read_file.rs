@@ -102,7 +102,7 @@ pub fn demand_private(key: &Path, refused: &'static Code) -> Result<(), UserErro
         return Ok(());
     }
     let message = format!(
-        "invalid mode {mode:o} of the key `{}`: expected 600, or 640 to allow group access",
+        "invalid mode {mode:o} of the key `{}`: expected 600, or 640 to allow group access; change it with `chmod`",
         key.display()
     );
     Err(UserError::new(refused, message))

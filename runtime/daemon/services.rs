@@ -4,6 +4,7 @@
 //! and commands use them with a node in their own process.
 
 pub(crate) mod answers;
+pub mod backup;
 pub mod bundles;
 pub(crate) mod colony;
 pub mod fleet;

@@ -19,10 +19,12 @@ fn what_is_written_is_whole_and_private() {
     assert_eq!(place.read_key(NODE_KEY), Ok(Some("a key".to_owned())));
     fs::set_permissions(place.path(NODE_KEY), Permissions::from_mode(0o644)).expect("it is one's own");
     let problem = place.read_key(NODE_KEY).expect_err("others may read it");
-    assert!(
-        problem.message.ends_with("invalid mode 644: expected 600"),
-        "{problem}"
-    );
+    let remedy = "invalid mode 644: expected 600; run `chmod 600 ";
+    assert!(problem.message.contains(remedy), "{problem}");
+    fs::set_permissions(place.path(NODE_KEY), Permissions::from_mode(0o660)).expect("it is one's own");
+    assert_eq!(place.read_key(NODE_KEY), Ok(Some("a key".to_owned())));
+    let about = fs::metadata(place.path(NODE_KEY)).expect("it exists");
+    assert_eq!(about.permissions().mode() & 0o777, 0o600);
     assert!(!place.path("node.key.new").exists());
 }
 

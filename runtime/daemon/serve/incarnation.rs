@@ -11,7 +11,7 @@
 //! daemon
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
-//! |  `- services (one_for_one): probes, collector, fleet, census, levels
+//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, levels
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -45,6 +45,7 @@ use crate::services::bundles::PushedBundles;
 use crate::services::colony::{LiveGate, LocalGate};
 use crate::services::fleet::{FleetParts, FleetService};
 use crate::services::gc::{Collector, CollectorArguments};
+use crate::services::health::integrity::REBUILDING;
 use crate::services::health::{Probed, Vitals};
 use crate::services::intake::Intake;
 use crate::services::keys::{Keys, KeysAndTokens};
@@ -255,9 +256,12 @@ impl Incarnation {
         })
     }
 
-    /// Why nothing can be written any more; nothing where all is well.
+    /// Returns the reason why the stores have to be reopened, if any.
     pub(super) fn failure(&self) -> Option<UserError> {
-        self.own.failure()
+        let rebuilding = || UserError::new(&codes::DATA_CORRUPT, REBUILDING);
+        self.own
+            .failure()
+            .or_else(|| self.own.store.has_damaged_views().then(rebuilding))
     }
 
     /// Whether the supervisor of its node or of its services has given up, after too many failures of their parts.
@@ -338,6 +342,7 @@ fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode)) -> FleetService {
         models: Arc::clone(&own.models),
         tenants: ground.keys.tenants(),
         trail: Arc::clone(&ground.control) as _,
+        vitals: ground.vitals.clone(),
         clock: Arc::clone(&own.clock),
     })
 }

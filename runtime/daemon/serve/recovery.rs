@@ -17,6 +17,7 @@ use tracing::info;
 use super::SERVING;
 use super::incarnation::{Ground, Incarnation};
 use crate::notices;
+use crate::services::health::integrity::REBUILDING;
 
 /// How often it is asked whether the stores work, and whether the disk does.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -107,7 +108,18 @@ async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
 
 /// Says why the daemon does not do its work, and what a person can do.
 fn hinder(ground: &Ground, failure: &UserError) {
-    let way = if failure.code == &codes::JOURNAL_GONE {
+    if failure.message == REBUILDING {
+        notices::notice(REBUILDING);
+        ground.vitals.hindered(REBUILDING.to_owned());
+        return;
+    }
+    let way = if [
+        &codes::JOURNAL_GONE,
+        &codes::DATA_CORRUPT,
+        &codes::KNOWLEDGE_DAMAGED,
+    ]
+    .contains(&failure.code)
+    {
         failure.code.remedy
     } else {
         "`anthill reload` applies a higher `data.journal_bytes_max`"

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use anthill_cluster::{Credentials, Links, LinksArguments, kept_listen};
+use anthill_cluster::{Credentials, Links, LinksArguments, kept_listen, lacks_certificate};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
@@ -38,6 +38,7 @@ use tokio::time::{self, Interval, MissedTickBehavior};
 
 use crate::config::FleetConfig;
 use crate::notices;
+use crate::services::health::{Concern, Vitals};
 
 pub mod members;
 
@@ -67,6 +68,8 @@ pub(crate) struct FleetParts {
     pub(crate) tenants: watch::Receiver<BTreeSet<TenantId>>,
     /// Where it stands who has let nodes in, or revoked them.
     pub(crate) trail: Arc<dyn ControlStore>,
+    /// The daemon's readiness.
+    pub(crate) vitals: Vitals,
     /// The clocks.
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -144,7 +147,25 @@ impl FleetService {
             if let Some(problem) = problem.filter(|problem| told.as_ref() != Some(problem)) {
                 tracing::warn!(%problem, "the node is not connected to its fleet");
             }
+            let hindrance = self
+                .exclusion()
+                .map(|why| format!("the node cannot take part in its fleet: {why}"));
+            self.0.parts.vitals.report(Concern::Fleet, hindrance);
         }
+    }
+
+    /// Returns the reason why this node is outside its fleet, without paths or addresses. Peers that are down are no such reason.
+    fn exclusion(&self) -> Option<String> {
+        if let Some(links) = self.0.links() {
+            return links.exclusion().map(str::to_owned);
+        }
+        let problem = self.0.state().problem.clone()?;
+        if problem.code == &codes::SPEC_VALUE {
+            return Some("it cannot listen at its fleet address; the log has the details".to_owned());
+        }
+        let folder = self.0.parts.folder.display().to_string();
+        let message = problem.message.replace(&folder, anthill_cluster::FOLDER);
+        Some(format!("{}: {message}", problem.code.id))
     }
 
     /// Ends the links for good.
@@ -316,6 +337,7 @@ impl FleetParts {
             }
             None => match Credentials::open(&self.folder, Arc::clone(&self.clock))? {
                 Some(credentials) => (credentials, true),
+                None if lacks_certificate(&self.folder) => return Err(unfinished_join(&self.folder)),
                 None => return Ok(None),
             },
         };
@@ -577,6 +599,16 @@ pub fn recorded(credentials: &Credentials, why: &str) -> Vec<FleetNode> {
         node.problem = Some(why.to_owned());
     }
     nodes
+}
+
+/// The error for a node that has a key but no certificate.
+fn unfinished_join(folder: &Path) -> UserError {
+    let message = format!(
+        "`{0}/node.pem` is missing, because `anthill node join` has not succeeded or the file was lost; join again, or rename \
+         `{0}` to run without a fleet",
+        folder.display()
+    );
+    UserError::new(&codes::FLEET_INVALID, message)
 }
 
 /// Says that there is no fleet.

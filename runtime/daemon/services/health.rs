@@ -6,6 +6,7 @@
 //! The scheduler is well while agents wait for others alone. To have a probe wait for its turn was rejected: that would take
 //! long on every daemon that is busy.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ use tokio::time::{self, MissedTickBehavior};
 use tracing::warn;
 
 use crate::metrics;
+
+pub(crate) mod integrity;
 
 /// How often the main loop says that it turns.
 const TICK_EVERY: Duration = Duration::from_secs(1);
@@ -62,6 +65,15 @@ enum Phase {
     Stopping,
 }
 
+/// A condition of readiness that its own task reports, and that applies at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Concern {
+    /// The store is not damaged.
+    Store,
+    /// The node can take part in its fleet, if it has one.
+    Fleet,
+}
+
 /// The signs of life, with times of the monotonic clock.
 #[derive(Default)]
 struct Signs {
@@ -72,6 +84,8 @@ struct Signs {
     ticked: Option<Duration>,
     /// What is asked to work.
     probes: Vec<Probe>,
+    /// The conditions that are not met, each with the reason.
+    concerns: BTreeMap<Concern, String>,
 }
 
 /// A part that is asked to work again and again.
@@ -164,7 +178,17 @@ impl Signs {
             Phase::Open => None,
         };
         let probes = self.probes.iter().filter_map(|probe| probe.hindrance(now));
-        told.into_iter().chain(self.stall(now)).chain(probes).collect()
+        let concerns = self
+            .concerns
+            .values()
+            .filter(|why| Some(*why) != told.as_ref())
+            .cloned();
+        told.iter()
+            .cloned()
+            .chain(concerns)
+            .chain(self.stall(now))
+            .chain(probes)
+            .collect()
     }
 }
 
@@ -204,6 +228,15 @@ impl Vitals {
         self.signs().phase = Phase::Hindered(why);
     }
 
+    /// Records why a condition is not met, or that it is. Any caller may read the reason, so it must name no path and no job.
+    pub(crate) fn report(&self, concern: Concern, hindrance: Option<String>) {
+        let concerns = &mut self.signs().concerns;
+        match hindrance {
+            Some(why) => concerns.insert(concern, why),
+            None => concerns.remove(&concern),
+        };
+    }
+
     /// The process takes nothing more on.
     pub fn draining(&self) {
         self.signs().phase = Phase::Stopping;
@@ -220,6 +253,19 @@ impl Vitals {
     pub(crate) fn probe(&self, probed: Probed, mut tasks: Tasks) -> Tasks {
         self.begin(&Part::ALL);
         self.signs().node = Some(probed.node.clone());
+        self.report(
+            Concern::Store,
+            Some("the store is being checked for damage".to_owned()),
+        );
+        self.report(
+            Concern::Fleet,
+            Some("the fleet credentials are being checked".to_owned()),
+        );
+        tasks = tasks.with(
+            "integrity",
+            (self.clone(), Arc::clone(&probed.store)),
+            integrity::watch,
+        );
         let probed = Arc::new(probed);
         for part in Part::ALL {
             let with = (self.clone(), Arc::clone(&probed));

@@ -25,7 +25,7 @@ use anthill_contracts::fault::UserError;
 use anthill_supervisors::metrics::SPENT_DOLLARS;
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
+use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
@@ -222,8 +222,8 @@ fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
             let text = "use this machine's IP address, such as 127.0.0.1, or localhost as the host\n";
             (StatusCode::MISDIRECTED_REQUEST, text.to_owned())
         }
-        ("/metrics" | "/healthz" | "/readyz", method) if method != Method::GET => {
-            (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".to_owned())
+        ("/metrics" | "/healthz" | "/readyz", method) if ![Method::GET, Method::HEAD].contains(method) => {
+            (StatusCode::METHOD_NOT_ALLOWED, "use GET or HEAD\n".to_owned())
         }
         ("/metrics", _) => (StatusCode::OK, page(&told.metrics, &told.vitals)),
         ("/healthz", _) => verdict(told.vitals.stall().as_slice(), "alive"),
@@ -237,6 +237,10 @@ fn respond(request: &Request<Incoming>, told: &Told) -> Response<Full<Bytes>> {
     *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        let allowed = HeaderValue::from_static("GET, HEAD");
+        response.headers_mut().insert(ALLOW, allowed);
+    }
     response
 }
 

@@ -24,6 +24,7 @@ fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
         knowledge: KnowledgeHandle::unbound(&arguments),
         models: boot::models(&config, Arc::clone(&clock)).expect("the defaults are valid"),
         tenants,
+        vitals: Vitals::new(Arc::clone(&clock)),
         clock,
     })
 }

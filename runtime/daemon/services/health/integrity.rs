@@ -1,0 +1,175 @@
+//! Checks the store for damage in the background: at the start, periodically, and after a read that suggests damage.
+//!
+//! The result is not final. A damaged store is checked again, so the daemon becomes ready if, for example, a missing file is put back.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::store::StoreError;
+use anthill_store::{CheckStage, Damage, SqliteStore};
+use tokio::time::{sleep, timeout};
+use tracing::{error, info, warn};
+
+use super::{Concern, Vitals};
+
+/// The stages, each with the longest time for which it delays readiness at the start. A large store is then checked while it serves.
+const STAGES: [(CheckStage, Duration); 2] = [
+    (CheckStage::Pages, Duration::from_secs(5)),
+    (CheckStage::Contents, Duration::from_secs(1)),
+];
+
+/// How often the schedule is consulted.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+
+/// The pause before a full check of a store that is damaged, or suspected to be.
+const SUSPECT_PAUSE: Pause = Pause::new(Duration::from_secs(2), 10);
+
+/// The pause between routine checks of the pages.
+const PAGES_PAUSE: Pause = Pause::new(Duration::from_mins(1), 200);
+
+/// The pause between routine full checks.
+const FULL_PAUSE: Pause = Pause::new(Duration::from_hours(1), 200);
+
+/// A minimum pause, which is at least a multiple of the last check's duration, so that checks take a bounded share of the time.
+#[derive(Clone, Copy)]
+struct Pause {
+    min: Duration,
+    factor: u32,
+}
+
+impl Pause {
+    const fn new(min: Duration, factor: u32) -> Self {
+        Self { min, factor }
+    }
+
+    fn is_over(self, last: Run, now: Duration) -> bool {
+        now.saturating_sub(last.ended) >= self.min.max(last.took.saturating_mul(self.factor))
+    }
+}
+
+/// The end and the duration of a stage's last run.
+#[derive(Debug, Clone, Copy, Default)]
+struct Run {
+    ended: Duration,
+    took: Duration,
+}
+
+/// The state that decides which check is due.
+#[derive(Debug, Default)]
+struct Schedule {
+    pages: Run,
+    full: Run,
+    is_suspect: bool,
+}
+
+impl Schedule {
+    /// Returns the last stage of the check that is due, if any.
+    fn due(&self, now: Duration) -> Option<CheckStage> {
+        let pause = if self.is_suspect {
+            SUSPECT_PAUSE
+        } else {
+            FULL_PAUSE
+        };
+        if pause.is_over(self.full, now) {
+            return Some(CheckStage::Contents);
+        }
+        (!self.is_suspect && PAGES_PAUSE.is_over(self.pages, now)).then_some(CheckStage::Pages)
+    }
+}
+
+/// The task's state.
+struct Watcher {
+    vitals: Vitals,
+    store: Arc<SqliteStore>,
+    schedule: Schedule,
+    damage: Option<Damage>,
+}
+
+/// Keeps [`Concern::Store`] up to date, until the task is dropped.
+pub(super) async fn watch((vitals, store): (Vitals, Arc<SqliteStore>)) {
+    let mut watcher = Watcher {
+        vitals,
+        store,
+        schedule: Schedule::default(),
+        damage: None,
+    };
+    watcher.check(CheckStage::Contents).await;
+    loop {
+        sleep(POLL_EVERY).await;
+        watcher.schedule.is_suspect |= watcher.store.take_suspicion() || watcher.damage.is_some();
+        if let Some(last) = watcher.schedule.due(watcher.vitals.clock.mono()) {
+            watcher.check(last).await;
+        }
+    }
+}
+
+impl Watcher {
+    /// Runs the stages up to `last`, and reports the result.
+    async fn check(&mut self, last: CheckStage) {
+        let began = self.vitals.clock.mono();
+        let mut found = Ok(None);
+        for (stage, grace) in STAGES {
+            found = self.run(stage, grace).await;
+            let ended = self.vitals.clock.mono();
+            let run = Run {
+                ended,
+                took: ended.saturating_sub(began),
+            };
+            if stage == CheckStage::Pages {
+                self.schedule.pages = run;
+            }
+            if last == CheckStage::Contents {
+                (self.schedule.full, self.schedule.is_suspect) = (run, false);
+            }
+            if stage == last || found != Ok(None) {
+                break;
+            }
+        }
+        match found {
+            Ok(damage) => self.record(damage),
+            // Other probes report a store that is closed or gone.
+            Err(StoreError::Stopped { .. } | StoreError::JournalGone { .. }) => {}
+            Err(error) => warn!(%error, "cannot check the store for damage"),
+        }
+        self.report();
+    }
+
+    async fn run(&self, stage: CheckStage, grace: Duration) -> Result<Option<Damage>, StoreError> {
+        let mut checking = pin!(self.store.check(stage));
+        if let Ok(found) = timeout(grace, &mut checking).await {
+            return found;
+        }
+        self.report();
+        checking.await
+    }
+
+    fn record(&mut self, damage: Option<Damage>) {
+        match &damage {
+            _ if damage == self.damage => {}
+            Some(damage) => {
+                let problem = UserError::from(StoreError::from(damage.clone()));
+                error!(%problem, "the store is damaged, so the daemon is not ready");
+            }
+            None => info!("the store is no longer damaged"),
+        }
+        self.damage = damage;
+    }
+
+    fn report(&self) {
+        let damaged = self.damage.as_ref().map(|damage| {
+            let message = format!("{}: {}", codes::DATA_CORRUPT.title, damage.summary);
+            UserError::new(&codes::DATA_CORRUPT, message).to_string()
+        });
+        let rebuilding = self.store.has_damaged_views().then(|| REBUILDING.to_owned());
+        self.vitals.report(Concern::Store, damaged.or(rebuilding));
+    }
+}
+
+/// The hindrance while the daemon reopens its store to rebuild the projections.
+pub(crate) const REBUILDING: &str = "`views.db` is damaged and is being rebuilt from the journal";
+
+#[cfg(test)]
+mod tests;
