@@ -31,7 +31,8 @@ pub const SERVER: &str = "--server";
 const WITHOUT_OPTIONS: [&str; 3] = ["help", "explain", "schema"];
 
 /// Further commands that ask no daemon: they look at files of this machine, or work on a node of their own.
-const WITHOUT_SERVER: [&str; 11] = [
+const WITHOUT_SERVER: [&str; 13] = [
+    "backup",
     "bench",
     "bundle check",
     "completions",
@@ -41,6 +42,7 @@ const WITHOUT_SERVER: [&str; 11] = [
     "node ca",
     "node join",
     "policy",
+    "restore",
     "role",
     "serve",
 ];

@@ -5,6 +5,7 @@
 mod approval;
 mod artifact;
 mod audit;
+mod backup;
 mod bench;
 mod bundle;
 mod calls;
@@ -55,6 +56,7 @@ use crate::{logging, own_output};
 
 pub use approval::ApprovalCommand;
 pub use audit::CallsArguments;
+pub use backup::{BackupArguments, RestoreArguments};
 pub use effect::EffectCommand;
 pub use hold::HoldCommand;
 pub use key::KeyCommand;
@@ -248,6 +250,16 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Write the local data directory to one verified file
+    ///
+    /// The backup is consistent while a daemon or a job is running. It contains keys and all documents, so only its
+    /// owner can read it. The configuration is not included.
+    Backup(BackupArguments),
+    /// Verify a backup, show what it rolls back, and restore the local data directory from it
+    ///
+    /// Stop the daemon first. A restore makes API keys valid again that were revoked since the backup, and forgets
+    /// the jobs, spending and writes since then.
+    Restore(RestoreArguments),
     /// Check this machine for problems, or a daemon with `--server`
     ///
     /// `anthill doctor --server` checks the data directory's daemon. Exit code 7 means that a problem prevents the
@@ -952,8 +964,12 @@ fn demand_use_of_server(matches: &ArgMatches) -> Result<(), clap::Error> {
     if !types_server(matches) || name == "doctor" || call::takes_server(words) {
         return Ok(());
     }
+    let remedy = match name {
+        "backup" | "restore" => "; it works on the local data directory, so run it on the daemon's machine",
+        _ => "",
+    };
     let message = format!(
-        "`{words}` only runs locally and does not accept `{}`",
+        "`{words}` only runs locally and does not accept `{}`{remedy}",
         call::SERVER
     );
     Err(Arguments::command().error(ErrorKind::ArgumentConflict, message))
@@ -989,6 +1005,8 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Audit(AuditCommand::Calls(arguments)) => audit::calls::list(&common, &arguments, console),
         Command::Audit(AuditCommand::Verify { job }) => audit::verify(&common, job.as_deref(), console),
         Command::Gc { dry_run } => gc::gc(&common, dry_run, console),
+        Command::Backup(arguments) => backup::backup(&common, &arguments, console),
+        Command::Restore(arguments) => backup::restore(&common, &arguments, console),
         Command::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
         Command::Explain { code } => explain::explain(code.as_deref(), console),
         Command::Schema { file } => schema::schema(file, console),

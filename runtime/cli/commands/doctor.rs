@@ -271,7 +271,28 @@ fn data((config, call): (&Config, &Call), clock: &Arc<dyn Clock>) -> Vec<Check> 
         }
         Err(problem) => Check::failed("data directory", problem),
     };
-    vec![opened, disk(dir, clock)]
+    let checks = [
+        (opened.verdict != Verdict::Failure).then(|| integrity(dir)),
+        fleet_credentials(dir, clock),
+        Some(disk(dir, clock)),
+    ];
+    std::iter::once(opened)
+        .chain(checks.into_iter().flatten())
+        .collect()
+}
+
+/// Reads the whole store.
+fn integrity(dir: &Path) -> Check {
+    match anthill_store::check_integrity(dir) {
+        Ok(()) => Check::new("integrity", Verdict::Good, "no damaged pages, frames or blobs"),
+        Err(error) => Check::failed("integrity", error.into()),
+    }
+}
+
+/// Reports fleet credentials that cannot be used.
+fn fleet_credentials(dir: &Path, clock: &Arc<dyn Clock>) -> Option<Check> {
+    let opened = anthill_cluster::Credentials::open(&dir.join(anthill_cluster::FOLDER), Arc::clone(clock));
+    opened.err().map(|problem| Check::failed("fleet", problem))
 }
 
 /// Warns of folders and bundles that several tenants share because they name none.

@@ -70,7 +70,7 @@ pub enum AuthorityCommand {
     /// Create a fleet and its certificate authority, with this node as the first member
     ///
     /// The authority signs a certificate for each node that joins. Its key is stored in `fleet/authority.key` in the
-    /// data directory; keep a backup in a safe place.
+    /// data directory; keep a backup (`anthill backup`) in a safe place.
     Init {
         /// What this node is called.
         #[command(flatten)]

@@ -1,0 +1,203 @@
+//! `anthill backup` and `anthill restore`: the local data directory to one file, and back.
+
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_store::backup::{self, Existing, Manifest, Restore, Unpacked, Written};
+use clap::Args;
+use serde::Serialize;
+
+use crate::commands::Common;
+use crate::console::{Console, Failure};
+use crate::services::backup::{Rollback, is_of_fleet};
+use crate::setting::Setting;
+use crate::{blocking, boot, notices, words};
+
+mod report;
+
+/// `anthill backup`.
+#[derive(Debug, Args)]
+pub struct BackupArguments {
+    /// File to write
+    file: PathBuf,
+    /// Replace FILE if it exists
+    #[arg(long)]
+    replace: bool,
+}
+
+/// `anthill restore`.
+#[derive(Debug, Args)]
+pub struct RestoreArguments {
+    /// File that `anthill backup` wrote
+    file: PathBuf,
+    /// Verify the backup and show what it would roll back, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Replace the data in the data directory; it is kept in a `replaced-TIME` directory there
+    #[arg(long)]
+    replace: bool,
+}
+
+/// The result of `anthill backup`.
+#[derive(Serialize)]
+struct BackupReport<'a> {
+    file: String,
+    #[serde(flatten)]
+    written: &'a Written,
+}
+
+/// The result of `anthill restore`.
+#[derive(Serialize)]
+struct RestoreReport {
+    file: String,
+    backup: Manifest,
+    data_dir: String,
+    /// False after a dry run or a refusal.
+    restored: bool,
+    /// The directory with the replaced data.
+    replaced: Option<String>,
+    /// `None` if there was no data to compare with.
+    rollback: Option<Rollback>,
+    warnings: Vec<String>,
+}
+
+/// Writes a backup.
+pub(super) fn backup(
+    common: &Common,
+    arguments: &BackupArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = local(common, "backup")?;
+    let existing = if arguments.replace {
+        Existing::Replace
+    } else {
+        Existing::Refuse
+    };
+    let (dir, now) = (&setting.config.data.dir, boot::clock().now());
+    let written = blocking::block_on(async { Ok(backup::create(dir, &arguments.file, existing, now)?) })?;
+    let file = arguments.file.display().to_string();
+    if console.is_json() {
+        let written = &written;
+        console.document(&BackupReport { file, written })?;
+        return Ok(0);
+    }
+    console.line(format!(
+        "backed up {} to {} and verified it: {}, {}",
+        words::name(&written.manifest.data_dir),
+        words::name(&file),
+        words::counted(written.manifest.jobs, "job"),
+        words::bytes(written.bytes)
+    ))?;
+    for (what, names) in [
+        ("left out, because anthill did not create them", &written.skipped),
+        ("already missing from the data directory", &written.missing),
+    ] {
+        if !names.is_empty() {
+            console.line(format!("{what}: {}", words::name(&names.join(", "))))?;
+        }
+    }
+    Ok(0)
+}
+
+/// Verifies a backup, reports what it rolls back, and restores it if that was asked for.
+pub(super) fn restore(
+    common: &Common,
+    arguments: &RestoreArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = local(common, "restore")?;
+    let (dir, file) = (&setting.config.data.dir, &arguments.file);
+    blocking::block_on(async {
+        if arguments.dry_run {
+            let unpacked = Unpacked::open(file, &std::env::temp_dir())?;
+            return show(&RestoreReport::of(file, &unpacked, dir).await, &setting, console);
+        }
+        let restore = Restore::prepare(file, dir)?;
+        let mut report = RestoreReport::of(file, restore.unpacked(), dir).await;
+        if restore.replaces_data() && !arguments.replace {
+            if !console.is_json() {
+                show(&report, &setting, console)?;
+            }
+            let message = format!("the data directory `{}` already has data", dir.display());
+            return Err(UserError::new(&codes::REPLACE_REQUIRED, message).into());
+        }
+        let replaced = restore.commit(boot::clock().now())?;
+        (report.restored, report.replaced) = (true, replaced.map(|aside| aside.display().to_string()));
+        show(&report, &setting, console)
+    })
+}
+
+impl RestoreReport {
+    async fn of(file: &Path, unpacked: &Unpacked, dir: &Path) -> Self {
+        let manifest = unpacked.manifest();
+        let rollback = Rollback::of(unpacked, dir, &boot::clock()).await;
+        let is_moved = dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok()
+            != Some(manifest.data_dir.clone().into());
+        let warnings = [
+            report::unknown_changes(manifest, rollback.as_ref()),
+            report::resuming_jobs(manifest),
+            report::moved_uploads(manifest).filter(|_| is_moved),
+            is_of_fleet(unpacked).then(|| report::FLEET_NODE.to_owned()),
+        ];
+        Self {
+            file: file.display().to_string(),
+            backup: manifest.clone(),
+            data_dir: dir.display().to_string(),
+            restored: false,
+            replaced: None,
+            rollback,
+            warnings: warnings.into_iter().flatten().collect(),
+        }
+    }
+}
+
+fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+    if console.is_json() {
+        console.document(report)?;
+        return Ok(0);
+    }
+    console.line(format!(
+        "verified {}: {}, backed up at {} UTC by version {}",
+        words::name(&report.file),
+        words::counted(report.backup.jobs, "job"),
+        words::moment(report.backup.created_at),
+        words::name(&report.backup.version)
+    ))?;
+    let verb = if report.restored {
+        "rolled back"
+    } else {
+        "would roll back"
+    };
+    if let Some(rollback) = &report.rollback {
+        let lines = report::changes(rollback, &setting.call);
+        if !lines.is_empty() {
+            console.line(format!("{verb}:"))?;
+        } else if report::is_complete(rollback) {
+            console.line(format!("{verb} no jobs, keys, holds or revocations"))?;
+        }
+        lines.iter().try_for_each(|line| console.line(line))?;
+    }
+    for warning in &report.warnings {
+        console.line(format!("warning: {}", words::name(&setting.call.text(warning))))?;
+    }
+    let dir = words::name(&report.data_dir);
+    console.line(match (report.restored, &report.replaced) {
+        (false, _) => format!("{dir} was not changed"),
+        (true, None) => format!("restored {dir}"),
+        (true, Some(aside)) => format!("restored {dir}; the replaced data is in {}", words::name(aside)),
+    })?;
+    Ok(0)
+}
+
+/// Loads the configuration of a command that never uses a daemon. A typed `--server` was already refused.
+fn local(common: &Common, command: &str) -> Result<Setting, Failure> {
+    let setting = common.begin(None)?;
+    if let Some(server) = &setting.server {
+        notices::notice(&format!(
+            "`{command}` works on the local data directory `{}`, not on the daemon at {server} (ANTHILL_SERVER)",
+            setting.config.data.dir.display()
+        ));
+    }
+    Ok(setting)
+}
