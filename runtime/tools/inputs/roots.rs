@@ -4,7 +4,8 @@
 //! hidden name, inside the globs), the disk (no part of it is a symbolic link), and that what is opened is what was
 //! checked. Linux does the last two in the call that opens the file; where that call is missing, the disk is looked at
 //! before and after. `.gitignore` files are not obeyed: what a job reads is what its spec says. Hidden
-//! files and folders are no part of any input, because that is where keys and repositories lie.
+//! files and folders are no part of any input, because that is where keys and repositories lie. The only links that count
+//! are those of a [mounted volume](volume).
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -19,6 +20,8 @@ use ignore::WalkBuilder;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use super::own::OwnOutput;
+
+mod volume;
 
 /// Most files that the inputs of one job may hold.
 pub(super) const FILES_MAX: usize = 100_000;
@@ -85,19 +88,19 @@ impl Roots {
     /// Opens a file of the inputs, and nothing else.
     pub(super) fn open_file(&self, path: &str) -> Result<(File, Metadata), SourceError> {
         let (root, below) = self.resolve(path)?;
-        let full = root.base.join(below);
-        #[cfg(target_os = "linux")]
-        if let Some(opened) = open_without_links(&full, path)? {
-            return Ok(opened);
+        let mut opened = root.open_plain(below, path);
+        // Kubernetes may replace the volume's directory between the two steps. The second try finds the new one.
+        for _ in 0..2 {
+            let is_linked = matches!(
+                opened,
+                Err(SourceError::Outside { .. } | SourceError::Missing { .. })
+            );
+            let Some(real) = is_linked.then(|| volume::real_path(&root.base, below)).flatten() else {
+                break;
+            };
+            opened = root.open_plain(&real, path);
         }
-        let checked = check_on_disk(&root.base, below, path)?;
-        let file = open_now(&full).map_err(|error| refusal(path, &error))?;
-        let metadata = file.metadata().map_err(|error| refusal(path, &error))?;
-        let again = check_on_disk(&root.base, below, path)?;
-        if !same_file(&checked, &metadata) || !same_file(&again, &metadata) {
-            return Err(outside(path));
-        }
-        Ok((file, metadata))
+        opened
     }
 
     fn resolve<'a>(&'a self, path: &'a str) -> Result<(&'a Root, &'a str), SourceError> {
@@ -146,6 +149,23 @@ impl Root {
         })
     }
 
+    /// Opens a regular file on whose path there is no link. `path` is its name in errors.
+    fn open_plain(&self, below: &str, path: &str) -> Result<(File, Metadata), SourceError> {
+        let full = self.base.join(below);
+        #[cfg(target_os = "linux")]
+        if let Some(opened) = open_without_links(&full, path)? {
+            return Ok(opened);
+        }
+        let checked = check_on_disk(&self.base, below, path)?;
+        let file = open_now(&full).map_err(|error| refusal(path, &error))?;
+        let metadata = file.metadata().map_err(|error| refusal(path, &error))?;
+        let again = check_on_disk(&self.base, below, path)?;
+        if !same_file(&checked, &metadata) || !same_file(&again, &metadata) {
+            return Err(outside(path));
+        }
+        Ok((file, metadata))
+    }
+
     /// The part of `path` below this input's folder, if it leads into this input.
     fn below<'a>(&'a self, path: &'a str) -> Option<&'a str> {
         match (&self.label, &self.file) {
@@ -181,11 +201,26 @@ impl Root {
             walked.skip(name, SkipReason::OwnOutput);
             return Ok(());
         }
+        let mut starts = vec![self.base.clone()];
+        while let Some(start) = starts.pop() {
+            starts.extend(self.walk_from(&start, own, walked)?);
+        }
+        Ok(())
+    }
+
+    /// Lists the files below a directory of this input, and returns the links to directories of volumes among them.
+    fn walk_from(
+        &self,
+        start: &Path,
+        own: &Arc<OwnOutput>,
+        walked: &mut Walked,
+    ) -> Result<Vec<PathBuf>, SourceError> {
+        let mut linked = Vec::new();
         let filter = self.filter.clone();
         let base = self.base.clone();
         let (left_out, left) = (Arc::clone(own), Arc::new(Mutex::new(Vec::new())));
         let leaving = Arc::clone(&left);
-        let walk = WalkBuilder::new(&self.base)
+        let walk = WalkBuilder::new(start)
             .standard_filters(false)
             .follow_links(false)
             .filter_entry(move |entry| {
@@ -200,7 +235,8 @@ impl Root {
             .build();
         for entry in walk {
             match entry {
-                Ok(entry) => self.found(&entry, walked),
+                Ok(entry) if entry.depth() == 0 => {}
+                Ok(entry) => linked.extend(self.found(&entry, walked)),
                 Err(error) => self.failed(&error, walked)?,
             }
             if walked.files.len() + walked.skipped.len() > FILES_MAX {
@@ -214,27 +250,32 @@ impl Root {
             let below = path.strip_prefix(&self.base).unwrap_or(&path);
             walked.skip(self.shown(&below.to_string_lossy()), SkipReason::OwnOutput);
         }
-        Ok(())
+        Ok(linked)
     }
 
-    fn found(&self, entry: &ignore::DirEntry, walked: &mut Walked) {
-        let (Some(kind), Ok(below)) = (entry.file_type(), entry.path().strip_prefix(&self.base)) else {
-            return;
-        };
+    /// Records a file. Returns the entry's path instead if it is the link to a directory of a volume.
+    fn found(&self, entry: &ignore::DirEntry, walked: &mut Walked) -> Option<PathBuf> {
+        let below = entry.path().strip_prefix(&self.base).ok()?;
+        let name = slashed(below);
+        let mut kind = entry.file_type()?;
+        if kind.is_symlink()
+            && let Some(real) = name.as_ref().and_then(|name| volume::real_path(&self.base, name))
+        {
+            kind = fs::symlink_metadata(self.base.join(real)).map_or(kind, |real| real.file_type());
+            if kind.is_dir() && !self.filter.exclude.matched(below, true).is_ignore() {
+                return Some(entry.path().to_owned());
+            }
+        }
         if kind.is_dir() || !self.filter.takes(below) {
-            return;
+            return None;
         }
-        let Some(name) = slashed(below) else {
-            return walked.skip(self.shown(&below.to_string_lossy()), SkipReason::PathNotUtf8);
-        };
-        let path = self.shown(&name);
-        if kind.is_symlink() {
-            walked.skip(path, SkipReason::SymbolicLink);
-        } else if kind.is_file() {
-            walked.files.push(path);
-        } else {
-            walked.skip(path, SkipReason::NotAFile);
+        match name.map(|name| self.shown(&name)) {
+            None => walked.skip(self.shown(&below.to_string_lossy()), SkipReason::PathNotUtf8),
+            Some(path) if kind.is_symlink() => walked.skip(path, SkipReason::SymbolicLink),
+            Some(path) if kind.is_file() => walked.files.push(path),
+            Some(path) => walked.skip(path, SkipReason::NotAFile),
         }
+        None
     }
 
     fn failed(&self, error: &ignore::Error, walked: &mut Walked) -> Result<(), SourceError> {

@@ -323,3 +323,53 @@ fn inputs_hold_files_up_to_the_bound() {
     };
     assert!(is_walked_behind(FILES_MAX - 1) && !is_walked_behind(FILES_MAX));
 }
+
+#[cfg(unix)]
+#[test]
+fn a_mounted_volume_is_read_once_and_follows_updates() {
+    use std::os::unix::fs::symlink;
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let link = |target: &str, name: &str| symlink(target, dir.path().join(name)).expect("a link");
+    for path in [
+        "in/map/..1/a.md",
+        "in/map/..1/sub/b.md",
+        "in/map/..1/old/c.md",
+        "in/.env",
+        "secret/s.md",
+    ] {
+        write(dir.path(), path, "first");
+    }
+    link("..1", "in/map/..data");
+    for name in ["a.md", "sub", "old", "out", "env.md"] {
+        link(&format!("..data/{name}"), &format!("in/map/{name}"));
+    }
+    link("../../../secret", "in/map/..1/out");
+    link("../../.env", "in/map/..1/env.md");
+    link("../../../../secret/s.md", "in/map/..1/sub/s.md");
+    link("map/a.md", "in/alias.md");
+    link("../secret", "in/..data");
+    link("..data/s.md", "in/s.md");
+    let mut mounted = input(&dir.path().join("in"));
+    mounted.exclude = vec!["old/".to_owned()];
+    assert_eq!(
+        files(std::slice::from_ref(&mounted)),
+        ["map/a.md", "map/sub/b.md"]
+    );
+
+    let roots = Roots::open(&[mounted]).expect("the input exists");
+    let text = |path| io::read_to_string(roots.open_file(path).expect("it opens").0).expect("a text");
+    assert_eq!([text("map/a.md"), text("map/sub/b.md")], ["first"; 2]);
+    let skipped = roots.walk().expect("it can be walked").skipped;
+    for path in ["alias.md", "s.md", "map/env.md", "map/out", "map/sub/s.md"] {
+        assert!(skipped.iter().any(|file| file.path == path), "{path}");
+        assert_eq!(roots.open_file(path).err(), Some(outside(path)));
+    }
+    for path in ["map/out/s.md", "map/..data/a.md", "map/..1/a.md", "map/old/c.md"] {
+        assert_eq!(roots.open_file(path).err(), Some(outside(path)));
+    }
+    write(dir.path(), "in/map/..2/a.md", "second");
+    link("..2", "in/map/..next");
+    let map = dir.path().join("in/map");
+    fs::rename(map.join("..next"), map.join("..data")).expect("it is replaced");
+    assert_eq!(text("map/a.md"), "second");
+}
