@@ -288,8 +288,19 @@ impl AgentState {
                 Ok(())
             }
             Word::Fail(failure) if failure.again => Err(shortened(&failure.message).into()),
-            Word::Fail(failure) => self.fail(&failure.message),
+            Word::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
         }
+    }
+
+    /// Appends the advice of the program's sandbox to a failure that the program reported. The advice is never cut off.
+    fn with_hint(&self, message: &str) -> String {
+        let hint = match &self.stage {
+            Stage::Running(running) => running.process.as_ref().and_then(|process| process.hint(message)),
+            Stage::Preparing | Stage::Working(_) => None,
+        };
+        let hint = hint.map(|hint| format!(" ({hint})")).unwrap_or_default();
+        let message = message.chars().take(DETAIL_CHARS_MAX.saturating_sub(hint.len()));
+        message.chain(hint.chars()).collect()
     }
 
     /// A program's question to the model of its task.

@@ -14,6 +14,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::{fs, io};
 
+use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{Network, Process, Program, ProgramFiles, Programs, Variables};
@@ -22,16 +23,19 @@ use anthill_text::redact::{Redactor, is_secret};
 use tokio::process::Command;
 use tokio::runtime::Handle;
 
+use crate::hint::Advisor;
 use crate::keeper::{Keeper, MARK};
 use crate::place::Folders;
 use crate::proxy::Proxy;
 use crate::running::{Belongings, Running};
 use crate::sandbox::{Places, Sandbox};
 use crate::scratch::Scratches;
+use crate::script::Script;
 use crate::traces::{Duty, Insider, Traces};
 use crate::warden::Warden;
 
 mod confinement;
+mod hint;
 mod keeper;
 mod place;
 mod proxy;
@@ -42,6 +46,7 @@ mod sandbox;
 #[path = "sandbox/none.rs"]
 mod sandbox;
 mod scratch;
+mod script;
 mod spawn;
 mod traces;
 mod warden;
@@ -54,6 +59,9 @@ const USUAL_VARIABLES: [&str; 3] = ["PATH", "LANG", "LC_ALL"];
 
 /// Variables that name the folder in which a program may write.
 const SCRATCH_VARIABLES: [&str; 2] = ["TMPDIR", "HOME"];
+
+/// The system configuration of git. It can contain credentials, and git fails if it exists and cannot be read.
+const GIT_CONFIG: &str = "/etc/gitconfig";
 
 /// Most bytes of a file that holds a secret.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
@@ -151,38 +159,56 @@ impl Host {
             return Ok(sandbox);
         }
         scratch::clear(&self.folder);
-        let made = Sandbox::new(self.environment.get("PATH"), &self.hidden)?;
+        let made = Sandbox::new(
+            self.environment.get("PATH"),
+            self.environment.get("HOME"),
+            &self.hidden,
+        )?;
         Ok(self.sandbox.get_or_init(|| made))
     }
 
-    fn command(&self, program: &Program, folder: &Path, variables: &Variables) -> Command {
+    /// Returns the file that a program runs: a path is relative to its bundle's directory, and a name is searched in `PATH`.
+    fn executable(&self, name: &str, folder: &Path) -> PathBuf {
+        // A process that searched by itself would have to be forked, which takes ten times as long beside a large runtime.
+        if name.contains('/') {
+            folder.join(name)
+        } else {
+            self.found(name)
+        }
+    }
+
+    fn command(&self, program: &Program, path: &Path, places: &Places<'_>) -> Command {
         let (name, arguments) = program
             .argv
             .split_first()
             .map_or(("", &[][..]), |(name, arguments)| (name.as_str(), arguments));
-        // A path is taken from the bundle's folder, a name from the search path. It is looked for here: a process that
-        // does it itself must be forked, which takes ten times as long beside a large runtime.
-        let path = if name.contains('/') {
-            folder.join(name)
-        } else {
-            self.found(name)
-        };
         let given = USUAL_VARIABLES
             .into_iter()
             .filter_map(|name| Some((name, self.environment.get(name)?)));
         // The shims of asdf look for their programs below `HOME`, which is another folder here.
         let versions = self.environment.get("PATH").and_then(asdf);
-        let mut command = Command::new(&path);
+        let mut command = Command::new(path);
         if !name.contains('/') {
             command.arg0(name);
         }
+        if path.ends_with("java") {
+            // Java ignores `TMPDIR` and `HOME`. It announces options in its environment on stderr, so these are arguments.
+            let scratch = places.scratch.display();
+            command.args(["java.io.tmpdir", "user.home"].map(|key| format!("-D{key}={scratch}")));
+        }
+        let reads_git_config = program
+            .may
+            .read
+            .iter()
+            .any(|place| Path::new(GIT_CONFIG).starts_with(place));
         command
             .args(arguments)
             .env_clear()
             .envs(given)
             .envs(versions.map(|folder| ("ASDF_DATA_DIR", folder)))
-            .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
-            .current_dir(folder)
+            .envs((!reads_git_config).then_some(("GIT_CONFIG_NOSYSTEM", "1")))
+            .envs(SCRATCH_VARIABLES.map(|name| (name, places.scratch)))
+            .current_dir(places.bundle)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -199,8 +225,8 @@ impl Programs for Host {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
+        let name = program.argv.first().map_or("", String::as_str);
         let refused = |error: io::Error| {
-            let name = program.argv.first().map_or("", String::as_str);
             AgentFailure {
                 reason: if is_out_of_descriptors(&error) {
                     ReasonCode::DescriptorsExhausted
@@ -221,10 +247,19 @@ impl Programs for Host {
         let scratch = self.scratches.make().map_err(refused)?;
         // No other program has a folder of this name.
         let mark = format!("{marks}{}", scratch.name());
-        let mut command = self.command(program, &folder, variables);
+        let path = self.executable(name, &folder);
+        let operand = program.argv.iter().skip(1).find_map(|word| files.files.get(word));
+        let script = Script::of(&path, operand.map(Blob::bytes), |name| self.found(name));
+        let executables: Vec<PathBuf> = script.interpreter.into_iter().chain([path.clone()]).collect();
+        let places = Places {
+            bundle: &folder,
+            scratch: scratch.path(),
+            executables: &executables,
+        };
+        let mut command = self.command(program, &path, &places);
         command
+            .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .env(MARK, &mark)
-            .envs(SCRATCH_VARIABLES.map(|name| (name, scratch.path())))
             .envs(given.iter().map(|(name, value)| (name, value)));
         let hosts = match &program.may.network {
             Network::Hosts(hosts) if !hosts.is_empty() => {
@@ -233,13 +268,14 @@ impl Programs for Host {
             }
             _ => &[],
         };
-        let places = Places {
-            bundle: &folder,
-            scratch: scratch.path(),
-        };
         let (sandbox, runtime) = (self.sandbox().map_err(refused)?, Handle::current());
         let outside = self.keeper.shell().filter(|_| sandbox.holds_signals());
-        let name = program.argv.first().cloned().unwrap_or_default();
+        let advisor = Advisor::new(
+            program.may.network.clone(),
+            sandbox.holds(&program.may),
+            script.flaw,
+        );
+        let name = name.to_owned();
         let started = sandbox.within((&program.may, &places), move |spawner| {
             let spawned = {
                 let _within = runtime.enter();
@@ -248,12 +284,13 @@ impl Programs for Host {
             let (insider, duty) = outside.and_then(Insider::here).unzip();
             Ok(((spawned, insider), move || duty.map_or((), Duty::fulfil)))
         });
-        let ((child, listener), insider) = started.map_err(refused)?;
+        let ((child, listener), insider) = started.map_err(|error| refused(advisor.explain_start(error)))?;
         let proxy = listener.map(|listener| Proxy::start(listener, hosts));
         let belongings = Belongings {
             keeper: Arc::clone(&self.keeper),
             warden: Arc::clone(&self.warden),
             redactor: Redactor::new(secrets(program, &given)),
+            advisor,
             folder: hold,
             scratch,
             traces: Traces { mark, insider },

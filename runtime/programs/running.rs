@@ -18,6 +18,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout};
 use tokio::time::Sleep;
 
+use crate::hint::Advisor;
 use crate::keeper::Keeper;
 use crate::place::FolderHold;
 use crate::proxy::Proxy;
@@ -56,6 +57,7 @@ pub(crate) struct Belongings {
     pub(crate) warden: Arc<Warden>,
     /// Knows what it was given and must not repeat.
     pub(crate) redactor: Redactor,
+    pub(crate) advisor: Advisor,
     /// Keeps the files of its bundle.
     pub(crate) folder: FolderHold,
     pub(crate) scratch: Scratch,
@@ -85,6 +87,7 @@ pub(crate) struct Running {
     /// Whether the beginning of that is gone.
     is_complaint_cut: bool,
     redactor: Redactor,
+    advisor: Advisor,
     /// Whether it has ended; others may still hold its output.
     has_ended: bool,
     /// Whether they were ended because they said nothing more.
@@ -147,6 +150,7 @@ impl Running {
             keeper,
             warden,
             redactor,
+            advisor,
             folder,
             scratch,
             traces,
@@ -179,6 +183,7 @@ impl Running {
             complaint: Vec::new(),
             is_complaint_cut: false,
             redactor,
+            advisor,
             has_ended: false,
             is_cut: false,
             excess,
@@ -333,7 +338,7 @@ impl Running {
         self.group.end();
         // Who closes its output and runs on has ended by no signal that was sent to it.
         let status = ended.ok().and_then(Result::ok);
-        Heard::Ended(Exit {
+        let exit = Exit {
             code: status.and_then(|status| status.code()),
             signal: status.and_then(|status| status.signal()),
             excess: self
@@ -344,7 +349,9 @@ impl Running {
             is_cut: self.is_cut,
             complaint: self.told_complaint(),
             hint: None,
-        })
+        };
+        let hint = self.advisor.of_exit(&exit);
+        Heard::Ended(Exit { hint, ..exit })
     }
 
     /// The one limit for whose breach the operating system itself ends a process.
@@ -354,6 +361,7 @@ impl Running {
     }
 
     fn keep_complaint(&mut self, bytes: &[u8]) {
+        self.advisor.note_errors(bytes);
         self.complaint.extend_from_slice(bytes);
         let kept = COMPLAINT_BYTES_MAX + self.redactor.longest();
         let surplus = self.complaint.len().saturating_sub(kept);
@@ -412,7 +420,17 @@ impl Process for Running {
     fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
         self.to_tell.bytes.extend_from_slice(&told.bytes);
         self.to_tell.is_last |= told.is_last;
-        Box::pin(self.hear())
+        Box::pin(async {
+            let heard = self.hear().await;
+            if let Heard::Line(line) = &heard {
+                self.advisor.note_line(line);
+            }
+            heard
+        })
+    }
+
+    fn hint(&self, failure: &str) -> Option<String> {
+        self.advisor.of_failure(failure)
     }
 
     fn complaint(&mut self) -> String {

@@ -5,8 +5,8 @@
 //! fork and exec, which would need unsafe code, and a fork that takes ten times as long beside a large runtime. The kernel
 //! enforces what it knows of; [`holds`] says what that is.
 //!
-//! Only a program with a host list gets a [namespace], and possibly a [launcher]: namespaces need rights that containers
-//! do not give, and a launcher costs another exec.
+//! Only a program with a host list gets a [namespace], because namespaces need rights that containers do not give. A
+//! [launcher] costs another exec, and is used only for that namespace or for access to the program's [own process](own_process).
 
 use std::ffi::OsString;
 use std::fs;
@@ -25,15 +25,19 @@ use landlock::{
 };
 use tokio::process::{Child, Command};
 
+use self::editable::Sources;
 use self::filter::{Filter, KEEPS_WHOLE};
 use self::launcher::Launcher;
 use self::starter::Starter;
 use crate::confinement::Holds;
 use crate::spawn::until_free;
 
+mod editable;
 mod filter;
 mod launcher;
 mod namespace;
+mod own_process;
+mod runtimes;
 mod starter;
 
 pub use launcher::launch_if_requested;
@@ -45,7 +49,7 @@ const WANTED: ABI = ABI::V6;
 const KEEPS_SIGNALS: ABI = ABI::V6;
 
 /// What every program may read: programs, libraries, and settings of the system that hold no secrets.
-const SYSTEM: [&str; 44] = [
+const SYSTEM: [&str; 50] = [
     "/usr",
     "/bin",
     "/sbin",
@@ -58,6 +62,7 @@ const SYSTEM: [&str; 44] = [
     "/gnu/store",
     "/etc/alternatives",
     "/etc/ca-certificates",
+    "/etc/crypto-policies",
     "/etc/debian_version",
     "/etc/fonts",
     "/etc/group",
@@ -75,6 +80,7 @@ const SYSTEM: [&str; 44] = [
     "/etc/os-release",
     "/etc/passwd",
     "/etc/perl",
+    "/etc/pki/ca-trust",
     "/etc/pki/tls/certs",
     "/etc/protocols",
     "/etc/python3",
@@ -87,44 +93,26 @@ const SYSTEM: [&str; 44] = [
     "/dev/urandom",
     "/dev/zero",
     "/proc/cpuinfo",
+    "/proc/loadavg",
     "/proc/meminfo",
     "/proc/stat",
+    "/proc/uptime",
     "/proc/version",
+    "/sys/devices/system/cpu/online",
+    "/sys/devices/system/cpu/possible",
 ];
 
-/// What programs need of the folder above theirs, such as `/opt/python` above `/opt/python/bin`. Homebrew keeps the
-/// programs themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
-const BESIDE_PROGRAMS: [&str; 8] = [
-    "lib",
-    "lib64",
-    "libexec",
-    "include",
-    "pyvenv.cfg",
-    "Cellar",
-    "etc/openssl@3/cert.pem",
-    "etc/openssl@3/openssl.cnf",
-];
-
-/// What shims need beside their folder. Version managers such as pyenv and asdf put them in the place of programs; they
-/// read which version is chosen, and start it. Without these files another Python than the user's would run.
-const BESIDE_SHIMS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
-
-/// Below `~/.local/share` all programs of a user keep their data, and some of them their keys. These keep programs
-/// there.
-const IN_SHARED_DATA: [&str; 4] = [
-    "share/mise/installs",
-    "share/pipx",
-    "share/uv/python",
-    "share/uv/tools",
-];
-
-/// Files that say which versions of programs are meant in the folders below.
-const VERSION_FILES: [&str; 4] = [
+/// The names that runtimes look up in all directories above a program: versions to use, and packages of Node.
+const INHERITED: [&str; 5] = [
     ".node-version",
     ".python-version",
     ".ruby-version",
     ".tool-versions",
+    "node_modules",
 ];
+
+/// The interpreters on `PATH` whose installations every program may read, even if they are links to another place.
+const ON_PATH: [&str; 3] = ["java", "node", "python3"];
 
 type Reach = BitFlags<AccessFs>;
 
@@ -132,6 +120,12 @@ type Reach = BitFlags<AccessFs>;
 pub(crate) struct Sandbox {
     /// What every program may read, open, with what it may do there.
     ground: Vec<(PathFd, Reach)>,
+    /// The paths of the same places, including the hidden directory where it lies in one.
+    ground_paths: Vec<PathBuf>,
+    /// The Python environments on `PATH`.
+    environments: Vec<PathBuf>,
+    /// The home directory of this process.
+    home: Option<PathBuf>,
     /// The folder that is closed to all of them.
     hidden: PathBuf,
     landlock: ABI,
@@ -145,73 +139,105 @@ pub(crate) struct Places<'a> {
     pub(crate) bundle: &'a Path,
     /// Where it may write.
     pub(crate) scratch: &'a Path,
+    /// Its executable, and the interpreter of that.
+    pub(crate) executables: &'a [PathBuf],
+}
+
+/// The access of one program beyond what all programs have.
+#[derive(Default)]
+struct Grants {
+    /// Places to read, except for the hidden directory.
+    read: Vec<PathBuf>,
+    /// Directories in which it may list names, at any depth.
+    listed: Vec<PathBuf>,
+    /// Whether it may read its own statistics in `/proc`.
+    reads_own_process: bool,
 }
 
 /// How a confined thread starts its program.
-pub(crate) enum Spawner {
-    /// Directly, in the network of this process.
-    Shared,
-    /// Directly: the thread is in a new network namespace, which has this listener for the proxy.
-    Isolated(TcpListener),
-    /// Through a launcher, which creates the namespace.
-    Launched(Launcher),
+pub(crate) struct Spawner {
+    /// The listener for the proxy, if this thread is in a new network namespace.
+    listener: Option<TcpListener>,
+    /// Set if the program is not started directly.
+    launcher: Option<Launcher>,
 }
 
 impl Spawner {
     /// Moves this thread into a new network namespace and filters it, or leaves both to a launcher if it lacks the privilege.
-    fn isolating(may: &Permits, landlock: ABI) -> io::Result<Self> {
-        match (namespace::enter(), Launcher::new(may, landlock)) {
-            (Ok(listener), _) => {
+    fn isolating(may: &Permits, landlock: ABI, launcher: Option<Launcher>) -> io::Result<Self> {
+        let error = match namespace::enter() {
+            Ok(listener) => {
                 Filter::new(may, landlock)?
                     .apply()
                     .map_err(namespace::unenforced)?;
-                Ok(Self::Isolated(listener))
+                let listener = Some(listener);
+                return Ok(Self { listener, launcher });
             }
-            (Err(error), Some(launcher)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                Ok(Self::Launched(launcher))
-            }
-            (Err(error), _) => Err(namespace::unenforced(error)),
+            Err(error) => error,
+        };
+        match launcher.or_else(|| Launcher::new(may, landlock)) {
+            Some(launcher) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Self {
+                listener: None,
+                launcher: Some(launcher.isolating()),
+            }),
+            _ => Err(namespace::unenforced(error)),
         }
     }
 
     /// Starts the program that its bundle calls `name`. Also returns the listener for its proxy, if it has a host list.
     pub(crate) fn spawn(self, command: &mut Command, name: &str) -> io::Result<(Child, Option<TcpListener>)> {
-        let listener = match self {
-            Self::Shared => None,
-            Self::Isolated(listener) => Some(listener),
-            Self::Launched(launcher) => {
-                let (child, listener) = launcher.spawn(command.as_std(), name)?;
-                return Ok((child, Some(listener)));
-            }
+        let (child, listener) = match self.launcher {
+            Some(launcher) => launcher.spawn(command.as_std(), name)?,
+            None => (until_free(|| command.spawn())?, None),
         };
-        Ok((until_free(|| command.spawn())?, listener))
+        Ok((child, listener.or(self.listener)))
     }
 }
 
 impl Sandbox {
-    /// With the programs of this search path. What lies in the `hidden` folder is closed to all programs, also where everything
-    /// around it is open.
-    pub(crate) fn new(search: Option<&OsString>, hidden: &Path) -> io::Result<Self> {
+    /// Creates the sandbox for programs with this `PATH`, of a user with this home directory. The `hidden` directory is closed
+    /// to all programs, even where everything around it is open.
+    pub(crate) fn new(search: Option<&OsString>, home: Option<&OsString>, hidden: &Path) -> io::Result<Self> {
         let hidden = fs::canonicalize(hidden)?;
+        let home = home.and_then(|home| fs::canonicalize(home).ok());
+        let mut read: Vec<PathBuf> = SYSTEM.iter().map(PathBuf::from).collect();
+        read.extend(runtimes::settings(Path::new("/etc")));
+        let mut environments = Vec::new();
         let folders = search.map(std::env::split_paths).into_iter().flatten();
-        let programs = folders.filter(|folder| folder.is_absolute()).flat_map(|folder| {
-            let beside = beside(&folder);
-            std::iter::once(folder).chain(beside)
-        });
-        let read = SYSTEM.iter().map(PathBuf::from).chain(programs);
-        let read = outermost(read)
-            .into_iter()
-            .flat_map(|place| around(place, &hidden));
+        for folder in folders.filter(|folder| folder.is_absolute()) {
+            let roots = ON_PATH.map(|name| runtimes::roots(&folder.join(name), home.as_deref()));
+            read.extend(roots.iter().flatten().flat_map(|root| runtimes::parts(root)));
+            let [.., of_python] = roots;
+            environments.extend(of_python);
+            read.extend(runtimes::beside(&folder));
+            read.push(folder);
+        }
+        environments.sort_unstable();
+        environments.dedup();
+        let mut ground_paths = outermost(read.into_iter());
+        let read = ground_paths
+            .iter()
+            .flat_map(|place| around(place.clone(), &hidden));
         let mut ground: Vec<(PathFd, Reach)> =
             read.filter_map(|path| opened(&path, reading(&path))).collect();
         let sink = Path::new("/dev/null");
         ground.extend(opened(sink, AccessFs::ReadFile | AccessFs::WriteFile));
+        ground_paths.push(sink.to_owned());
         Ok(Self {
             ground,
+            ground_paths,
+            environments,
+            home,
             hidden,
             landlock: landlock(),
             starters: Default::default(),
         })
+    }
+
+    /// Returns what a program with these permits is held to.
+    pub(crate) fn holds(&self, may: &Permits) -> Holds {
+        let is_filtered = has_host_list(may) || self.starter(may).is_ok_and(Starter::is_filtered);
+        held_by(self.landlock, is_filtered)
     }
 
     /// What starts the threads of programs with these permits.
@@ -236,8 +262,11 @@ impl Sandbox {
         (may, places): (&Permits, &Places<'_>),
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
-        let mut rules = self.files(may, places).map_err(|error| unconfined(&error))?;
-        let has_host_list = !may.network.is_open() && !may.network.is_off();
+        let grants = self.grants(may, places);
+        let launcher = self.narrowing_launcher(may, places, &grants);
+        let rules = self.files(may, places, &grants);
+        let mut rules = rules.map_err(|error| unconfined(&error))?;
+        let has_host_list = has_host_list(may);
         // A starter's filter would forbid creating the namespace.
         let threads = (!has_host_list).then(|| self.starter(may)).transpose()?;
         let is_filtered = threads.is_none_or(Starter::is_filtered);
@@ -245,13 +274,15 @@ impl Sandbox {
         let (answer, answered) = sync_channel(1);
         let restrict = move || {
             let spawner = if has_host_list {
-                Spawner::isolating(&may, landlock)?
+                Spawner::isolating(&may, landlock, launcher)?
             } else {
-                Spawner::Shared
+                Spawner {
+                    listener: None,
+                    launcher,
+                }
             };
-            if let Spawner::Launched(launcher) = &spawner
-                && let Some((path, reach)) = opened(launcher.path(), reading(launcher.path()))
-            {
+            let needed = spawner.launcher.iter().flat_map(Launcher::needs);
+            for (path, reach) in needed.filter_map(|path| opened(path, reading(path))) {
                 let rule = PathBeneath::new(path, reach);
                 rules = rules.add_rule(rule).map_err(|error| unconfined(&error))?;
             }
@@ -275,39 +306,102 @@ impl Sandbox {
         answered.recv().unwrap_or_else(|_| Err(io::Error::other(lost)))
     }
 
+    /// Collects what the program may read because of its permits, its runtime and its place.
+    fn grants(&self, may: &Permits, places: &Places<'_>) -> Grants {
+        let mut grants = Grants::default();
+        // `/proc/self` resolves to this process, whose environment has the secrets.
+        let own = fs::canonicalize("/proc/self").ok();
+        for place in outermost(may.read.iter().cloned()) {
+            if own.as_ref().is_some_and(|own| place.starts_with(own)) {
+                grants.reads_own_process = true;
+                continue;
+            }
+            // A named directory can be listed. A rule covers everything below it, including names in the hidden directory.
+            if self.hidden.starts_with(&place) && place != self.hidden {
+                grants.listed.push(place.clone());
+            }
+            grants.read.push(place);
+        }
+        let home = self.home.as_deref();
+        let mut sources: Vec<Sources> = Vec::new();
+        sources.extend(
+            self.environments
+                .iter()
+                .map(|root| Sources::of_trusted(root, home)),
+        );
+        for executable in places.executables {
+            grants.reads_own_process |= own_process::is_needed_by(executable);
+            for root in runtimes::roots(executable, home) {
+                // The hidden directory has the files of bundles, uploads, and what programs have written.
+                if !root.starts_with(&self.hidden) && !self.environments.contains(&root) {
+                    grants.read.extend(runtimes::parts(&root));
+                    sources.push(Sources::of_named(&root, home));
+                }
+            }
+        }
+        for found in sources {
+            grants.read.extend(found.read);
+            let listed = found.listed.into_iter();
+            grants
+                .listed
+                .extend(listed.filter(|place| !place.starts_with(&self.hidden)));
+        }
+        grants.read.extend(inherited(places.bundle));
+        grants
+    }
+
+    /// Returns the launcher for a program that may read its own statistics.
+    fn narrowing_launcher(&self, may: &Permits, places: &Places<'_>, grants: &Grants) -> Option<Launcher> {
+        if !grants.reads_own_process || self.landlock == ABI::Unsupported {
+            return None;
+        }
+        let own = [places.bundle, places.scratch].map(Path::to_owned);
+        let all = [&self.ground_paths[..], &grants.read, &grants.listed, &own].concat();
+        Some(Launcher::new(may, self.landlock)?.narrowing(all))
+    }
+
     /// The rules for files that hold this program.
-    fn files(&self, may: &Permits, places: &Places<'_>) -> Result<RulesetCreated, RulesetError> {
+    fn files(
+        &self,
+        may: &Permits,
+        places: &Places<'_>,
+        grants: &Grants,
+    ) -> Result<RulesetCreated, RulesetError> {
         let mut rules = ruleset(&may.network)?;
         for (path, reach) in &self.ground {
             rules = rules.add_rule(PathBeneath::new(path.as_fd(), *reach))?;
         }
-        let named = outermost(may.read.iter().cloned());
-        let more = named.iter().flat_map(|place| around(place.clone(), &self.hidden));
-        let more: Vec<PathBuf> = more.collect();
-        let more = more.iter().map(|path| (path.as_path(), reading(path)));
-        // A folder that was named can be listed. A rule holds for all below its place, so names in the hidden folder are seen, too.
-        let is_above = |place: &&PathBuf| self.hidden.starts_with(place) && **place != self.hidden;
-        let listed = named.iter().filter(is_above);
-        let more = more.chain(listed.map(|place| (place.as_path(), Reach::from(AccessFs::ReadDir))));
-        let above = places.bundle.ancestors().skip(1);
-        let versions: Vec<PathBuf> = above
-            .flat_map(|folder| VERSION_FILES.map(|name| folder.join(name)))
-            .collect();
-        let versions = versions
+        let read = grants
+            .read
             .iter()
-            .map(|path| (path.as_path(), Reach::from(AccessFs::ReadFile)));
+            .flat_map(|place| around(place.clone(), &self.hidden));
+        let read = read.filter_map(|path| opened(&path, reading(&path)));
+        let listed = grants.listed.iter();
+        let listed = listed.filter_map(|place| opened(place, AccessFs::ReadDir.into()));
         // A device that the superuser makes would lead to any disk, and to the memory of the machine.
         let devices = AccessFs::MakeChar | AccessFs::MakeBlock;
         let own = [
-            (places.bundle, reading(places.bundle)),
-            (places.scratch, AccessFs::from_all(WANTED) & !devices),
+            opened(places.bundle, reading(places.bundle)),
+            opened(places.scratch, AccessFs::from_all(WANTED) & !devices),
         ];
-        let all = more.chain(versions).chain(own);
-        for (path, reach) in all.filter_map(|(path, reach)| opened(path, reach)) {
+        for (path, reach) in read.chain(listed).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;
         }
         Ok(rules)
     }
+}
+
+const fn has_host_list(may: &Permits) -> bool {
+    !may.network.is_open() && !may.network.is_off()
+}
+
+/// Returns the [`INHERITED`] files above a directory. A link counts only if its target has such a name, because a checkout
+/// that contains the data directory may have supplied it.
+fn inherited(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let above = folder.ancestors().skip(1);
+    let found = above.flat_map(|folder| INHERITED.map(|name| folder.join(name)));
+    let resolved = found.filter(|path| path.exists()).flat_map(fs::canonicalize);
+    resolved.filter(|real| INHERITED.contains(&runtimes::name(real)))
 }
 
 fn unconfined(error: &RulesetError) -> io::Error {
@@ -343,25 +437,6 @@ fn around(place: PathBuf, hidden: &Path) -> Vec<PathBuf> {
     // What a link leads to is open where it lies, or not at all.
     let own = entries.filter(|entry| entry.file_type().is_ok_and(|kind| !kind.is_symlink()));
     own.flat_map(|entry| around(entry.path(), hidden)).collect()
-}
-
-/// What programs of this folder in the search path need beside it.
-fn beside(programs: &Path) -> Vec<PathBuf> {
-    let Some(tree) = programs.parent() else {
-        return Vec::new();
-    };
-    let versions: &[&str] = if programs.ends_with("shims") {
-        &BESIDE_SHIMS
-    } else {
-        &[]
-    };
-    let shared: &[&str] = if tree.ends_with(".local") {
-        &IN_SHARED_DATA
-    } else {
-        &["share"]
-    };
-    let parts = BESIDE_PROGRAMS.iter().chain(versions).chain(shared);
-    parts.map(|part| tree.join(part)).collect()
 }
 
 /// Rules that allow nothing yet.
@@ -426,9 +501,9 @@ pub fn check_host_lists() -> io::Result<()> {
         network: Network::All(true),
         ..Permits::default()
     };
-    let checking = thread::Builder::new().spawn(move || match Spawner::isolating(&may, landlock())? {
-        Spawner::Launched(launcher) => launcher.check(),
-        _ => Ok(()),
+    let checking = thread::Builder::new().spawn(move || {
+        let launcher = Spawner::isolating(&may, landlock(), None)?.launcher;
+        launcher.map_or(Ok(()), |launcher| launcher.check())
     })?;
     let checked = checking.join();
     checked.unwrap_or_else(|_| Err(io::Error::other("the check panicked")))

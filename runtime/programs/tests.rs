@@ -3,7 +3,6 @@
 use std::os::unix::process::CommandExt as _;
 use std::time::Duration;
 
-use anthill_contracts::digest::Blob;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::program::{Exit, Heard, Told};
 

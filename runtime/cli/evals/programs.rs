@@ -87,6 +87,10 @@ impl Process for Speaker {
     fn complaint(&mut self) -> String {
         self.process.complaint()
     }
+
+    fn hint(&self, failure: &str) -> Option<String> {
+        self.process.hint(failure)
+    }
 }
 
 /// A filter, whose work is whole when it has ended.

@@ -2,9 +2,11 @@
 //!
 //! An unprivileged process needs a user namespace to create a network namespace, and the kernel gives one only to a process
 //! with a single thread. The launcher inherits Landlock from the thread that starts it, and applies the filter itself.
+//! It can also, or instead, give the program access to its [own process](super::own_process).
 //!
-//! Its standard input is a socket to the parent. It sends one byte with two descriptors (the proxy's listener, and the pipe to
-//! the program's input), or else the text of an error. A successful `exec` closes the socket; a failed one reports its error.
+//! Its standard input is a socket to the parent. It sends one byte with descriptors (the pipe to the program's input, and the
+//! proxy's listener if it made a namespace), or else the text of an error. A successful `exec` closes the socket; a failed one
+//! reports its error number.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -29,10 +31,11 @@ use rustix::net::{
 use tokio::process::{Child, ChildStdin};
 
 use super::filter::Filter;
-use super::namespace;
+use super::{namespace, own_process};
 use crate::spawn::until_free;
 
-/// The first argument of a launcher. It is followed by the Landlock version, `may.attributes`, the program's path and its `argv`.
+/// The first argument of a launcher. It is followed by the Landlock version, `may.attributes`, whether to make a namespace, the
+/// number of readable places and their paths, the program's path and its `argv`.
 const FLAG: &str = "--launch-isolated-program";
 
 /// The prefix of the program's variables in the launcher's environment. Without it, `LD_PRELOAD` would run a bundle's code in
@@ -49,6 +52,10 @@ static EXECUTABLE: OnceLock<PathBuf> = OnceLock::new();
 pub(crate) struct Launcher {
     path: &'static Path,
     settings: [String; 2],
+    /// Whether it makes a network namespace.
+    isolates: bool,
+    /// The places to which it narrows reading, or none to leave that as it is.
+    readable: Vec<PathBuf>,
 }
 
 impl Launcher {
@@ -57,23 +64,44 @@ impl Launcher {
         Some(Self {
             path: EXECUTABLE.get()?,
             settings: [(landlock as i32).to_string(), may.attributes.to_string()],
+            isolates: false,
+            readable: Vec::new(),
         })
     }
 
-    /// The file that Landlock must allow to run.
-    pub(super) const fn path(&self) -> &Path {
-        self.path
+    /// Makes it create a network namespace and apply the filter.
+    pub(super) fn isolating(self) -> Self {
+        Self {
+            isolates: true,
+            ..self
+        }
     }
 
-    /// Starts the program that its bundle calls `name`, and returns it with the listener for its proxy.
-    pub(super) fn spawn(&self, program: &Command, name: &str) -> io::Result<(Child, TcpListener)> {
+    /// Makes it restrict reading to these places and the program's own process.
+    pub(super) fn narrowing(self, readable: Vec<PathBuf>) -> Self {
+        Self { readable, ..self }
+    }
+
+    /// Returns the places that the starting thread must allow.
+    pub(super) fn needs(&self) -> impl Iterator<Item = &Path> {
+        let processes = (!self.readable.is_empty()).then_some(Path::new("/proc"));
+        std::iter::once(self.path).chain(processes)
+    }
+
+    /// Starts the program that its bundle calls `name`, and returns it with the listener for its proxy, if it isolates.
+    pub(super) fn spawn(&self, program: &Command, name: &str) -> io::Result<(Child, Option<TcpListener>)> {
         let (command, channel) = self.command(program, name)?;
         let mut child = tokio::process::Command::from(command)
             .kill_on_drop(true)
             .spawn()?;
-        let [listener, input] = receive(channel)?;
-        child.stdin = Some(ChildStdin::from_std(input.into())?);
-        Ok((child, listener.into()))
+        let mut descriptors = self.receive(channel)?.into_iter();
+        let input = descriptors.next().map(|input| ChildStdin::from_std(input.into()));
+        child.stdin = input.transpose()?;
+        Ok((child, descriptors.next().map(TcpListener::from)))
+    }
+
+    fn receive(&self, channel: UnixStream) -> io::Result<Vec<OwnedFd>> {
+        receive(channel, 1 + usize::from(self.isolates))
     }
 
     /// Launches an empty program.
@@ -81,7 +109,7 @@ impl Launcher {
         let (mut command, channel) = self.command(Command::new("/bin/sh").args(["-c", ":"]), "sh")?;
         let mut child = command.spawn()?;
         drop(command);
-        let received = receive(channel);
+        let received = self.receive(channel);
         // It may have exited already.
         let _ = child.kill();
         child.wait()?;
@@ -101,6 +129,8 @@ impl Launcher {
         command
             .arg(FLAG)
             .args(&self.settings)
+            .args([self.isolates.to_string(), self.readable.len().to_string()])
+            .args(&self.readable)
             .args([path, if name.contains('/') { path } else { name.as_ref() }])
             .args(program.get_args())
             .env_clear()
@@ -127,14 +157,20 @@ pub fn launch_if_requested(arguments: impl IntoIterator<Item = OsString>) -> Opt
     if let Ok(channel) = io::stdin().as_fd().try_clone_to_owned() {
         let mut channel = UnixStream::from(channel);
         let Err(error) = launch(&arguments.collect::<Vec<_>>(), &channel);
+        let number = error.raw_os_error();
+        let text = number.map_or_else(|| error.to_string(), |number| number.to_string());
         // The parent may be gone.
-        let _ = channel.write_all(error.to_string().as_bytes());
+        let _ = channel.write_all(text.as_bytes());
     }
     Some(ExitCode::FAILURE)
 }
 
 fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible> {
-    let [landlock, attributes, path, name, arguments @ ..] = arguments else {
+    let [landlock, attributes, isolates, count, rest @ ..] = arguments else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let count = count.to_string_lossy().parse().map_err(io::Error::other)?;
+    let Some((readable, [path, name, arguments @ ..])) = rest.split_at_checked(count) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let landlock: i32 = landlock.to_string_lossy().parse().map_err(io::Error::other)?;
@@ -149,9 +185,12 @@ fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible
         Filter::new(&may, landlock.into())?.apply()?;
         io::Result::Ok(listener)
     };
-    let listener = isolate().map_err(namespace::unenforced)?;
+    let listener = (isolates == "true").then(isolate).transpose();
+    let listener = listener.map_err(namespace::unenforced)?;
+    let _kept_open = (count > 0).then(|| own_process::narrow(readable)).transpose()?;
     let (input, writer) = io::pipe()?;
-    send(channel, &[listener.into(), writer.into()])?;
+    let descriptors = std::iter::once(writer.into()).chain(listener.map(OwnedFd::from));
+    send(channel, &descriptors.collect::<Vec<_>>())?;
     #[expect(
         clippy::disallowed_methods,
         reason = "a launcher has no configuration, and only passes these on"
@@ -170,8 +209,8 @@ fn launch(arguments: &[OsString], channel: &UnixStream) -> io::Result<Infallible
     until_free(|| Err(command.exec()))
 }
 
-fn send(channel: &UnixStream, descriptors: &[OwnedFd; 2]) -> io::Result<()> {
-    let descriptors = descriptors.each_ref().map(OwnedFd::as_fd);
+fn send(channel: &UnixStream, descriptors: &[OwnedFd]) -> io::Result<()> {
+    let descriptors: Vec<_> = descriptors.iter().map(OwnedFd::as_fd).collect();
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
@@ -179,8 +218,8 @@ fn send(channel: &UnixStream, descriptors: &[OwnedFd; 2]) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until the launcher has become the program, and returns the descriptors that it sent.
-fn receive(mut channel: UnixStream) -> io::Result<[OwnedFd; 2]> {
+/// Waits until the launcher has become the program, and returns the `count` descriptors that it sent.
+fn receive(mut channel: UnixStream, count: usize) -> io::Result<Vec<OwnedFd>> {
     channel.set_read_timeout(Some(TIMEOUT))?;
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -197,10 +236,11 @@ fn receive(mut channel: UnixStream) -> io::Result<[OwnedFd; 2]> {
     };
     channel.read_to_end(&mut text).map_err(lost)?;
     match String::from_utf8_lossy(&text).trim() {
-        "" => descriptors
-            .try_into()
-            .map_err(|_| lost(io::ErrorKind::UnexpectedEof.into())),
-        error => Err(io::Error::other(error)),
+        "" if descriptors.len() == count => Ok(descriptors),
+        "" => Err(lost(io::ErrorKind::UnexpectedEof.into())),
+        error => Err(error
+            .parse()
+            .map_or_else(|_| io::Error::other(error), io::Error::from_raw_os_error)),
     }
 }
 

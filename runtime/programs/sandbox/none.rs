@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anthill_contracts::ports::program::Permits;
@@ -22,6 +22,8 @@ pub(crate) struct Places<'a> {
     pub(crate) bundle: &'a Path,
     /// Where it may write.
     pub(crate) scratch: &'a Path,
+    /// Its executable, and the interpreter of that.
+    pub(crate) executables: &'a [PathBuf],
 }
 
 /// Starts a program directly.
@@ -36,8 +38,13 @@ impl Spawner {
 
 impl Sandbox {
     /// As on other systems.
-    pub(crate) fn new(_: Option<&OsString>, _: &Path) -> io::Result<Self> {
+    pub(crate) fn new(_: Option<&OsString>, _: Option<&OsString>, _: &Path) -> io::Result<Self> {
         Ok(Self)
+    }
+
+    /// Returns that a program is held to nothing.
+    pub(crate) const fn holds(&self, _: &Permits) -> Holds {
+        holds()
     }
 
     /// Programs can signal whatever their user can.

@@ -16,6 +16,7 @@ use super::*;
 use crate::running::OPEN_FILES_MAX;
 
 mod egress;
+mod runtimes;
 
 /// What a program says that got out.
 const OUT: &str = "OUT";

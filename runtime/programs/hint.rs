@@ -1,0 +1,219 @@
+//! Advice for a failed program: the setting to change if its sandbox may be the cause.
+//!
+//! The kernel does not report what it denied, so the program's own words are the evidence. A failure that shows none of the
+//! usual symptoms gets no advice. Advice is fixed text, so it cannot repeat a secret.
+
+use std::io;
+
+use anthill_contracts::ports::program::{Exit, Network};
+use rustix::io::Errno;
+
+use crate::confinement::Holds;
+
+/// The number of bytes of error output that are searched. Java prints the cause above a long stack trace.
+const ERRORS_BYTES_MAX: usize = 16 * 1024;
+
+/// The number of bytes of the last output line that are searched, since some programs print their error there.
+const LINE_BYTES_MAX: usize = 512;
+
+/// The exit code of a shell that found a command and may not run it.
+const NOT_EXECUTABLE: i32 = 126;
+
+/// Words in the name of an exceeded limit, with the advice for it. The first match applies.
+const LIMITS: [(&str, &str); 4] = [
+    ("memory", "raise `may.memory_mib`"),
+    ("processes", "raise `may.processes`"),
+    ("CPU", "raise `may.cpu_seconds`"),
+    ("more than", "raise `may.disk_mib`"),
+];
+
+const DENIED: &[&str] = &[
+    "Permission denied",
+    ": permission denied",
+    "EACCES",
+    "AccessDeniedException",
+];
+
+const NOT_PERMITTED: &[&str] = &["Operation not permitted", "operation not permitted", "EPERM"];
+
+const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
+
+const OFFLINE: &[&str] = &[
+    "name resolution",
+    "Name or service not known",
+    "Could not resolve",
+    "unable to resolve",
+    "EAI_AGAIN",
+    "ENOTFOUND",
+    "UnknownHostException",
+    "UnresolvedAddressException",
+    "ConnectException",
+    "Failed to connect",
+    "Couldn't connect",
+    "Network is unreachable",
+    "ENETUNREACH",
+    "Connection refused",
+    "ECONNREFUSED",
+    "Tunnel connection failed",
+    "CONNECT tunnel failed",
+    "host not allowed",
+];
+
+const MISSING_MODULE: &[&str] = &[
+    "No module named",
+    "Cannot find module",
+    "Cannot find package",
+    "in @INC",
+    "ClassNotFoundException",
+    "Unable to access jarfile",
+    "error while loading shared libraries",
+];
+
+/// Symptoms of the limits that the kernel enforces by failing a call, and of the private home directory.
+const OTHERS: [(&[&str], &str); 5] = [
+    (
+        &[
+            "MemoryError\n",
+            "Cannot allocate memory",
+            "ENOMEM",
+            "insufficient memory",
+        ],
+        "the sandbox limits memory; raise `may.memory_mib`",
+    ),
+    (
+        &["File too large", "EFBIG", "File size limit exceeded"],
+        "the sandbox limits file sizes; raise `may.disk_mib`",
+    ),
+    (
+        &[
+            "Cannot fork",
+            "fork: ",
+            "can't start new thread",
+            "unable to create native thread",
+        ],
+        "the sandbox limits processes and threads; raise `may.processes`",
+    ),
+    (
+        &["Too many open files", "EMFILE"],
+        "the sandbox limits the number of open files, and no setting raises that limit",
+    ),
+    (
+        &["identity unknown", "auto-detect email", "dubious ownership"],
+        "the sandbox hides the configuration files of git; use `git -c`, or pass `GIT_*` variables with `env`",
+    ),
+];
+
+/// Collects a program's last words and explains its failure.
+pub(crate) struct Advisor {
+    network: Network,
+    holds: Holds,
+    /// A defect of the program's script.
+    flaw: Option<String>,
+    errors: Vec<u8>,
+    last_line: Vec<u8>,
+}
+
+impl Advisor {
+    /// Creates the advisor of a program on a machine that enforces `holds`.
+    pub(crate) const fn new(network: Network, holds: Holds, flaw: Option<String>) -> Self {
+        Self {
+            network,
+            holds,
+            flaw,
+            errors: Vec::new(),
+            last_line: Vec::new(),
+        }
+    }
+
+    /// Records error output.
+    pub(crate) fn note_errors(&mut self, bytes: &[u8]) {
+        self.errors.extend_from_slice(bytes);
+        self.errors
+            .drain(..self.errors.len().saturating_sub(ERRORS_BYTES_MAX));
+    }
+
+    /// Records a line of standard output.
+    pub(crate) fn note_line(&mut self, line: &[u8]) {
+        line[..line.len().min(LINE_BYTES_MAX)].clone_into(&mut self.last_line);
+    }
+
+    /// Adds the cause and the remedy to the error of a program that could not be started.
+    pub(crate) fn explain_start(&self, error: io::Error) -> io::Error {
+        let advice = match (Errno::from_io_error(&error), &self.flaw) {
+            (Some(Errno::NOENT | Errno::NOEXEC), Some(flaw)) => return io::Error::other(flaw.clone()),
+            (Some(Errno::NOEXEC), None) => "a script needs a first line such as `#!/bin/sh`",
+            (Some(Errno::ACCESS), _) if self.holds.files => {
+                "if it is executable, the sandbox hides it or its interpreter: add the directory to `may.read`"
+            }
+            _ => return error,
+        };
+        io::Error::other(format!("{error}; {advice}"))
+    }
+
+    /// Returns the advice for a program that has ended.
+    pub(crate) fn of_exit(&self, exit: &Exit) -> Option<String> {
+        if let Some(excess) = &exit.excess {
+            let limit = LIMITS.iter().find(|(word, _)| excess.contains(word));
+            return limit.map(|(_, advice)| (*advice).to_owned());
+        }
+        match exit.code {
+            Some(0) => None,
+            Some(NOT_EXECUTABLE) if self.holds.files && self.flaw.is_none() => Some(
+                "in the sandbox, running a file that it created requires `may.attributes`, and one outside the system \
+                 directories `may.read`"
+                    .to_owned(),
+            ),
+            _ if self.errors.is_empty() => self.of_failure(&String::from_utf8_lossy(&self.last_line)),
+            _ => self.of_failure(""),
+        }
+    }
+
+    /// Returns the advice for a failure with this message, in addition to the error output.
+    pub(crate) fn of_failure(&self, message: &str) -> Option<String> {
+        let text = format!("{}\n{message}\n", String::from_utf8_lossy(&self.errors));
+        self.flaw
+            .clone()
+            .or_else(|| self.of_text(&text).map(str::to_owned))
+    }
+
+    fn of_text(&self, text: &str) -> Option<&'static str> {
+        let shows = |symptoms: &[&str]| symptoms.iter().any(|symptom| text.contains(symptom));
+        let is_blocked = self.holds.network && shows(NOT_PERMITTED);
+        let is_offline = self.holds.network && !self.network.is_open() && shows(OFFLINE);
+        let is_denied = self.holds.files && shows(DENIED);
+        if self.network.is_off() && (is_blocked || is_offline) {
+            return Some(
+                "the sandbox blocks the network and some system calls; `may.network` allows the network",
+            );
+        }
+        if is_offline {
+            return Some(
+                "the sandbox allows only the hosts in `may.network`, through the proxy in `HTTPS_PROXY`",
+            );
+        }
+        if is_denied && shows(OWN_PROCESS) {
+            return Some(
+                "the sandbox hides `/proc`; `/proc/self` in `may.read` lets the program, but not its child processes, read \
+                 its own statistics",
+            );
+        }
+        if is_denied {
+            return Some(
+                "the sandbox may be the cause: add paths to read to `may.read`, and write only in `TMPDIR`",
+            );
+        }
+        if is_blocked {
+            return Some(
+                "the sandbox blocks local sockets and some system calls, whatever `may.network` allows",
+            );
+        }
+        if self.holds.files && shows(MISSING_MODULE) {
+            return Some("if it is installed, the sandbox may hide it: add its directory to `may.read`");
+        }
+        let other = OTHERS.iter().find(|(symptoms, _)| shows(symptoms));
+        other.map(|(_, advice)| *advice)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,192 @@
+//! The files that a language runtime needs outside the system directories: its installation, a virtual environment, and its
+//! settings in `/etc`.
+//!
+//! A bundle chooses the executable, and may have supplied the files around it. So a directory is opened only if it is
+//! recognizably a runtime, only its usual subdirectories are opened, and no link is followed out of it.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+/// The names of interpreters, without a version.
+const INTERPRETERS: [&str; 8] = ["bun", "deno", "java", "node", "perl", "pypy", "python", "ruby"];
+
+/// The needs of programs in the directory above theirs, such as `/opt/python` above `/opt/python/bin`. Homebrew keeps the
+/// programs themselves in `Cellar`, and OpenSSL reads its settings when it is loaded.
+const BESIDE_PROGRAMS: [&str; 8] = [
+    "lib",
+    "lib64",
+    "libexec",
+    "include",
+    "pyvenv.cfg",
+    "Cellar",
+    "etc/openssl@3/cert.pem",
+    "etc/openssl@3/openssl.cnf",
+];
+
+/// The needs of shims beside their directory. Version managers such as pyenv and asdf put shims in the place of programs;
+/// without these files a different Python than the user's would run.
+const BESIDE_SHIMS: [&str; 5] = ["version", "versions", "installs", "plugins", "defaults"];
+
+/// The further parts of a JDK. Its `conf/management` can contain passwords.
+const BESIDE_JAVA: [&str; 6] = [
+    "conf/security",
+    "conf/logging.properties",
+    "conf/net.properties",
+    "conf/jaxp.properties",
+    "jre",
+    "release",
+];
+
+/// The directories in `~/.local/share` that contain programs. Others contain a user's data and keys.
+const IN_SHARED_DATA: [&str; 4] = [
+    "share/mise/installs",
+    "share/pipx",
+    "share/uv/python",
+    "share/uv/tools",
+];
+
+/// Maximum number of bytes that are read of a file that lists paths.
+const TEXT_BYTES_MAX: u64 = 64 * 1024;
+
+/// Returns what the programs in a directory need beside it.
+pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
+    let Some(tree) = programs.parent() else {
+        return Vec::new();
+    };
+    let versions: &[&str] = if programs.ends_with("shims") {
+        &BESIDE_SHIMS
+    } else {
+        &[]
+    };
+    let shared: &[&str] = if tree.ends_with(".local") {
+        &IN_SHARED_DATA
+    } else {
+        &["share"]
+    };
+    let parts = BESIDE_PROGRAMS.iter().chain(versions).chain(shared);
+    parts.map(|part| tree.join(part)).collect()
+}
+
+/// Returns the resolved directories above `bin` that an executable belongs to: its virtual environment, and the installation
+/// of its interpreter. Those in `/usr` are left out unless they are environments, because they are always readable.
+pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
+    let environment = executable.parent().and_then(root_of);
+    let environment = environment.filter(|root| is_regular(&root.join("pyvenv.cfg")));
+    let mut interpreters = vec![executable.to_owned()];
+    if let Some(root) = &environment {
+        interpreters.push(root.join("bin/python"));
+        // An environment that was made with `--copies` has no link to its interpreter.
+        let settings = text(&root.join("pyvenv.cfg"));
+        let pairs = settings.lines().filter_map(|line| line.split_once('='));
+        let base = pairs.filter(|(key, _)| key.trim() == "home").take(1);
+        interpreters.extend(base.map(|(_, folder)| Path::new(folder.trim()).join("python3")));
+    }
+    let installations = interpreters.iter().filter_map(|interpreter| {
+        let real = fs::canonicalize(interpreter).ok()?;
+        let root = (is_interpreter(&real) && !real.starts_with("/usr")).then(|| root_of(real.parent()?));
+        root.flatten()
+    });
+    let mut roots: Vec<PathBuf> = environment.iter().cloned().chain(installations).collect();
+    roots.retain(|root| !is_private(root, home));
+    roots.dedup();
+    roots
+}
+
+/// Returns the parts of a root that its programs need.
+pub(super) fn parts(root: &Path) -> Vec<PathBuf> {
+    let programs = root.join("bin");
+    let mut parts = beside(&programs);
+    if programs.join("java").exists() {
+        parts.extend(BESIDE_JAVA.map(|part| root.join(part)));
+    }
+    parts.push(programs);
+    let resolved = parts.iter().filter_map(|part| fs::canonicalize(part).ok());
+    resolved
+        .filter(|part| part.starts_with(root) && part != root)
+        .collect()
+}
+
+/// Returns the settings of Java and Python that distributions keep in `etc` under versioned names.
+pub(super) fn settings(etc: &Path) -> Vec<PathBuf> {
+    let of_runtime = |path: &PathBuf| {
+        ["java", "python3."]
+            .iter()
+            .any(|start| name(path).starts_with(start))
+    };
+    let folders = entries(etc).filter(of_runtime);
+    let inside = folders.flat_map(|folder| entries(&folder));
+    // `management` is where JMX passwords belong.
+    inside
+        .filter(|path| name(path) != "management")
+        .flat_map(public)
+        .collect()
+}
+
+/// Returns a path if every user may read all of it, and otherwise the parts that they may read.
+fn public(path: PathBuf) -> Vec<PathBuf> {
+    let Ok(metadata) = fs::symlink_metadata(&path) else {
+        return Vec::new();
+    };
+    if metadata.is_symlink() || metadata.permissions().mode() & 0o004 == 0 {
+        return Vec::new();
+    }
+    let inside: Vec<PathBuf> = entries(&path).collect();
+    let parts: Vec<PathBuf> = inside.iter().cloned().flat_map(public).collect();
+    // A rule for a directory also covers the files that an upgrade replaces.
+    if parts == inside { vec![path] } else { parts }
+}
+
+/// Returns whether a directory is, or contains, a home directory, or belongs to the system's configuration or state.
+pub(super) fn is_private(folder: &Path, home: Option<&Path>) -> bool {
+    let homes = [Path::new("/root"), Path::new("/home")].into_iter().chain(home);
+    homes.into_iter().any(|home| home.starts_with(folder))
+        || folder.parent() == Some(Path::new("/home"))
+        || ["/etc", "/proc", "/sys", "/dev", "/run"]
+            .iter()
+            .any(|system| folder.starts_with(system))
+}
+
+/// Returns the resolved directory above a directory named `bin`.
+fn root_of(programs: &Path) -> Option<PathBuf> {
+    let programs = fs::canonicalize(programs)
+        .ok()
+        .filter(|real| real.ends_with("bin"))?;
+    programs.parent().map(Path::to_owned)
+}
+
+fn is_interpreter(file: &Path) -> bool {
+    let letters = name(file).split(|letter: char| letter.is_ascii_digit()).next();
+    letters.is_some_and(|letters| INTERPRETERS.contains(&letters)) && crate::is_program(file)
+}
+
+/// Returns whether a path is a regular file, and not a link to one.
+pub(super) fn is_regular(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_file())
+}
+
+/// Returns the beginning of a regular file, or nothing.
+pub(super) fn text(path: &Path) -> String {
+    let mut bytes = Vec::new();
+    if is_regular(path) {
+        let _ = File::open(path).and_then(|file| file.take(TEXT_BYTES_MAX).read_to_end(&mut bytes));
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// Returns the paths in a directory, or none if it cannot be listed.
+pub(super) fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
+}
+
+/// Returns the last part of a path, or nothing if it is not UTF-8.
+pub(super) fn name(path: &Path) -> &str {
+    path.file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

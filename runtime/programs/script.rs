@@ -1,0 +1,97 @@
+//! The first line of a script: which interpreter runs it, and what keeps it from running.
+//!
+//! The kernel reports a missing interpreter as if the script itself were missing, so the cause is worked out here.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+/// The number of bytes of a first line that Linux reads.
+const HEAD_BYTES: u64 = 256;
+
+/// Interpreters that take a carriage return for a part of a command.
+const SHELLS: [&str; 6] = ["ash", "bash", "dash", "ksh", "sh", "zsh"];
+
+const CRLF: &str = "the script has CR LF line endings; save it with LF";
+
+/// How a program gets executed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Script {
+    /// The interpreter that the first line names, if there is one.
+    pub(crate) interpreter: Option<PathBuf>,
+    /// A defect that explains any failure of the program.
+    pub(crate) flaw: Option<String>,
+}
+
+impl Script {
+    /// Inspects an executable file, or the file in `operand` if the executable is a shell. `find` searches `PATH`.
+    pub(crate) fn of(executable: &Path, operand: Option<&[u8]>, find: impl Fn(&str) -> PathBuf) -> Self {
+        if is_shell(executable) {
+            let flaw = operand.filter(|text| first_line(text).ends_with(b"\r"));
+            return Self {
+                interpreter: None,
+                flaw: flaw.map(|_| CRLF.to_owned()),
+            };
+        }
+        let mut head = Vec::new();
+        // Opening a pipe would block.
+        if crate::is_program(executable) {
+            let _ = File::open(executable).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head));
+        }
+        Self::parse(&head, find)
+    }
+
+    fn parse(head: &[u8], find: impl Fn(&str) -> PathBuf) -> Self {
+        let line = String::from_utf8_lossy(first_line(head));
+        if line.starts_with("\u{feff}#!") {
+            return Self::flawed(
+                "the script has a byte order mark before `#!`; save it without one".to_owned(),
+            );
+        }
+        let Some(command) = line.strip_prefix("#!") else {
+            return Self::default();
+        };
+        let mut words = command.split([' ', '\t']).filter(|word| !word.is_empty());
+        let (name, interpreter) = match words.next() {
+            Some(env) if env.ends_with("/env") && Path::new(env).exists() => {
+                match words.find(|word| !word.starts_with('-') && !word.contains('=')) {
+                    Some(name) if !name.contains('/') => (name, find(name)),
+                    _ => return Self::default(),
+                }
+            }
+            Some(name) if name.starts_with('/') => (name, name.into()),
+            _ => return Self::default(),
+        };
+        if name.ends_with('\r') || (line.ends_with('\r') && is_shell(&interpreter)) {
+            return Self::flawed(CRLF.to_owned());
+        }
+        if !interpreter.is_absolute() || !interpreter.exists() {
+            return Self::flawed(format!(
+                "the interpreter `{}` in the script's first line was not found; install it or change that line",
+                name.escape_debug()
+            ));
+        }
+        Self {
+            interpreter: Some(interpreter),
+            flaw: None,
+        }
+    }
+
+    const fn flawed(flaw: String) -> Self {
+        Self {
+            interpreter: None,
+            flaw: Some(flaw),
+        }
+    }
+}
+
+fn first_line(text: &[u8]) -> &[u8] {
+    text.split(|byte| *byte == b'\n').next().unwrap_or_default()
+}
+
+fn is_shell(path: &Path) -> bool {
+    SHELLS.iter().any(|shell| path.ends_with(shell))
+}
+
+#[cfg(test)]
+mod tests;
