@@ -31,7 +31,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::post(
             "/v1/bundles",
             Role::Developer,
-            "Push a bundle without programs, as a tar archive of its directory; the first version becomes active immediately",
+            "Push a bundle without programs, as a tar, tar.gz or zip archive of its directory; the first version becomes active immediately",
             push,
         )
         .takes_bytes(OCTETS, BUNDLE_BYTES_MAX)

@@ -38,6 +38,16 @@ const TENANT: (&str, &str) = (
 /// What a body of any route may be called: archives, and what clients say of a body that were told nothing of it.
 const PLAIN_TYPES: [&str; 4] = [OCTETS, TAR, "application/x-www-form-urlencoded", "text/plain"];
 
+/// The further content types of routes that take an archive. The format is detected from the body.
+const ARCHIVE_TYPES: [&str; 6] = [
+    "application/gzip",
+    "application/x-compressed-tar",
+    "application/x-gtar",
+    "application/x-gzip",
+    "application/x-zip-compressed",
+    "application/zip",
+];
+
 /// Where the schemas of types stand in the document.
 const SCHEMAS: &str = "/components/schemas";
 
@@ -366,7 +376,8 @@ fn may_be(request: &Request, expected: &str) -> bool {
     let is_called =
         |name: &str| said.is_none_or(|said| said.trim_ascii().eq_ignore_ascii_case(name.as_bytes()));
     let is_empty = request.body().size_hint().exact() == Some(0);
-    is_empty || is_called(expected) || PLAIN_TYPES.into_iter().any(is_called)
+    let is_archive = expected == OCTETS && ARCHIVE_TYPES.into_iter().any(is_called);
+    is_empty || is_archive || is_called(expected) || PLAIN_TYPES.into_iter().any(is_called)
 }
 
 /// The `OpenAPI` 3.1 document of a table.

@@ -1,4 +1,4 @@
-//! Documents over HTTP: a tar archive, taken in as it comes.
+//! Documents over HTTP: an archive, stored as it arrives.
 
 use std::io;
 
@@ -24,8 +24,7 @@ const ARCHIVE_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
 /// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
-    let summary =
-        "Upload documents as a tar archive of files and directories; returns the name that jobs use for them";
+    let summary = "Upload documents as a tar, tar.gz or zip archive; returns the name that jobs use for them";
     vec![
         Route::post("/v1/uploads", Role::Developer, summary, take)
             .takes_bytes(OCTETS, ARCHIVE_BYTES_MAX)

@@ -140,7 +140,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns all files, with links resolved. Links with hidden names are left out.
+    /// Returns all files, with links resolved. Hidden links to directories are left out.
     pub(super) fn entries(self) -> Result<Vec<ArchiveEntry>, StoreError> {
         let mut resolver = Resolver {
             nodes: &self.nodes,
@@ -151,8 +151,8 @@ impl Tree {
         for (name, node) in &self.nodes {
             match node {
                 Node::Leaf(content) => resolver.push(name, *content),
-                Node::Link(_) if !is_hidden(name) => resolver.follow(name, name, 0)?,
-                Node::Link(_) | Node::Directory => {}
+                Node::Link(_) => resolver.follow(name, name, 0)?,
+                Node::Directory => {}
             }
         }
         Ok(resolver.entries)
@@ -177,6 +177,9 @@ impl Resolver<'_> {
         };
         if let Some(Node::Leaf(content)) = nodes.get(&target) {
             self.push(name, *content);
+            return Ok(());
+        }
+        if is_hidden(name) {
             return Ok(());
         }
         if depth == LINKS_MAX || path(link).starts_with(path(&target)) {
