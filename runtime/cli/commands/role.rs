@@ -344,6 +344,10 @@ impl Process for Overheard<Box<dyn Process>> {
     fn complaint(&mut self) -> String {
         self.programs.complaint()
     }
+
+    fn hint(&self, failure: &str) -> Option<String> {
+        self.programs.hint(failure)
+    }
 }
 
 #[cfg(test)]
