@@ -4,26 +4,44 @@
 //! machine is for bundles alone whose folder the operator has listed: programs, secrets that lie there, private networks, and
 //! native parts that others have registered.
 
-use std::io::{self, Read as _};
+use std::collections::BTreeMap;
+use std::io::{self, Cursor};
 use std::path::Path;
 
-use anthill_bundle::folder::{Files, Flaw, Known};
+use anthill_bundle::folder::{
+    AGENT_FOLDERS, Files, Flaw, Known, Layout, MANIFEST, PART_FOLDERS, ROLES, bundle_name, is_ignored,
+};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run};
+use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::ports::tool::ToolRun;
+use anthill_store::{Archive, ArchiveEntry, ArchiveLimits};
 use anthill_text::page_url;
 use serde_json::Map;
-use tar::{Archive, Builder, EntryType, Header};
+use tar::{Builder, EntryType, Header};
 
-use super::{demand_flawless, files_of, known, own_natives, read_files};
+use super::files::{FILES_MAX, files_of, name_of};
+use super::{demand_flawless, known, own_natives, read_files};
 
 /// What to do about a part that a tenant may not bring.
 const REMEDY: &str = "remove it, or ask the operator to list the bundle's directory in `serve.bundles`";
 
+/// Maximum unpacked size of an archive, which is held in memory. It equals the limit on the request.
+const BYTES_MAX: u64 = 2 * 1024 * 1024;
+
 /// Packs the files of a bundle's folder.
 pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
-    packed(&files_of(dir)?).map_err(|error| {
+    let mut files = files_of(dir)?;
+    if !files.contains_key(MANIFEST) {
+        // The wrapping directory carries the bundle's name.
+        let name = name_of(dir);
+        let wrapped = files
+            .into_iter()
+            .map(|(path, bytes)| (format!("{name}/{path}"), bytes));
+        files = wrapped.collect();
+    }
+    packed(&files).map_err(|error| {
         let message = format!("cannot pack the bundle `{}`: {error}", dir.display());
         UserError::new(&codes::BUNDLE_INVALID, message)
     })
@@ -43,9 +61,12 @@ fn packed(files: &Files) -> io::Result<Vec<u8>> {
 
 /// The bundle of an archive, as far as a tenant may push it.
 pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
-    let files = unpacked(archive).map_err(|error| {
-        let message = format!("invalid bundle archive: {error}");
-        UserError::new(&codes::REQUEST_INVALID, message)
+    let (wrapper, files) = unpacked(archive).map_err(|error| match error {
+        StoreError::Invalid { detail } => UserError::new(
+            &codes::REQUEST_INVALID,
+            format!("invalid bundle archive: {detail}"),
+        ),
+        error => error.into(),
     })?;
     let known = Known {
         natives: own_natives().names(),
@@ -53,39 +74,71 @@ pub(crate) fn read(archive: &[u8]) -> Result<Bundle, UserError> {
         has_program: None,
         ..known()
     };
-    let reading = read_files(&files, &known);
+    let mut reading = read_files(&files, &known);
+    if let Some(wrapper) = wrapper.filter(|_| !files.contains_key(MANIFEST)) {
+        reading.bundle.name = bundle_name(&wrapper);
+    }
     demand_flawless("the bundle", &reserved(&reading.bundle))?;
     demand_flawless("the bundle", &reading.flaws)?;
     Ok(reading.bundle)
 }
 
-fn unpacked(archive: &[u8]) -> io::Result<Files> {
-    let mut files = Files::new();
-    let mut archive = Archive::new(archive);
-    for entry in archive.entries()? {
-        let mut entry = entry?;
-        let name = entry
-            .path()?
-            .to_string_lossy()
-            .trim_start_matches("./")
-            .to_owned();
-        match entry.header().entry_type() {
-            EntryType::Regular | EntryType::Continuous => {}
-            EntryType::Directory | EntryType::XGlobalHeader => continue,
-            _ => {
-                return Err(io::Error::other(format!(
-                    "`{name}`: expected a file or a directory"
-                )));
-            }
-        }
-        let mut bytes = Vec::new();
-        entry.read_to_end(&mut bytes)?;
-        if (bytes.len() as u64) < entry.size() {
-            return Err(io::Error::other(format!("`{name}` is truncated")));
-        }
-        files.insert(name, bytes);
+/// Returns the directory that wraps an archive, if one does, and the files that would be read from the unpacked directory.
+fn unpacked(archive: &[u8]) -> Result<(Option<String>, Files), StoreError> {
+    let invalid = |detail: String| StoreError::Invalid { detail };
+    let limits = ArchiveLimits {
+        bytes_max: BYTES_MAX,
+        file_bytes_max: BYTES_MAX,
+    };
+    let mut archive = Archive::new(Cursor::new(archive), limits);
+    let named = archive
+        .list()?
+        .into_iter()
+        .map(|entry| (text(&entry.name), entry));
+    let mut found: BTreeMap<String, ArchiveEntry> = named.collect();
+    let wrapper = wrapper(&found);
+    if let Some(wrapper) = &wrapper {
+        let inside = found.into_values().filter_map(|mut entry| {
+            entry.name = entry.name.strip_prefix(wrapper).ok()?.to_owned();
+            Some((text(&entry.name), entry))
+        });
+        found = inside.collect();
     }
-    Ok(files)
+    let layout = Layout::of(&found);
+    // A link in the place of a directory must be reported, not ignored.
+    found.retain(|path, _| layout.contains(path) || PART_FOLDERS.contains(&path.as_str()));
+    if found.len() > FILES_MAX {
+        return Err(invalid(format!("the bundle has more than {FILES_MAX} files")));
+    }
+    let mut files = Files::new();
+    archive.extract(&found.into_values().collect::<Vec<_>>(), |names, content| {
+        let mut bytes = Vec::new();
+        let read = content.read_to_end(&mut bytes);
+        read.map_err(|error| invalid(error.to_string()))?;
+        files.extend(names.iter().map(|name| (text(name), bytes.clone())));
+        Ok(())
+    })?;
+    Ok((wrapper, files))
+}
+
+/// Returns the single directory that contains everything, as after `tar czf bundle.tgz DIRECTORY`.
+fn wrapper(found: &BTreeMap<String, ArchiveEntry>) -> Option<String> {
+    let is_relevant = |path: &&String| {
+        !path.split('/').next().is_some_and(is_ignored)
+            || AGENT_FOLDERS.iter().any(|folder| path.starts_with(folder))
+    };
+    let mut tops = found
+        .keys()
+        .filter(is_relevant)
+        .map(|path| Some(path.split_once('/')?.0));
+    let first = tops.next()??;
+    let is_part =
+        (first == ROLES || is_ignored(first)) && !found.contains_key(&format!("{first}/{MANIFEST}"));
+    (!is_part && tops.all(|top| top == Some(first))).then(|| first.to_owned())
+}
+
+fn text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
 }
 
 /// What of a bundle only the operator may bring.

@@ -117,3 +117,52 @@ fn what_is_no_archive_of_files_is_refused() {
         Err(&codes::BUNDLE_INVALID)
     );
 }
+
+#[test]
+fn an_archive_is_read_like_its_directory() {
+    let one = role("");
+    let expected = read(&archive(&[])).expect("it may be pushed");
+    for prefix in ["", "./", "notes-main/", "./roles/"] {
+        let files = [
+            (format!("{prefix}bundle.toml"), "name = \"notes\"\n"),
+            (format!("{prefix}roles/one.md"), &one),
+            (format!("{prefix}roles/._one.md"), "\0\u{5}"),
+            (format!("{prefix}programs/.DS_Store"), "\0"),
+            (format!("{prefix}programs/__pycache__/a.pyc"), "\0"),
+            (format!("{prefix}.git/HEAD"), "main"),
+            ("__MACOSX/roles/._one.md".to_owned(), "\0"),
+            ("._notes-main".to_owned(), "\0"),
+        ];
+        let bytes = packed(&files.map(|(path, text)| (path, text.into())).into());
+        assert_eq!(
+            read(&bytes.expect("it is packed")).as_ref(),
+            Ok(&expected),
+            "{prefix}"
+        );
+    }
+}
+
+#[test]
+fn a_directory_of_agent_files_keeps_its_name() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let agents = dir.path().join("shop/.claude/agents");
+    std::fs::create_dir_all(&agents).expect("a folder");
+    let agent = "---\nname: clerk\ndescription: Answers.\n---\nAnswer.\n";
+    std::fs::write(agents.join("clerk.md"), agent).expect("it is written");
+    let bundle = read(&pack(&dir.path().join("shop")).expect("it is packed")).expect("it may be pushed");
+    assert_eq!(bundle.name, "shop");
+    assert!(bundle.roles.contains_key("clerk"));
+}
+
+#[test]
+fn limits_apply_to_the_unpacked_files() {
+    let large = "x".repeat(2 * 1024 * 1024);
+    let refused = read(&archive(&[("README.md", &large)])).expect_err("it is too large");
+    assert!(refused.message.contains("more than 2097152 bytes"), "{refused}");
+    let names: Vec<String> = (0..FILES_MAX)
+        .map(|number| format!("roles/{number}.md"))
+        .collect();
+    let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
+    let refused = read(&archive(&many)).expect_err("they are too many");
+    assert!(refused.message.contains("more than 512 files"), "{refused}");
+}
