@@ -210,6 +210,8 @@ fn write_headers(message: &Message, text: &mut Text) -> Result<()> {
         (HeaderName::To, message.to().map(addresses)),
         (HeaderName::Cc, message.cc().map(addresses)),
         (HeaderName::Date, date),
+        // Again, because a program that reads only the passages does not see headings.
+        (HeaderName::Subject, message.subject().map(str::to_owned)),
     ];
     let line = |(name, value): (HeaderName, Option<String>)| {
         Some(format!("{}: {}", name.as_static_str(), repaired(name, value?)))

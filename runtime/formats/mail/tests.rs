@@ -80,7 +80,7 @@ fn transfer_encodings_and_charsets_are_decoded() {
 fn headers_are_decoded() {
     let message =
         b"From: =?iso-8859-1?q?Zo=EB?= <zoe@example.org>\nSubject: Caf\xE9 ferm\xE9\nX-Spam: no\n\nHello";
-    let expected = "<headers># Café fermé\n\nFrom: Zoë <zoe@example.org>\n\n<body>Hello";
+    let expected = "<headers># Café fermé\n\nFrom: Zoë <zoe@example.org>\nSubject: Café fermé\n\n<body>Hello";
     assert_eq!(read("a.eml", message).as_deref(), Ok(expected));
 }
 
@@ -153,7 +153,7 @@ fn attachments_and_forwarded_messages_are_located() {
         <fees.xlsx, sheet One, row 1>| Room | Fee |\n<fees.xlsx, sheet One, row 2>| Hall | 9 |\n\n\
         <list.csv>| Name | Fee |\n| Ada | 1,5 |\n\n\
         <cut.docx>[Attachment cut.docx was not read: damaged or unsupported; export it again.]\n\n\
-        <forwarded message, headers># Old\n\n<forwarded message, body>Hi";
+        <forwarded message, headers># Old\n\nSubject: Old\n\n<forwarded message, body>Hi";
     assert_eq!(
         read("a.eml", multipart("mixed", &parts).as_bytes()).as_deref(),
         Ok(expected)
@@ -174,7 +174,7 @@ fn nesting_is_limited() {
 fn a_mailbox_names_its_messages() {
     let mailbox = "From a Mon Jan  5 10:00:00 2026\nSubject: One\n\n>From now on\nFrom here\nto there\n\n\
         From b Mon Jan  5 11:00:00 2026\nSubject: Two\n\n-----BEGIN PGP MESSAGE-----\n";
-    let expected = "<message 1, headers># One\n\n<message 1, body>From now on\nFrom here\nto there\n\n\
+    let expected = "<message 1, headers># One\n\nSubject: One\n\n<message 1, body>From now on\nFrom here\nto there\n\n\
         <message 2>[Message 2 was not read: encrypted; save a copy without a password.]";
     assert_eq!(read("a.mbox", mailbox.as_bytes()).as_deref(), Ok(expected));
 }
