@@ -5,7 +5,7 @@
 //! at once. Mapping files into memory was rejected: it needs `unsafe`, and a file that shrinks would kill the
 //! process. Every offset is a byte of the file as stored on disk, whatever its encoding, or of its extracted text.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
@@ -93,6 +93,8 @@ pub struct FolderSources {
     roots: Roots,
     limits: SourceLimits,
     extraction: Option<Extraction>,
+    /// Mail files that an earlier release listed as plain text. The job's recorded offsets refer to the file.
+    unextracted: Mutex<HashSet<String>>,
     judged: Mutex<HashMap<String, (Fingerprint, Verdict)>>,
     /// The paths that were found when a file was named in another form.
     names: Mutex<Option<Arc<[String]>>>,
@@ -108,6 +110,7 @@ impl FolderSources {
             roots: Roots::open(inputs)?,
             limits,
             extraction: None,
+            unextracted: Mutex::default(),
             judged: Mutex::new(HashMap::new()),
             names: Mutex::new(None),
             whole_file: Mutex::new(()),
@@ -155,6 +158,12 @@ impl FolderSources {
         Ok(verdict)
     }
 
+    fn stop_extracting(&self, path: &str) {
+        let _alone = lock(&self.whole_file);
+        lock(&self.unextracted).insert(path.to_owned());
+        lock(&self.judged).remove(path);
+    }
+
     fn known(&self, path: &str, fingerprint: Fingerprint) -> Option<Verdict> {
         let judged = lock(&self.judged);
         let (known, verdict) = judged.get(path)?;
@@ -181,7 +190,11 @@ impl FolderSources {
         }
         metrics::counter!(crate::metrics::FILE_BYTES).increment(bytes.len() as u64);
         let chunk = self.limits.chunk();
-        let verdict = match &self.extraction {
+        let extraction = self
+            .extraction
+            .as_ref()
+            .filter(|_| !lock(&self.unextracted).contains(path));
+        let verdict = match extraction {
             Some(extraction) if extraction.extractor.recognizes(path, &bytes) => {
                 scan::scan_extracted(path, bytes, chunk, extraction).map_err(|error| {
                     tracing::warn!(%path, %error, "failed to extract or store the text of a document");
@@ -381,6 +394,14 @@ impl Sources for FolderSources {
     fn read(&self, slice: &DocumentSlice) -> Result<Vec<Passage>, SourceError> {
         let scan = match self.judge(&slice.path)? {
             Verdict::Document(scan) if scan.digest == slice.digest => scan,
+            Verdict::Document(scan)
+                if scan
+                    .spooled
+                    .is_some_and(|text| text.with_file(slice.digest) == scan.digest) =>
+            {
+                self.stop_extracting(&slice.path);
+                return self.read(slice);
+            }
             Verdict::Document(_) | Verdict::Skipped(_) => {
                 return Err(SourceError::Changed {
                     path: slice.path.clone(),

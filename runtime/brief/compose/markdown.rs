@@ -79,9 +79,10 @@ fn source(page: &mut String, citation: &Citation) {
         extracted,
     } = &citation.provenance;
     let path = code(&citation.path);
+    // The `!` of `Prices!B3` is markup only before a `[`, which is escaped.
     let location = location
         .as_ref()
-        .map(|location| format!(", {}", escape(location)));
+        .map(|location| format!(", {}", escape(location).replace("\\!", "!")));
     let text = extracted.as_ref().map(|text| format!(" of {}", code(&text.file)));
     let (location, text) = (location.unwrap_or_default(), text.unwrap_or_default());
     line(

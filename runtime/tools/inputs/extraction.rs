@@ -86,6 +86,14 @@ impl Extraction {
     }
 }
 
+impl Spooled {
+    /// Returns the digest of a document from that of its file. It covers the text, so work on what another version extracted
+    /// from the same file is not reused.
+    pub(super) fn with_file(&self, file: Digest) -> Digest {
+        Digest::of_parts([file.as_bytes().as_slice(), self.digest.as_bytes()])
+    }
+}
+
 impl Read for SpoolReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let mut spool = self.spool.lock().unwrap_or_else(PoisonError::into_inner);

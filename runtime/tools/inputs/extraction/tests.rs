@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::inputs::{FolderSources, SourceLimits};
 
-/// Reads `.book` files, whose pages follow zero bytes. A file without one is scanned.
+/// Reads `.book` files, whose pages follow zero bytes or a mail's headers. A file without one is scanned.
 #[derive(Default)]
 struct Books {
     extractions: AtomicUsize,
@@ -29,8 +29,9 @@ impl Extractor for Books {
 
     fn extract(&self, _: &str, bytes: &[u8]) -> Result<Extracted, SkipReason> {
         self.extractions.fetch_add(1, Ordering::Relaxed);
+        let content = String::from_utf8_lossy(bytes).replace("\r\n\r\n", "\0");
         let mut book = Extracted::default();
-        for (number, page) in (1..).zip(String::from_utf8_lossy(bytes).split('\0').skip(1)) {
+        for (number, page) in (1..).zip(content.split('\0').skip(1)) {
             let (start, part) = (book.text.len() as u64, Part::Page(number));
             book.locations.push(Location { start, part });
             write!(book.text, "{page}\n\n").expect("a string grows");
@@ -158,6 +159,24 @@ fn a_file_that_cannot_be_extracted_is_skipped_with_its_reason() {
     assert_eq!(
         (listing.documents.len(), listing.documents[0].extracted),
         (1, None)
+    );
+}
+
+#[test]
+fn a_file_that_was_listed_as_plain_text_stays_plain_text() {
+    let mail = "Subject: Gate\r\n\r\nThe gate shuts at nine.\n";
+    let shelf = Shelf::of(&[("a.book", mail)]);
+    let extracted = whole(&shelf.sources.list().expect("a listing").documents[0]);
+    let plain = DocumentSlice {
+        digest: Digest::of(mail.as_bytes()),
+        end: mail.len() as u64,
+        ..extracted
+    };
+    assert_eq!(shelf.sources.read(&plain).expect("it has not changed").len(), 2);
+    assert_eq!(shelf.place("a.book", "The gate shuts").start, 17);
+    assert_eq!(
+        shelf.sources.bytes("a.book", 0, 7).as_deref(),
+        Ok(&b"Subject"[..])
     );
 }
 
