@@ -151,6 +151,9 @@ job provider fake/m
 job killed scripted/script.toml
 
 expect 0 anthill run ended.toml
+printf 'From: ana@example.org\nSubject: Sea\n\nThe moon moves the sea.\n' >note.eml
+printf 'name = "mail"\ngoal = "What moves the sea?"\ninputs = [{ path = "note.eml" }]\nknowledge = { use = false }\n' >mail.toml
+expect 0 anthill run mail.toml
 expect 3 anthill run budget.toml --budget steps=2
 anthill knowledge contribute read/markdown --do "Read the headings first." >/dev/null
 anthill knowledge export knowledge.export >/dev/null

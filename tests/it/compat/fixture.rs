@@ -14,13 +14,14 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 2] = ["393d53f", "a1f324c"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(super) const FIXTURES: [&str; 6] = [
+pub(super) const FIXTURES: [&str; 7] = [
     "393d53f",
     "a1f324c",
     "journal-5",
     "journal-6",
     "knowledge-2",
     "journal-7",
+    "journal-8",
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.

@@ -27,10 +27,6 @@ fn harbour(place: &Workplace, shape: &str) {
     ];
     place.write("docs/2031/prices.xlsx", samples::workbook("Price list", &rows));
     place.write("docs/note.eml", samples::MAIL);
-    place.write(
-        "docs/plain.txt",
-        "The mooring fee for rafts is waived in winter.\n",
-    );
     let job = format!(
         "name = \"fees\"\ngoal = \"{GOAL}\"\nshape = \"{shape}\"\ninputs = [{{ path = \"docs\" }}]\n"
     );
@@ -94,10 +90,6 @@ fn citations_name_the_page_or_cells_and_point_into_the_stored_text() {
                 .to_string()
                 .contains("€9")
         );
-        assert_eq!(
-            citation(&brief(&place, "out"), "plain.txt").get("extracted"),
-            None
-        );
         let all = json!([
             ["2031/prices.xlsx.txt", 1],
             ["note.eml.txt", 1],
@@ -122,10 +114,7 @@ fn citations_name_the_page_or_cells_and_point_into_the_stored_text() {
 fn texts_beside_the_documents_are_not_read_and_reused_work_keeps_its_texts() {
     let place = workplace();
     harbour(&place, "map_reduce_verify");
-    place.write(
-        "docs/extracted/own.1a.txt",
-        "The mooring fee for canoes is one crown.\n",
-    );
+    place.write("docs/extracted/own.1a.txt", "A file of the user.\n");
     place.run(["run", "job.toml", "--out", "docs"]).ok();
     let first = brief(&place, "docs");
     // Only the page number changes.
@@ -138,7 +127,11 @@ fn texts_beside_the_documents_are_not_read_and_reused_work_keeps_its_texts() {
     place.run(["run", "job.toml", "--out", "docs"]).ok();
     let second = brief(&place, "docs");
     assert_eq!(second["sections"], first["sections"]);
-    citation(&second, "extracted/own.1a.txt");
+    assert!(
+        second.to_string().contains("\"extracted/own.1a.txt\""),
+        "{second}"
+    );
+    assert_eq!(second["unused"], first["unused"]);
     assert_eq!(verified(&place, "docs", "rules.pdf")["location"], "page 3");
     verified(&place, "docs", "note.eml");
     place.run(["audit", "verify"]).ok();
