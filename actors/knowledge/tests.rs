@@ -10,7 +10,7 @@ use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::signal::{
     BundleClass, EvidenceClass, Outcome, Polarity, Proposal, SignalBody, SignalState, Trigger, Visibility,
 };
-use anthill_contracts::ports::clock::{Clock, SystemClock};
+use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
 use anthill_contracts::ports::fleet::PeerEvents;
 use anthill_contracts::ports::knowledge::{FactRow, Knowledge, KnowledgeBatch, KnowledgeStore};
 use anthill_contracts::ports::transport::Transport;
