@@ -264,12 +264,6 @@ fn split(text: &str) -> Result<Option<(&str, &str)>, Misread> {
         column: 1,
         message: message.to_owned(),
     };
-    if text.starts_with("---\r") && !text.contains('\n') {
-        return Err(invalid(
-            1,
-            "lines end in a carriage return alone: expected LF or CR LF line endings",
-        ));
-    }
     let (first, rest) = text.split_once('\n').unwrap_or((text, ""));
     if first.trim_end() != DASHES {
         let mut filled = text

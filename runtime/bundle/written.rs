@@ -12,6 +12,8 @@ use anthill_contracts::fault::UserError;
 use anthill_text::toml_file;
 use serde::de::DeserializeOwned;
 
+mod cause;
+
 /// How a file is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -75,11 +77,16 @@ impl Misread {
 
 /// Reads a value from a text that a person wrote.
 pub fn parse<T: DeserializeOwned>(format: Format, text: &str) -> Result<T, Misread> {
-    match format {
+    let parsed = match format {
         Format::Toml => parse_toml(text),
         Format::Json => parse_json(text),
-        Format::Yaml => parse_yaml(text),
-    }
+        Format::Yaml => return parse_yaml(text),
+    };
+    parsed.map_err(|error| {
+        let cause = cause::of(&error, format, text).filter(|_| error.code == &codes::SPEC_SYNTAX);
+        let message = cause.unwrap_or(error.message);
+        Misread { message, ..error }
+    })
 }
 
 fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
@@ -132,10 +139,11 @@ fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
         let message = message.lines().next().unwrap_or_default();
         // The place is told once, as that of the file.
         let message = message.split(" at line ").next().unwrap_or_default();
-        let message = match message.split_once("; set ") {
-            Some((message, _)) => message,
-            None => message,
-        };
+        // Advice about the parser's options is not for users.
+        let advice = message
+            .split_once("; set ")
+            .or_else(|| message.split_once(", set "));
+        let message = advice.map_or(message, |(message, _)| message);
         Misread::at(place, (&codes::SPEC_SYNTAX, message.to_owned()))
     })?;
     serde_path_to_error::deserialize(value).map_err(|error| {

@@ -21,7 +21,7 @@ const REVEALING: [&str; 3] = ["grep", "read_file", "search"];
 /// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
 const ALIASES: [(&str, &[&str]); 6] = [
     (
-        "read read/* read/readfile readfile view notebookread",
+        "read read/* read/readfile search/readfile readfile view notebookread",
         &["read_file"],
     ),
     (

@@ -22,6 +22,8 @@ impl Reader<'_> {
         for (path, bytes) in files {
             path.clone_into(&mut self.file);
             let Some(text) = self.text(bytes) else { continue };
+            // A prompt must not depend on how a checkout ends its lines.
+            let text = text.replace("\r\n", "\n").replace('\r', "\n");
             match front_matter::read(&text) {
                 Ok(file) if !self.defines_role(&file) => {}
                 Ok(file) => match self.role_name(&file) {

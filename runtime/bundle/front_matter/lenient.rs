@@ -72,9 +72,10 @@ impl Entry<'_> {
         let has_structure = value.contains('\n') || value.starts_with(['[', '{', '-']);
         let hides_access = self.text.lines().skip(1).any(|line| {
             let name = line.split([':', '=']).next().unwrap_or_default();
-            keys::controls_access(name.trim().trim_matches(['"', '\'']))
+            keys::controls_access(name.trim_matches(|letter: char| !letter.is_ascii_alphabetic()))
         });
-        if hides_access || (keys::controls_access(self.key) && has_structure) {
+        let hides_key = self.is_prose && self.key != "description";
+        if hides_access || hides_key || (keys::controls_access(self.key) && has_structure) {
             return None;
         }
         let unquoted = ['"', '\'']

@@ -102,3 +102,37 @@ fn a_wrong_yaml_file_is_told_by_place_and_kind() {
         problem.message
     );
 }
+
+#[test]
+fn a_syntax_error_from_copying_names_its_cause() {
+    for (format, text, cause) in [
+        (
+            Format::Toml,
+            "```toml\nname = \"a\"\n```\n",
+            "a Markdown code fence",
+        ),
+        (Format::Json, "```json\n{}\n```\n", "a Markdown code fence"),
+        (Format::Toml, "name =\u{a0}\"a\"", "no-break space (U+00A0)"),
+        (Format::Toml, "name\u{a0}= \"a\"", "no-break space (U+00A0)"),
+        (
+            Format::Toml,
+            "name = \u{201c}a b\u{201d}",
+            "typographic quotation mark (U+201C)",
+        ),
+        (
+            Format::Json,
+            "{\u{200b}\"name\": \"a\"}",
+            "invisible character (U+200B)",
+        ),
+        (Format::Toml, "name = \"a\"\rgoal = \"b\"\r", "LF or CRLF"),
+        (Format::Json, "{\n  // Why.\n}", "does not allow comments"),
+        (Format::Json, "{\"budget\": {\"usd\": NaN}}", "NaN or Infinity"),
+        (Format::Json, "\n", "the file is empty"),
+        (Format::Toml, "name = \"a\u{a0}b c d\" x", "expected newline"),
+    ] {
+        let message = parse::<JobSpec>(format, text)
+            .expect_err("the text is wrong")
+            .message;
+        assert!(message.contains(cause), "{text:?}: {message}");
+    }
+}

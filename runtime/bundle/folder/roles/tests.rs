@@ -54,12 +54,36 @@ fn a_mistake_that_could_widen_access_is_an_error() {
         ("description: Use for: audits\ntools: [Read, Grep", 3),
         ("description: Use for: audits\n  disallowedTools: Read", 2),
         ("description: Audits.\nTools: []", 3),
+        ("name: audit\ntools []", 2),
+        ("description: Use for: audits\n\u{200b}tools: []", 2),
         ("description: Use for: audits\ndisalowedTools: Read", 3),
         ("description: Audits.\ndisallowedTools: {Read: true}", 3),
         ("description: Audits.\nuser: Go.\nanthill: {}", 3),
     ] {
         let flaws = agent(head).flaws;
         assert!(flaws.len() == 1 && flaws[0].line >= line, "{head}: {flaws:?}");
+    }
+}
+
+#[test]
+fn a_repeated_key_is_an_error() {
+    assert_eq!(
+        agent("tools: []\ntools: Read").flaws[0].message,
+        "duplicate mapping key: tools"
+    );
+}
+
+#[test]
+fn line_endings_and_byte_order_marks_do_not_change_a_role() {
+    let text = "---\ndescription: Use for: audits\ntools:\n  - Read\n---\nAudit.\n\nBe brief.\n";
+    let expected = folder(&[("a.md", text)]).bundle;
+    assert_eq!(expected.roles["a"].tools, ["read_file"]);
+    for variant in [
+        text.replace('\n', "\r\n"),
+        text.replace('\n', "\r"),
+        format!("\u{feff}{text}"),
+    ] {
+        assert_eq!(folder(&[("a.md", &variant)]).bundle, expected);
     }
 }
 
