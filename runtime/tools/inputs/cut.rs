@@ -151,7 +151,7 @@ impl<'a> Cutter<'a> {
     }
 
     fn start_row(&mut self, at: usize) {
-        self.row = Some(at).filter(|at| *at > self.start);
+        self.row = Some(at).filter(|at| *at > self.start && !self.parts_word(*at));
     }
 
     fn end_row(&mut self, at: usize) {
@@ -330,7 +330,10 @@ fn markdown_segments(text: &str, mut cutter: Cutter<'_>) -> Vec<Piece> {
     };
     let with_fence = |range: Range| Piece {
         range,
-        inside: listing_at(range.0).map(|(_, marker)| Inside::Listing(Arc::clone(marker))),
+        inside: Some(Inside::Listing(markdown::Fences {
+            open: listing_at(range.0).map(|(_, marker)| Arc::clone(marker)),
+            continues: listing_at(range.1).is_some(),
+        })),
     };
     cutter.finish().into_iter().map(with_fence).collect()
 }

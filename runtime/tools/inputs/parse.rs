@@ -50,8 +50,8 @@ pub(super) enum Inside {
     Source(source::Inside),
     /// Elements of a page.
     Page(html::Around),
-    /// A listing in Markdown that this marker has opened.
-    Listing(Arc<str>),
+    /// Listings in Markdown.
+    Listing(markdown::Fences),
     /// A string of JSON.
     String(json::OpenString),
     /// A text of several lines in settings.
@@ -124,11 +124,11 @@ fn parse_as(format: Format, text: &str, context: &Context, page: &mut Page) -> O
             if format == Format::Mdx {
                 page.markdown.indented = markdown::Indented::Prose;
             }
-            let fence = match inside {
-                Some(Inside::Listing(fence)) => Some(&**fence),
-                _ => None,
+            let fences = match inside {
+                Some(Inside::Listing(fences)) => fences.clone(),
+                _ => markdown::Fences::default(),
             };
-            markdown::parse(text, (context.place, fence), page);
+            markdown::parse(text, (context.place, &fences), page);
         }
         Format::Html | Format::Component | Format::Xml => {
             let dialect = match format {

@@ -89,7 +89,11 @@ impl Scan {
 
 /// Judges a whole file.
 pub(super) fn scan(path: &str, bytes: &[u8], chunk: usize) -> Verdict {
-    let encoding = match sniff::sniff(bytes) {
+    let sniffed = match Format::of(path, b"") {
+        Format::Table => sniff::sniff_padded(bytes),
+        _ => sniff::sniff(bytes),
+    };
+    let encoding = match sniffed {
         Ok(encoding) => encoding,
         Err(reason) => return Verdict::Skipped(reason),
     };

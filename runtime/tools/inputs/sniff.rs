@@ -58,6 +58,15 @@ pub(super) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     encoding.ok_or(SkipReason::UnknownEncoding)
 }
 
+/// The same for separated values, whose cells some programs pad with zero bytes.
+pub(super) fn sniff_padded(bytes: &[u8]) -> Result<Encoding, SkipReason> {
+    sniff(bytes).or_else(|reason| {
+        let unpadded: Vec<u8> = bytes.iter().copied().filter(|byte| *byte != 0).collect();
+        let is_text = sniff(&unpadded) == Ok(Encoding::Utf8) && str::from_utf8(bytes).is_ok();
+        if is_text { Ok(Encoding::Utf8) } else { Err(reason) }
+    })
+}
+
 /// UTF-16, by its mark or by the zeros that every other byte of plain letters is.
 fn wide(bytes: &[u8]) -> Option<Encoding> {
     let by_mark = [Encoding::Utf16Le, Encoding::Utf16Be]

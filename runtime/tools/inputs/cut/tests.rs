@@ -55,7 +55,7 @@ fn a_long_listing_is_cut_between_its_lines_and_what_follows_knows_the_fence() {
     assert_eq!(pieces.last().map(|piece| piece.range.1), Some(markdown.len()));
     let fences = pieces
         .iter()
-        .filter(|piece| piece.inside == Some(Inside::Listing("```".into())));
+        .filter(|piece| matches!(&piece.inside, Some(Inside::Listing(fences)) if fences.open.as_deref() == Some("```")));
     assert_eq!(fences.count(), pieces.len() - 1);
     check("a.md", &markdown, 1024);
 }
@@ -106,7 +106,7 @@ fn the_segments_of_a_listing_share_its_fence() {
     let markdown = format!("```\n{}```\n", "code();\n".repeat(1_000));
     let pieces = segments(Format::Markdown, &markdown, 1024);
     let fences = pieces.iter().filter_map(|piece| match &piece.inside {
-        Some(Inside::Listing(fence)) => Some(fence),
+        Some(Inside::Listing(fences)) => fences.open.as_ref(),
         _ => None,
     });
     let fences: Vec<&Arc<str>> = fences.collect();

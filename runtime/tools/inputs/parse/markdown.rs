@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::ops;
+use std::sync::Arc;
 
 use pulldown_cmark::{CodeBlockKind, CowStr, Event, MetadataBlockKind, Options, Parser, Tag, TagEnd};
 
@@ -28,11 +29,25 @@ pub(in crate::inputs) struct Open {
     /// The number of columns of the open table.
     columns: Option<usize>,
     pub(super) indented: Indented,
+    /// Whether the current segment ends in a listing.
+    is_in_listing: bool,
+    /// Whether the cut is inside of a line.
+    is_in_line: bool,
 }
 
-/// Parses one segment that begins in a listing if `fence` is open.
-pub(super) fn parse(text: &str, (place, fence): (Position, Option<&str>), page: &mut Page) {
-    let listing = fence.map_or(0, |fence| listing_end(text, fence));
+/// The listings that the cuts around a segment have interrupted.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::inputs) struct Fences {
+    /// The marker of the listing in which the segment starts.
+    pub(in crate::inputs) open: Option<Arc<str>>,
+    /// Whether it ends in a listing that a later segment closes.
+    pub(in crate::inputs) continues: bool,
+}
+
+/// Parses one segment.
+pub(super) fn parse(text: &str, (place, fences): (Position, &Fences), page: &mut Page) {
+    page.markdown.is_in_listing = fences.continues;
+    let listing = fences.open.as_deref().map_or(0, |fence| listing_end(text, fence));
     if listing > 0 {
         page.code(|page| plain::parse(without_fence(&text[..listing]), Style::Listing, page));
     }
@@ -79,6 +94,8 @@ fn parse_at(
     Open {
         columns,
         indented: rewritten.next,
+        is_in_line: !text.ends_with('\n'),
+        ..open
     }
 }
 
@@ -371,7 +388,7 @@ impl Reader<'_> {
         });
         let directive = info.strip_prefix('{').and_then(|rest| rest.split_once('}'));
         let is_note = directive.is_some_and(|(name, _)| is_admonition(name));
-        let is_markdown = is_markdown(info) || is_note || !is_closed;
+        let is_markdown = is_markdown(info) || is_note || !(is_closed || self.page.markdown.is_in_listing);
         if is_markdown && self.nested < NESTED_MAX {
             BlockKind::Markdown
         } else {

@@ -185,11 +185,12 @@ enum State {
 }
 
 /// The role of a row, according to its markup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum RowKind {
     /// A header. Consecutive header rows are joined by column.
     Header,
     /// Data.
+    #[default]
     Data,
     /// Data, or the header if it is the first row and looks like one.
     Unmarked,

@@ -59,13 +59,18 @@ fn push(text: &str, cell: &Cell, page: &mut Page) {
     if is_blob(content.trim()) {
         return;
     }
-    if !cell.is_quoted {
-        return page.current.push_str(content, start);
+    if cell.is_quoted {
+        page.current.mark_inline(cell.written);
     }
-    page.current.mark_inline(cell.written);
     let mut letters = content.char_indices().peekable();
     while let Some((at, letter)) = letters.next() {
-        let is_escape = |(_, next): &(usize, char)| matches!(letter, '"' | '\\') && *next == '"';
+        // A terminal's colour code ends with a letter.
+        if letter == '\u{1b}' && letters.next_if(|(_, next)| *next == '[').is_some() {
+            letters.find(|(_, next)| !next.is_ascii_digit() && *next != ';');
+            continue;
+        }
+        let is_escape =
+            |(_, next): &(usize, char)| cell.is_quoted && matches!(letter, '"' | '\\') && *next == '"';
         match letters.next_if(is_escape) {
             Some(_) => page.current.push('"', (start + at, start + at + 2)),
             None => page

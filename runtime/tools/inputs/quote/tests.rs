@@ -146,7 +146,7 @@ fn other_words_are_not_found() {
     check(
         "a.txt",
         "Ants follow the strong trail.",
-        "ants follow the strong trail",
+        "Ants follow the Strong trail",
         None,
     );
 }

@@ -194,3 +194,11 @@ fn a_row_or_a_run_of_its_cells_is_located_as_the_file_has_it() {
         assert_eq!(located("Heath | Ida"), None);
     }
 }
+
+#[test]
+fn padding_and_colour_codes_are_no_part_of_a_cell() {
+    let passages = read("a.csv", "site,kg\nFen\0\0,\u{1b}[1;32m3\u{1b}[0m\n", 1024);
+    assert_eq!(passages[1].text, "Fen | 3");
+    let binary = Folder::new(&[("a.csv", b"\0\x01\x02,\x03\0")]);
+    assert_eq!(binary.list().skipped[0].reason, SkipReason::Binary);
+}

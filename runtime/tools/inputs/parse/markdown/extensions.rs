@@ -59,7 +59,8 @@ pub(super) fn rewrite(text: &str, open: Open) -> Rewritten<'_> {
             rewriter.starts_block = true;
             continue;
         }
-        if !content.is_empty() && line.len() == content.len() && indented != Indented::Prose {
+        let is_at_margin = line.len() == content.len() && (start > 0 || !open.is_in_line);
+        if !content.is_empty() && is_at_margin && indented != Indented::Prose {
             rewriter.indented = Indented::Code;
             next = if opens_container(content) {
                 Indented::Continuation
@@ -183,6 +184,9 @@ fn admonition_title(content: &str) -> Option<Range<usize>> {
 fn container_title(content: &str) -> Option<Range<usize>> {
     let kind = content.strip_prefix(":::")?.trim_start_matches([':', ' ']);
     let title = kind.trim_start_matches(|sign: char| sign != ' ' && sign != '[');
+    // A dotted name is that of a documented object, and is kept.
+    let is_object = title.is_empty() && kind.contains('.') && !kind.starts_with('{');
+    let title = if is_object { kind } else { title };
     let start = content.len() - title.len();
     let is_bracketed = title.starts_with('[') && title.ends_with(']');
     Some(start + usize::from(is_bracketed)..content.len() - usize::from(is_bracketed))

@@ -46,7 +46,7 @@ fn admonitions_and_tabs_are_prose() {
         "!!! warning \"Mind the smoke\"\n    Light it **outside**.\n\n    Then wait.\n\n\
          === \"Linux\"\n\n    ```sh\n    smoke --on\n    ```\n\n    ???+ tip\n\n        | Fuel | Minutes |\n        |---|---|\n        | Pine | 20 |\n\n\
          :::note[Veils]\nWear one.\n:::\n\n> [!TIP]\n> Move slowly.\n\n{{< caution >}}\nBees sting.\n{{< /caution >}}\n\n\
-         ```{note}\nSo do *wasps*.\n```\n\n```\n!!! note\n```\n\n!!! Keep away from it\n",
+         ```{note}\nSo do *wasps*.\n```\n\n```\n!!! note\n```\n\n!!! Keep away from it\n\n::: hive.open\n",
         &[
             "Mind the smoke",
             "Light it outside.",
@@ -62,6 +62,7 @@ fn admonitions_and_tabs_are_prose() {
             "So do wasps.",
             "`!!! note`",
             "!!! Keep away from it",
+            "hive.open",
         ],
     );
 }

@@ -95,6 +95,15 @@ impl Table {
         count.filter(|count| count + 1 < top.len()).unwrap_or(0)
     }
 
+    /// Returns the kind of the next row. A simple table of reStructuredText always marks its header.
+    fn kind(&self) -> RowKind {
+        match self.header_lines {
+            1.. => RowKind::Header,
+            0 if self.columns.is_empty() => RowKind::Unmarked,
+            0 => RowKind::Data,
+        }
+    }
+
     /// Splits a line into cells. Returns nothing if it is not a row of this table.
     fn cells<'a>(&self, (start, line): Line<'a>) -> Option<Vec<Line<'a>>> {
         let line = line.trim_end();
@@ -127,7 +136,7 @@ impl Table {
             } else if let Some(cells) = self.cells(line) {
                 if !self.is_framed || !pending.continue_with(&cells) {
                     pending.end(page);
-                    pending.is_header = self.header_lines > 0;
+                    pending.kind = self.kind();
                     pending.cells = cells.into_iter().map(|cell| vec![cell]).collect();
                 }
             } else if !is_gap {
@@ -159,7 +168,7 @@ fn between_bars((start, line): Line<'_>) -> Vec<Line<'_>> {
 struct Pending<'a> {
     /// The lines of each cell.
     cells: Vec<Vec<Line<'a>>>,
-    is_header: bool,
+    kind: RowKind,
 }
 
 impl<'a> Pending<'a> {
@@ -185,11 +194,6 @@ impl<'a> Pending<'a> {
             }
             row.end_cell(page);
         }
-        let kind = if self.is_header {
-            RowKind::Header
-        } else {
-            RowKind::Unmarked
-        };
-        table::end_row(row, kind, page);
+        table::end_row(row, self.kind, page);
     }
 }

@@ -92,10 +92,15 @@ pub(super) fn literal_after(lines: &[Line<'_>]) -> Option<Opening> {
     {
         return None;
     }
-    let marker = content.split_once(' ').map_or("", |(first, _)| first);
+    let (marker, text) = content.split_once(' ').unwrap_or_default();
     let number = marker.strip_suffix(['.', ')']).unwrap_or("x");
     let is_item = matches!(marker, "-" | "*" | "+") || number == "#" || number.parse::<u32>().is_ok();
-    let outer = indent(line) + if is_item { marker.len() + 1 } else { 0 };
+    let outer = indent(line)
+        + if is_item {
+            content.len() - text.trim_start().len()
+        } else {
+            0
+        };
     Some(Opening {
         markup: 1,
         block: Block::Literal(outer),

@@ -20,7 +20,7 @@ fn underlines_are_ranked_by_first_use() {
 fn literal_blocks_and_code_directives_are_code() {
     check_structure(
         "a.txt",
-        "Run this::\n\n    hive open\n    hive close\n\n- An item::\n\n      smoke\n\n  More of it.\n\n\
+        "Run this::\n\n    hive open\n    hive close\n\n-   An item::\n\n        smoke\n\n    More of it.\n\n\
          .. code-block:: python\n   :linenos:\n\n   fly()\n\n.. note:: Bees\n   sting.\n\n>>> count(1)\n1\n\n>>> You wrote this.\n",
         &[
             "Run this::",
@@ -58,6 +58,15 @@ fn drawn_tables_give_rows_with_their_header() {
     ] {
         check_structure("a.rst", &format!("Before.\n\n{table}\nAfter.\n"), &expected);
     }
+}
+
+#[test]
+fn a_simple_table_without_a_header_rule_has_no_header() {
+    check_structure(
+        "a.rst",
+        "===  ===\nFen  wet\nTor  dry\n===  ===\n",
+        &["Fen | wet", "Tor | dry"],
+    );
 }
 
 #[test]
