@@ -28,12 +28,14 @@ use serde_json::{Map, Value};
 use crate::step_loop::{Asks, Turn};
 
 mod assemble;
+mod body;
 mod class;
 mod fence;
 mod signals;
 mod turns;
 
 pub use assemble::Prompts;
+pub(crate) use body::leading_header;
 pub use class::{bundle_class, model_family};
 pub use signals::{lines_of, ways_of};
 

@@ -22,7 +22,7 @@ use minijinja::{Value, context};
 use serde_json::Value as Json;
 
 use super::turns::{self, Drafted, FenceNames};
-use super::{Manifest, Part, WorkOrder, fence, signals};
+use super::{Manifest, Part, WorkOrder, body, fence, signals};
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
 /// Tokens that a provider adds to a message for its frame.
@@ -158,7 +158,7 @@ fn first_turn(
     pieces: &[Piece],
     left_out: usize,
 ) -> Result<String, anthill_bundle::roles::NotReady> {
-    let body = body(pieces);
+    let body = body::of(pieces, order.material.ranking);
     let contract = order.role.contract(order.takes_lessons);
     let common = context! {
         goal => order.goal.as_str(),
@@ -175,24 +175,6 @@ fn first_turn(
     };
     let words = context! { ..Value::from(Serde(&order.material.words)), ..common };
     order.roles.user(&order.role, words)
-}
-
-/// The pieces under their headings.
-fn body(pieces: &[Piece]) -> String {
-    let mut lines = Vec::new();
-    let mut heading = None;
-    for piece in pieces {
-        if piece.heading != heading {
-            heading.clone_from(&piece.heading);
-            lines.extend(
-                heading
-                    .as_ref()
-                    .map(|heading| format!("[under the heading: {heading}]")),
-            );
-        }
-        lines.push(piece.text.clone());
-    }
-    lines.join("\n")
 }
 
 /// A request under construction.
@@ -446,7 +428,7 @@ fn ranking(order: &WorkOrder) -> Vec<usize> {
     if order.material.ranking == Ranking::ByQuestion {
         let question: BTreeSet<String> = words(&question(order));
         ranking.sort_by_cached_key(|index| {
-            let overlap = overlap_with(&question, &pieces[*index].text);
+            let overlap = overlap_with(&question, &body::with_header(&pieces[*index]));
             (std::cmp::Reverse(overlap), *index)
         });
     }

@@ -23,6 +23,7 @@ use super::*;
 use crate::planner::{PlanContext, plan_order};
 use crate::testing::{Pages, node, plan, roles, spec};
 
+mod rows;
 mod shown;
 
 fn passage(index: u64, text: &str, heading: Option<&str>) -> Passage {

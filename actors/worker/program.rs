@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
 use crate::plain::TARGET;
 use crate::program_loop::Answered;
-use crate::prompts::{lines_of, ways_of};
+use crate::prompts::{leading_header, lines_of, ways_of};
 use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, StartedProgram};
 
 /// Starts the program of a role.
@@ -75,6 +75,7 @@ fn text(material: &Material) -> String {
     target
         .as_deref()
         .into_iter()
+        .chain(leading_header(material))
         .chain(pieces)
         .filter(|text| !text.is_empty())
         .flat_map(|text| [text, "\n"])

@@ -75,12 +75,19 @@ impl<'a> Text<'a> {
     pub(super) fn new(passages: &'a [Passage], question: &Question, language: &Language) -> Self {
         let mut text = Self::default();
         let mut previous: Option<&Passage> = None;
-        for passage in passages {
+        for (index, passage) in passages.iter().enumerate() {
             let before = previous
                 .replace(passage)
                 .filter(|before| are_neighbors(before, passage));
             if before.is_none() {
                 text.sections.push(Section::new(passage, question, language));
+            }
+            // The rows repeat their header, which would separate them from the sentence that introduces them.
+            let next_header = passages
+                .get(index + 1)
+                .and_then(|next| next.structure.header.as_ref());
+            if before.is_some() && next_header == Some(&passage.text) {
+                continue;
             }
             let is_code = passage.structure.is_code
                 || before.is_some_and(|before| markup::announces_code(&before.text));
@@ -217,11 +224,7 @@ fn code(text: &str) -> Vec<Span> {
 
 /// Returns a row with each cell after its column's name: `Vendor: Acme; Notice: one month`.
 fn row(header: &str, text: &str) -> String {
-    let names = header.split(" | ").map(str::trim).chain(std::iter::repeat(""));
-    let cells = text
-        .split(" | ")
-        .map(|cell| cell.trim_matches(['|', ' ']))
-        .zip(names);
+    let cells = cells(text).zip(cells(header).chain(std::iter::repeat("")));
     let labelled = cells.filter(|(cell, _)| !cell.is_empty()).map(|(cell, name)| {
         match name.trim_matches(['|', ' ', ':']) {
             "" => cell.to_owned(),
@@ -229,6 +232,15 @@ fn row(header: &str, text: &str) -> String {
         }
     });
     markup::plain(&labelled.collect::<Vec<_>>().join("; "))
+}
+
+/// Returns the cells of a row. One whose first cell is empty starts with `| `.
+fn cells(row: &str) -> impl Iterator<Item = &str> {
+    let rest = row.strip_prefix("| ");
+    let cells = rest.unwrap_or(row).split(" | ");
+    rest.map(|_| "")
+        .into_iter()
+        .chain(cells.map(|cell| cell.trim_matches(['|', ' '])))
 }
 
 /// Cuts a text that starts at `offset` into ranges of at most `chars_max` characters, at line ends or spaces if possible.

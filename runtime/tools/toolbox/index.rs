@@ -132,10 +132,8 @@ impl Gathered {
                 end,
             };
             for passage in sources.read(&slice)? {
-                let text = match passage.heading {
-                    Some(heading) => format!("{heading}\n{}", passage.text),
-                    None => passage.text,
-                };
+                let parts = [passage.heading, passage.structure.header, Some(passage.text)];
+                let text = parts.into_iter().flatten().collect::<Vec<_>>().join("\n");
                 if self.bytes + text.len() > INDEX_BYTES_MAX {
                     return Ok(false);
                 }

@@ -62,7 +62,11 @@ fn shown(number: usize, passage: &Passage) -> String {
         // Writing to a string cannot fail.
         let _ = write!(text, ", under \"{heading}\"");
     }
-    let _ = write!(text, ":\n{}\n\n", passage.text);
+    text.push_str(":\n");
+    if let Some(header) = &passage.structure.header {
+        let _ = writeln!(text, "[table header: {header}]");
+    }
+    let _ = write!(text, "{}\n\n", passage.text);
     text
 }
 

@@ -12,7 +12,8 @@ fn a_row_names_the_column_of_each_cell() {
         row("Vendor | City | Notice", "Acme |  | one month"),
         "Vendor: Acme; Notice: one month"
     );
-    assert_eq!(row(" | Fee", "Acme | 80 | net"), "Acme; Fee: 80; net");
+    assert_eq!(row("| Fee", "Acme | 80 | net"), "Acme; Fee: 80; net");
+    assert_eq!(row("Vendor | City | Fee", "|  | 80"), "Fee: 80");
 }
 
 #[test]

@@ -140,3 +140,15 @@ fn a_file_that_changed_is_refused() {
         (false, "`a.txt` has changed since the job listed it")
     );
 }
+
+#[test]
+fn a_range_below_a_header_is_shown_with_it() {
+    let bench = Bench::new(&[("a.csv", b"site,kg\nFen,3\nMoor,9\n")]);
+    let read = |start: u64| {
+        bench
+            .run("read_file", &json!({"path": "a.csv", "start": start}))
+            .text
+    };
+    assert!(read(0).ends_with(":\nsite,kg\nFen,3\nMoor,9\n\n"));
+    assert!(read(14).ends_with(":\n[table header: site | kg]\nMoor,9\n\n"));
+}

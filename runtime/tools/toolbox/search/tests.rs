@@ -115,3 +115,16 @@ fn a_change_after_indexing_is_refused() {
         (false, "`trails.md` has changed since the job listed it")
     );
 }
+
+#[test]
+fn a_row_is_found_by_its_header_and_shown_with_it() {
+    let bench = Bench::new(&[("hives.csv", b"site,keeper\nHeath,Ida\nMoor,Jo\n")]);
+    let output = bench.run("search", &json!({"query": "keeper"}));
+    assert!(
+        output
+            .text
+            .contains(":\n[table header: site | keeper]\nMoor | Jo\n\n"),
+        "{}",
+        output.text
+    );
+}
