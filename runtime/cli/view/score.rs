@@ -118,14 +118,11 @@ impl Score {
 
     /// The score and what the knowledge had to do with it, on lines that begin with a head of nine columns.
     pub fn lines(&self) -> Vec<String> {
-        let by = match self.by {
-            By::Answers => "known answers",
-            By::Checks => "checks",
+        let measure = match self.by {
+            By::Answers => "agreement with the known answers, from 0 to 1",
+            By::Checks => "rating by the bundle's checks, from 0 to 1 (see `anthill explain score`)",
         };
-        let first = format!(
-            "score    {}: quality from 0 to 1, measured by {by}",
-            in_words(&self.all)
-        );
+        let first = format!("score    {}: {measure}", in_words(&self.all));
         let second = match (&self.gain, &self.with_knowledge, &self.without_knowledge) {
             (Some(gain), Some(with), Some(without)) => {
                 return vec![

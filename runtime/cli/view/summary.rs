@@ -17,7 +17,7 @@ use crate::console::{Console, Failure};
 use crate::view::effects::Effects;
 use crate::view::fields::Fields;
 use crate::view::questions::OpenQuestion;
-use crate::view::score::Score;
+use crate::view::score::{By, Score};
 use crate::{ledger, words};
 
 /// Most skipped or unused files that are named to people; the brief names all of them.
@@ -207,18 +207,7 @@ impl Summary {
         for (head, line) in words::billing(&self.spent, &self.billing) {
             console.line(format!("  {head:<8} {line}"))?;
         }
-        if let Some(score) = &self.score {
-            for line in score.lines() {
-                console.line(format!("  {line}"))?;
-            }
-        }
-        if !self.curve.is_empty() {
-            let scores: Vec<String> = self.curve.iter().map(|score| format!("{score:.2}")).collect();
-            let scores = scores.join(" ");
-            console.line(format!(
-                "  curve    {scores}, the bundle's recent jobs, ending with this one"
-            ))?;
-        }
+        self.print_score(console)?;
         if self.tasks_reused > 0 {
             let reused = words::counted(self.tasks_reused, "task");
             let wall = match self.saved.wall_ms {
@@ -245,6 +234,27 @@ impl Summary {
         self.last_fields()
             .lines(8)
             .try_for_each(|line| console.line(line))
+    }
+
+    /// Prints the score, unless it is that of a brief's checks. They measure word overlap with the question, which is
+    /// useful for comparing strategies but is low for many correct briefs.
+    fn print_score(&self, console: &mut Console) -> Result<(), Failure> {
+        let is_brief = self.result.as_ref().is_some_and(|result| result.is_brief);
+        let is_shown = |score: &&Score| score.by == By::Answers || !is_brief;
+        let Some(score) = self.score.as_ref().filter(is_shown) else {
+            return Ok(());
+        };
+        for line in score.lines() {
+            console.line(format!("  {line}"))?;
+        }
+        if !self.curve.is_empty() {
+            let scores: Vec<String> = self.curve.iter().map(|score| format!("{score:.2}")).collect();
+            let scores = scores.join(" ");
+            console.line(format!(
+                "  curve    {scores}, the bundle's recent jobs, ending with this one"
+            ))?;
+        }
+        Ok(())
     }
 
     /// Returns the effects, the open questions and the next commands.

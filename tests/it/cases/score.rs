@@ -61,7 +61,7 @@ fn the_score_by_known_answers_stands_wherever_the_job_does() {
     assert!(
         line.contains(&format!("{mean:.2} ("))
             && line.contains("over 8 tasks: ")
-            && line.ends_with(" by known answers"),
+            && line.ends_with(": agreement with the known answers, from 0 to 1"),
         "{line}"
     );
     let list = place.run(["job", "list"]).ok();
@@ -147,7 +147,10 @@ fn a_job_without_answers_is_scored_by_its_checks() {
         .to_owned();
     place.write("job.toml", plain);
     let told = place.run(["run", "job.toml"]).ok();
-    assert!(told.contains(" by checks\n"), "{told}");
+    // A brief's checks measure word overlap, which the summary leaves out.
+    assert!(!told.contains("  score  "), "{told}");
+    let shown = place.run(["job", "show", id(&newest(&place))]).ok();
+    assert!(shown.contains(": rating by the bundle's checks"), "{shown}");
     assert_eq!(newest(&place)["score"]["by"], "checks");
     // Work that is taken over was not scored again.
     let told = place.run(["run", "job.toml"]).ok();

@@ -70,7 +70,7 @@ fn a_gain_is_told_from_five_controls_on() {
     let told = |score: &JobScore| Score::of(score).lines().join("\n");
     assert_eq!(
         told(&job(sum(30, 0.8), sum(6, 0.5), NONE)),
-        "score    0.75 (0.59 to 0.86) over 36 tasks: quality from 0 to 1, measured by known answers\n         \
+        "score    0.75 (0.59 to 0.86) over 36 tasks: agreement with the known answers, from 0 to 1\n         \
          with knowledge 0.80 (0.63 to 0.90) over 30 tasks\n         \
          without 0.50 (0.19 to 0.81) over 6 tasks\n         \
          gain +0.30 (95% CI: -0.06 to +0.63)"
