@@ -184,14 +184,10 @@ fn callers_see_the_names_that_they_used_and_no_path_of_the_daemon() {
     let post =
         |key: &str, path: &str, body: &Value| served.call(("POST", path), Some(key), Some(body)).text();
     let mut seen = crawl(&served, &key, &jobs) + &crawl(&served, &served.admin_key, &[]);
-    for job in [
-        reading("wiki/blank"),
-        reading("wiki"),
-        reading("payroll"),
-        running("clerks", "crash"),
-    ] {
+    for job in [reading("wiki"), reading("payroll"), running("clerks", "crash")] {
         seen += &post(&key, "/v1/forecasts", &job);
     }
+    seen += &post(&key, "/v1/jobs", &reading("wiki/blank"));
     fs::remove_file(served.place.path("shelf/roles/contracts/any.json")).expect("it exists");
     seen += &post(&key, "/v1/jobs", &running("clerks", "crash"));
     let rules = served.place.path("rules/absent.toml");
@@ -219,12 +215,12 @@ fn callers_see_the_names_that_they_used_and_no_path_of_the_daemon() {
         assert!(seen.contains(name), "{name}");
     }
 
-    let (client, server) = (
+    let (client, url) = (
         workplace().with_variable("ANTHILL_KEY", &key),
         format!("http://{}", served.http),
     );
     let transcript = client
-        .run(["transcript", &jobs[3], "work", "--server", &server])
+        .run(["transcript", &jobs[3], "work", "--server", &url])
         .ok();
     assert!(transcript.contains("located in [program]"), "{transcript}");
     let for_owner = served.place.run(["job", "events", &jobs[0], "--json"]).ok();

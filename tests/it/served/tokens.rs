@@ -91,12 +91,12 @@ fn a_new_display_name_does_not_make_another_approver() {
     let config = format!(
         "[policy]\nfile = \"policy.toml\"\n[serve.bundles]\nbank = \"bank\"\n\
          [serve.oidc.corp]\nissuer = \"{}\"\naudience = \"anthill\"\ntenant = \"web\"\nrole_claim = \"groups\"\n\
-         roles = {{ staff = \"developer\" }}\napprovers = [\"staff\"]\n",
+         roles = {{ staff = \"developer\" }}\napprovers = [\"staff\"]\nname_claim = \"mail\"\n",
         provider.url
     );
     let served = Served::start_in(place, &config);
     let call = |(subject, email): (&str, &str), request: (&str, &str), body: Option<&Value>| {
-        let claims = json!({ "groups": { "staff": {} }, "email": email });
+        let claims = json!({ "groups": { "staff": {} }, "mail": email });
         let person = json!({ "subject": subject, "audience": "anthill", "claims": claims });
         let address = provider.url.trim_start_matches("http://");
         let token = Reply::of(address, ("POST", "/login"), ("", &person.to_string())).text();

@@ -475,7 +475,9 @@ fn a_job_is_not_readmitted_once_its_folder_or_bundle_is_for_other_tenants() {
                 } else {
                     &mut serve.folders
                 };
-                table.values_mut().for_each(|entry| entry.tenants = only(tenant));
+                for entry in table.values_mut() {
+                    entry.tenants = only(tenant);
+                }
             });
             assert_eq!(
                 bed.intake.readmit(&job).err().map(|problem| problem.code),

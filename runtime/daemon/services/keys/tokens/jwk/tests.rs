@@ -63,7 +63,7 @@ fn keys_that_sign_nothing_are_passed_over() {
     keys.push(json!({ "kty": "RSA", "n": "AQAB", "e": "AQAB", "key_ops": ["wrapKey"] }));
     let read = public_keys(list.to_string().as_bytes()).expect("one is left");
     assert_eq!(
-        Vec::from_iter(read.iter().map(|key| key.id.as_deref())),
+        read.iter().map(|key| key.id.as_deref()).collect::<Vec<_>>(),
         [Some("b")]
     );
     for wrong in ["{}", r#"{"keys": []}"#, r#"{"keys": [{"kty": "AKP"}]}"#, "<html>"] {
