@@ -126,17 +126,17 @@ fn is_mail(extension: &str, bytes: &[u8]) -> bool {
     if lines.peek().and_then(|line| header_name(line)).is_none() {
         return false;
     }
-    let (mut has_sender, mut has_transport, mut has_other) = (false, false, false);
+    let (mut has_heading, mut has_transport, mut has_other) = (false, false, false);
     for line in lines.filter(|line| !line[0].is_ascii_whitespace()) {
         let name = header_name(line).unwrap_or_default();
-        has_sender |= name == "from";
+        has_heading |= name == "from" || name == "subject";
         has_transport |= TRANSPORT_HEADERS.contains(&name.as_str()) || contains(line, b"=?");
         has_other |= !VISIBLE_HEADERS.contains(&name.as_str());
     }
     if MAIL_EXTENSIONS.contains(&extension) {
         has_transport || is_mailbox || !has_other
     } else {
-        has_sender && (has_transport || is_mailbox)
+        has_heading && (has_transport || is_mailbox) || has_transport && is_mailbox
     }
 }
 

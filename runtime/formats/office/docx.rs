@@ -52,15 +52,25 @@ pub(super) fn read(
             );
         }
     }
+    let styles = package.related(&related, "styles")?;
+    let has_other_breaks = source.contains(":drawing") || styles.contains("pageBreakBefore");
     let mut reader = Reader {
-        styles: Styles::parse(&package.related(&related, "styles")?)?,
+        styles: Styles::parse(&styles)?,
         numbering: Numbering::parse(&package.related(&related, "numbering")?)?,
         notes,
         fields: Vec::new(),
         budget,
     };
     let mut blocks = Vec::new();
-    xml::each(source, 2, |element| reader.block(&element, &mut blocks))?;
+    xml::each(source, 2, |element| {
+        let before = blocks.len();
+        reader.block(&element, &mut blocks)?;
+        // An empty paragraph takes a line of the page.
+        if blocks.len() == before && element.name == "p" {
+            blocks.push(Block::Paragraph(" ".to_owned()));
+        }
+        Ok(())
+    })?;
     let root = package.relationships("")?;
     let properties = package.related(&root, "extended-properties")?;
     let page_count = xml::parse(&properties)
@@ -68,7 +78,7 @@ pub(super) fn read(
         .and_then(|it| it.at(&["Pages"])?.text.parse().ok());
     let mut text = Text::default();
     match pages::reliable_break(&blocks, page_count) {
-        Some(mark) if mark == RENDERED_BREAK || !source.contains(":drawing") => {
+        Some(mark) if mark == RENDERED_BREAK || !has_other_breaks => {
             pages::write_by_page(&blocks, mark, &mut text)?;
         }
         _ => pages::write_by_section(&blocks, &mut text)?,

@@ -93,11 +93,11 @@ impl Sheet {
         for mut rest in lines.iter().map(Vec::as_slice) {
             while let Some(first) = rest.first() {
                 let length = table_length(rest);
-                if length > 1 {
-                    write_table(name, &rest[..length], text)?;
+                if let (1, [(column, value)]) = (length, first.cells) {
+                    text.locate(first.part(name, *column));
+                    text.paragraph(&value.text)?;
                 } else {
-                    text.locate(first.part(name, first.left()));
-                    text.paragraph(&table::texts(first.row_from(first.left())).join(" | "))?;
+                    write_table(name, &rest[..length], text)?;
                 }
                 rest = &rest[length..];
             }

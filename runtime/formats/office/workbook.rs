@@ -104,6 +104,7 @@ fn value_of(data: &Data, code: Option<&str>) -> Value {
         (Data::Float(value), None) => number::general(*value),
         (Data::DateTime(value), _) => number::date(*value),
         (Data::DateTimeIso(value), _) => value.trim_end_matches("T00:00:00").replace('T', " "),
+        (Data::DurationIso(value), _) => value.replace(['P', 'T', 'S'], "").replace(['H', 'M'], ":"),
         (Data::Bool(value), _) => value.to_string().to_uppercase(),
         _ => data.to_string(),
     };

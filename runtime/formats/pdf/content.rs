@@ -19,7 +19,7 @@ use crate::limits::{Budget, Result};
 const FORM_DEPTH_MAX: usize = 16;
 
 /// The cost of running a stream, in bytes of the budget, so that tiny forms cannot multiply for free.
-const STREAM_COST: usize = 256;
+const STREAM_COST: usize = 2048;
 
 type Matrix = [f64; 6];
 
@@ -247,6 +247,7 @@ impl<'a> Interpreter<'a> {
             size: (state.size * (yy * cos - yx * sin)).abs(),
             tracking: state.letter_spacing * unit,
         };
+        self.fragments.start_string();
         let mut offset = 0.0;
         for operand in operands {
             let mut rest = match operand {

@@ -4,6 +4,9 @@
 const WORD_GAP: f64 = 0.14;
 const CELL_GAP: f64 = 0.8;
 
+/// The widest gap in em that justification makes of one space.
+const JUSTIFIED_GAP: f64 = 5.0;
+
 /// The position of a glyph in points. `y` is its baseline and grows upward.
 pub(super) struct Placement {
     pub(super) left: f64,
@@ -34,17 +37,30 @@ impl Fragment {
 pub(super) struct Fragments {
     all: Vec<Fragment>,
     tracking: f64,
-    has_space: bool,
+    /// Words that a space glyph separated, minus those that only a gap separated.
+    spaces: i64,
+    /// Space glyphs since the last other glyph.
+    pending_spaces: usize,
+    /// Whether the current operator has shown a glyph other than a space.
+    is_in_string: bool,
     is_raised: bool,
 }
 
 impl Fragments {
+    /// Marks the start of an operator that shows text.
+    pub(super) const fn start_string(&mut self) {
+        self.is_in_string = false;
+    }
+
     pub(super) fn add(&mut self, text: &str, place: &Placement) {
         if matches!(text.as_bytes(), b" " | b"\t" | b"\r" | b"\n" | b"\xC2\xA0") {
-            self.has_space = true;
+            self.pending_spaces += 1;
             return;
         }
-        let has_space = std::mem::take(&mut self.has_space);
+        let has_space = self.pending_spaces > 0;
+        let is_in_string = std::mem::replace(&mut self.is_in_string, true);
+        let may_be_justified = std::mem::take(&mut self.pending_spaces) == 1 && is_in_string;
+        let gap_max = if may_be_justified { JUSTIFIED_GAP } else { CELL_GAP };
         let tracking = std::mem::replace(&mut self.tracking, place.tracking);
         if let Some(last) = self.all.last_mut() {
             let size = if last.size > place.size {
@@ -56,14 +72,19 @@ impl Fragments {
             let rise = (place.y - last.y) / size;
             let is_raised = rise > 0.2 && place.size < 0.85 * size;
             let was_raised = std::mem::replace(&mut self.is_raised, is_raised);
-            if -0.55 < rise && rise < 0.55 && -0.9 < gap && gap < CELL_GAP {
-                // Wide letter spacing is also used to place the next word.
-                let tracking = if tracking > 0.0 && tracking < 0.25 * size {
-                    tracking / size
-                } else {
-                    0.0
-                };
-                if has_space && gap > 0.02 || gap - tracking > WORD_GAP {
+            // Wide letter spacing is also used to place the next word.
+            let tracking = if tracking > 0.0 && tracking < 0.25 * size {
+                tracking / size
+            } else {
+                0.0
+            };
+            let is_word_gap = gap - tracking > WORD_GAP;
+            // Where words are separated by space glyphs, even a narrow gap without one separates cells.
+            let is_cell_gap =
+                gap > gap_max || gap - tracking > 2.0 * WORD_GAP && !has_space && self.spaces > 0;
+            if -0.55 < rise && rise < 0.55 && -0.9 < gap && !is_cell_gap {
+                if has_space && gap > 0.02 || is_word_gap {
+                    self.spaces += if has_space { 1 } else { -1 };
                     last.text.push(' ');
                 } else if is_raised
                     && !was_raised

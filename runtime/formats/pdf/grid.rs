@@ -11,6 +11,9 @@ use super::prose;
 const CELL_LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 64;
 
+/// Length of a header cell's line. A longer one is text with a wide space in it.
+const HEADER_LINE_BYTES_MAX: usize = 70;
+
 type Cell<'a> = &'a [Fragment];
 
 /// A horizontal extent.
@@ -79,30 +82,37 @@ pub(super) fn tables(fragments: &[Fragment]) -> Vec<Table> {
 }
 
 fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> Option<Table> {
-    if header.len() < 2 || is_list_item(&header) {
+    let is_prose = header
+        .iter()
+        .any(|cell| cell[0].text.len() > HEADER_LINE_BYTES_MAX);
+    if header.len() < 2 || is_prose || is_list_item(&header) {
         return None;
     }
     let mut columns: Vec<Span> = header.iter().map(|cell| Span::of(cell)).collect();
     let mut end = start + length(&header);
     let mut rows = vec![header];
+    let mut gap_max = 0.0_f64;
+    // The table up to its last row of several cells.
+    let mut complete = (rows.len(), end, columns.clone());
     while let (Some(above), Some(first)) = (rows.last(), fragments.get(end)) {
         let next = row(&fragments[end..], CELL_LINES_MAX);
-        let baselines = |row: &[Cell]| {
-            row.iter()
-                .flat_map(|cell| cell.iter().map(|line| line.y))
-                .collect::<Vec<_>>()
-        };
-        let gap = baselines(above).into_iter().fold(f64::MAX, f64::min)
-            - baselines(&next).into_iter().fold(f64::MIN, f64::max);
-        let is_near = (0.5 * first.size..4.0 * first.size).contains(&gap);
-        let is_row = next.len() > 1 && !(is_list_item(&next) && rows[0].len() > 2);
-        let Some(widened) = with_row(&columns, &rows, &next).filter(|_| is_near && is_row) else {
+        let top = next.iter().map(|cell| cell[0].y).fold(f64::MIN, f64::max);
+        let gap = (bottom(above) - top) / first.size;
+        // A single cell may be a label within the table, but only at the table's own spacing.
+        let is_label = next.len() == 1 || above.len() == 1;
+        let is_near = (0.5..if is_label { 1.15 * gap_max } else { 4.0 }).contains(&gap);
+        let is_row = is_near && next.len() + above.len() > 2 && !(is_list_item(&next) && rows[0].len() > 2);
+        let Some(widened) = with_row(&columns, &rows, &next).filter(|_| is_row) else {
             break;
         };
-        columns = widened;
-        end += length(&next);
+        (columns, end, gap_max) = (widened, end + length(&next), gap_max.max(gap));
+        if next.len() > 1 {
+            complete = (rows.len() + 1, end, columns.clone());
+        }
         rows.push(next);
     }
+    let (count, end, mut columns) = complete;
+    rows.truncate(count);
     merge_complementary(&mut columns, &rows);
     let text = |row: &Vec<Cell>, column: &Span| {
         let cells = row.iter().filter(|cell| Span::of(cell).overlaps(*column));
@@ -127,19 +137,15 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
         && cells.len() < COLUMNS_MAX
     {
         let floor = cells.last().map_or(f64::MIN, |cell| Span::of(cell).right);
-        let bottom = cells
-            .iter()
-            .filter_map(|cell| cell.last())
-            .map(|line| line.y)
-            .fold(f64::MAX, f64::min);
         // A short cell may be centred in its row or at its bottom, so a neighbour can start well above it.
-        let is_level = (bottom - 0.9 * first.size..fragments[0].y + 8.0 * first.size).contains(&first.y);
+        let is_level =
+            (bottom(&cells) - 0.9 * first.size..fragments[0].y + 8.0 * first.size).contains(&first.y);
         if !cells.is_empty() && (first.left < floor || !is_level) {
             break;
         }
         let continues = |pair: &&[Fragment]| {
             let distance = (pair[0].y - pair[1].y) / pair[0].size;
-            (0.6..1.75).contains(&distance)
+            (0.6..2.2).contains(&distance)
                 && pair[1].left > floor
                 && Span::of(&pair[..1]).is_aligned_with(Span::of(&pair[1..]))
         };
@@ -158,6 +164,12 @@ fn row(fragments: &[Fragment], first_lines_max: usize) -> Vec<Cell<'_>> {
 
 fn is_list_item(row: &[Cell]) -> bool {
     row.len() == 2 && prose::is_list_marker(&row[0][0].text)
+}
+
+/// Returns a row's lowest baseline.
+fn bottom(row: &[Cell]) -> f64 {
+    let lines = row.iter().filter_map(|cell| cell.last());
+    lines.map(|line| line.y).fold(f64::MAX, f64::min)
 }
 
 fn length(row: &[Cell]) -> usize {

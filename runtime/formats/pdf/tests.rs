@@ -10,6 +10,8 @@ use super::*;
 use crate::limits::{ANY_RATIO_BYTES_MAX, MIB};
 use crate::text::tests::read;
 
+mod scale;
+
 const SCAN: &str = "q 595 0 0 842 0 0 cm /Scan Do Q";
 
 /// `/F` is Helvetica, `/U` has a map to Unicode, `/N` has none, and `/J` is Japanese. `/Form` has another font called `/F`.
@@ -148,9 +150,30 @@ fn aligned_cells_become_rows_under_their_header() {
         (90, 638, "Second."),
     ]);
     check(
-        &[&first, &second],
+        &[
+            &first.replace("(two weeks before) Tj", "[(two )-900(weeks before)] TJ"),
+            &second,
+        ],
         "<page 1>Terms\n\n| Supplier | Notice | Fee |\n| Ada | two weeks before the end | 12 |\n| Bo |  | 30 |\n\n\
          <page 2>| Supplier | Notice | Fee |\n| Cy | none | 45 |\n| Di | a day | 50 |\n\n1. First.\n\n2. Second.",
+    );
+}
+
+#[test]
+fn narrow_gaps_and_labels_do_not_end_a_table() {
+    let rows = placed(&[
+        (70, 700, "Units sold"),
+        (120, 700, "Item"),
+        (104, 686, "12"),
+        (120, 686, "Rope"),
+        (70, 672, "Spare"),
+        (104, 658, "30"),
+        (120, 658, "Sail"),
+        (70, 644, "End."),
+    ]);
+    check(
+        &[&rows],
+        "<page 1>| Units sold | Item |\n| 12 | Rope |\n| Spare |\n| 30 | Sail |\n\nEnd.",
     );
 }
 

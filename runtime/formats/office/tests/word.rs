@@ -131,6 +131,8 @@ fn pages_are_named_only_where_they_are_known() {
     let explicit = r#"<w:p><w:r><w:br w:type="page"/></w:r></w:p>"#;
     let short = [&paragraph("", "One."), explicit, &paragraph("", "Two.")].concat();
     assert_eq!(docx(&short, 1), "<page 1>One.\n\n<page 2>Two.");
+    let spaced = "<w:p/>".repeat(60) + &paragraph("", "Far.");
+    assert_eq!(docx(&spaced, 1), "<paragraph 1>Far.");
     let long = "word ".repeat(600);
     let body = short + &paragraph(r#"<w:pStyle w:val="berschrift2"/>"#, "Term") + &paragraph("", &long);
     let expected = format!(

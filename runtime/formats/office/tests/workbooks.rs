@@ -52,14 +52,17 @@ fn check(sheet: &str, expected: &str) {
 fn values_look_as_in_the_spreadsheet() {
     let sheet = r#"<sheetData><row r="2"><c r="B2" s="1"><v>46023</v></c><c s="2"><v>0.15</v></c><c t="b"><v>1</v></c>
         <c><f>6*7</f><v>42</v></c><c t="e"><v>#N/A</v></c><c t="str"><v>two&#10;lines</v></c></row></sheetData>"#;
-    check(sheet, "<One R2C2>2026-01-01 | 15% | TRUE | 42 | #N/A | two lines");
+    check(
+        sheet,
+        "<One R2C2>| 2026-01-01 | 15% | TRUE | 42 | #N/A | two lines |",
+    );
 }
 
 #[test]
 fn titles_gaps_and_notes_leave_rows_under_their_header() {
     check(
         &grid("Suppliers\nAs of:,May\n\n,Name,,Days\n\n,Ada,,30\n\n,Bo,,45\n,Cy\n\nAll net."),
-        "<One R1C1>Suppliers\n\n<One R2C1>As of: | May\n\n<One R4C2>| Name |  | Days |\n<One R6C2>| Ada |  | 30 |\n\
+        "<One R1C1>Suppliers\n\n<One R2C1>| As of: | May |\n\n<One R4C2>| Name |  | Days |\n<One R6C2>| Ada |  | 30 |\n\
          <One R8C2>| Bo |  | 45 |\n| Cy |\n\n<One R11C1>All net.",
     );
     check(&grid(",Days\nAda,30"), "<One R1C1>|  | Days |\n| Ada | 30 |");
