@@ -11,7 +11,7 @@ use crate::brief::Findings;
 /// Number of distinct claims that lead the answer to each part of a question.
 pub(super) const LEAD_CLAIMS: usize = 3;
 /// Minimum score of a leading claim, as a share of the best score.
-const LEAD_SHARE: f64 = 0.5;
+const LEAD_SHARE: f64 = 0.45;
 /// The same for any further claim.
 const FURTHER_SHARE: f64 = 0.9;
 /// The same for a document's best claim if it covers the whole question: each of many contracts may have its own answer.

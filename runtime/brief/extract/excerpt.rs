@@ -26,6 +26,8 @@ const FIELD_DISTANCE_MAX: usize = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Excerpt {
     pub(super) main: usize,
+    /// The sentence before the main one, if that refers back to it.
+    pub(super) antecedent: Option<usize>,
     /// The pieces directly after the main one.
     pub(super) sequel: Range<usize>,
     /// Whether the main piece introduces the sequel, rather than being continued by it.
@@ -41,6 +43,7 @@ impl Excerpt {
     pub(super) const fn bare(main: usize) -> Self {
         Self {
             main,
+            antecedent: None,
             sequel: 0..0,
             introduces: false,
             label: None,
@@ -61,6 +64,9 @@ impl Excerpt {
         let sequel = main + 1..main + 1 + length;
         Self {
             main,
+            antecedent: main.checked_sub(1).filter(|before| {
+                pieces[*before].shares_passage(&pieces[main]) && refers_back(&pieces[main].text)
+            }),
             introduces,
             label: label(main, pieces),
             field: field(main, pieces).filter(|field| !sequel.contains(field)),
@@ -70,7 +76,9 @@ impl Excerpt {
 
     /// Returns the pieces without the label, which several excerpts may share.
     pub(super) fn body(&self) -> impl Iterator<Item = usize> + use<> {
-        std::iter::once(self.main)
+        self.antecedent
+            .into_iter()
+            .chain([self.main])
             .chain(self.sequel.clone())
             .chain(self.field)
     }
@@ -86,7 +94,7 @@ impl Excerpt {
         let section = &text.sections[main.section];
         let needs_heading = match main.kind {
             Kind::Code | Kind::Field => true,
-            Kind::Row => section.heading_hits.adds_to(main.hits),
+            Kind::Row => !section.heading_hits.is_empty(),
             _ => {
                 section.heading.split(' ').next().is_some_and(is_literal)
                     && !main.text.contains(&section.heading)
@@ -98,12 +106,13 @@ impl Excerpt {
             .filter(|subject| !subject.is_empty())
             .map_or_else(String::new, |subject| format!("{subject}: "));
         let mut last = main;
-        wording.push_str(&main.text);
-        for piece in self.body().skip(1).map(|index| &text.pieces[index]) {
+        for (position, piece) in self.body().map(|index| &text.pieces[index]).enumerate() {
             let is_item = !piece.shares_passage(last)
                 && last.kind != Kind::Code
                 && wording.ends_with(char::is_alphanumeric);
-            wording.push_str(if is_item { "; " } else { " " });
+            if position > 0 {
+                wording.push_str(if is_item { "; " } else { " " });
+            }
             wording.push_str(&piece.text);
             last = piece;
         }
@@ -144,6 +153,9 @@ fn sequel(main: &Piece<'_>, after: &[&Piece<'_>]) -> (usize, bool) {
     let is_bridge = next.kind != Kind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
     if is_bridge && after.get(1).is_some_and(|piece| piece.kind == Kind::Code) {
         return (2, false);
+    }
+    if is_bridge && main.shares_passage(next) && next.text.ends_with(':') && after.len() > 1 {
+        return (1 + run_length(&after[1..]), false);
     }
     let continues = if main.shares_passage(next) {
         let is_specific =

@@ -99,6 +99,11 @@ fn a_claim_includes_what_completes_it() {
             "A firing cannot be interrupted by anyone. It takes nine hours.",
         ),
         (
+            "What seals the vent?",
+            "Use wet clay. It seals the vent for a week.",
+            "Use wet clay. It seals the vent for a week.",
+        ),
+        (
             "How do I skip the preheating?",
             "--cold\nSkips the preheating of the chamber.",
             "--cold: Skips the preheating of the chamber.",
