@@ -413,6 +413,17 @@ fn a_node_that_another_one_takes_for_revoked_says_so_of_itself() {
 }
 
 #[test]
+fn a_node_without_links_is_excluded_only_once_its_certificate_expires() {
+    let alone = machine(1);
+    assert_eq!(alone.exclusion(Timestamp(8)), None);
+    assert!(
+        alone
+            .exclusion(Timestamp(9))
+            .is_some_and(|why| why.contains("expired"))
+    );
+}
+
+#[test]
 fn silence_ends_a_link_unless_this_node_was_stalled_itself() {
     let mut machine = machine(1);
     open(&mut machine, 7, (2, Class::Control), Duration::ZERO);

@@ -86,7 +86,7 @@ impl Checker {
         }
         let verdict = schema::open_to_read(&path).and_then(|conn| {
             self.register(&conn);
-            first_corrupt_page(&conn)
+            schema::first_corrupt_page(&conn)
         });
         let detail = match verdict {
             Ok(None) => return Ok(None),
@@ -158,16 +158,6 @@ impl Checker {
         }
         Ok(())
     }
-}
-
-/// Describes the first corrupt page or index of a database, if it has one.
-pub(crate) fn first_corrupt_page(conn: &Connection) -> rusqlite::Result<Option<String>> {
-    let verdict: String = conn.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
-    Ok(verdict
-        .lines()
-        .last()
-        .filter(|line| *line != "ok")
-        .map(str::to_owned))
 }
 
 fn blobs_after(conn: &Connection, after: i64) -> rusqlite::Result<Vec<(i64, Digest)>> {

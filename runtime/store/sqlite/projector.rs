@@ -27,7 +27,7 @@ use crate::sqlite::directory::VIEWS_FILE;
 use crate::sqlite::growth::Growth;
 use crate::sqlite::leases::{self, LeaseRow, ListedLease};
 use crate::sqlite::tail::{Appended, Tails};
-use crate::sqlite::{frames, integrity, schema, views};
+use crate::sqlite::{frames, schema, views};
 
 /// Frames after which a transaction is committed, and most frames of one job in it.
 const ROUND_FRAMES_MAX: u64 = 20_000;
@@ -541,7 +541,7 @@ fn open_tables(dir: &Path) -> rusqlite::Result<Connection> {
     let mut views = schema::open_views(dir)?;
     views::set_up(&mut views)?;
     if schema::database_bytes(&views)? <= CHECKED_BYTES_MAX
-        && let Some(flaw) = integrity::first_corrupt_page(&views)?
+        && let Some(flaw) = schema::first_corrupt_page(&views)?
     {
         return Err(rusqlite::Error::SqliteFailure(
             ffi::Error::new(ffi::SQLITE_CORRUPT),

@@ -252,6 +252,16 @@ pub(crate) fn database_bytes(conn: &Connection) -> rusqlite::Result<u64> {
     Ok(u64::from(used) * PAGE_BYTES)
 }
 
+/// Describes the first corrupt page or index of a database, if it has one.
+pub(crate) fn first_corrupt_page(conn: &Connection) -> rusqlite::Result<Option<String>> {
+    let verdict: String = conn.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
+    Ok(verdict
+        .lines()
+        .last()
+        .filter(|line| *line != "ok")
+        .map(str::to_owned))
+}
+
 /// The version of a file's tables; 0 where it has none.
 pub(crate) fn user_version(conn: &Connection) -> rusqlite::Result<u32> {
     conn.query_row("PRAGMA user_version", [], |row| row.get(0))

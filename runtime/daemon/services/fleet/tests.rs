@@ -97,6 +97,27 @@ async fn a_node_looks_for_its_fleet_at_the_addresses_of_its_configuration() {
     assert!(dialled.is_ok_and(|accepted| accepted.is_ok()));
 }
 
+#[tokio::test]
+async fn a_node_that_cannot_listen_is_outside_its_fleet() {
+    let place = tempfile::tempdir().expect("a folder");
+    let folder = place.path().join("fleet");
+    let other = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    Credentials::create(&folder, (0, "one"), boot::clock()).expect("the folder is new");
+    let config = FleetConfig {
+        listen: Some(other.local_addr().expect("it is bound").to_string()),
+        ..FleetConfig::default()
+    };
+    let fleet = service(folder, config);
+    let found = fleet.0.parts.read(None).expect("it can be read");
+    let linked = fleet.link(found.expect("there is a fleet")).await;
+    fleet.0.state().problem = linked.err();
+    assert!(
+        fleet
+            .exclusion()
+            .is_some_and(|why| why.contains("cannot listen") && !why.contains("127.0.0.1"))
+    );
+}
+
 #[test]
 fn others_are_told_the_port_that_a_node_has_got() {
     let bound = SocketAddr::from(([127, 0, 0, 1], 4711));

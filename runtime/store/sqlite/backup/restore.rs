@@ -21,6 +21,9 @@ use super::scratch::Scratch;
 use crate::sqlite::directory::{self, AllLocks, RESTORE_MARKER};
 use crate::sqlite::integrity::check_integrity;
 
+/// The suffix of a directory into which data is still being moved.
+const PARTIAL: &str = ".partial";
+
 /// A verified backup in a temporary directory.
 pub struct Unpacked {
     manifest: Manifest,
@@ -72,6 +75,7 @@ impl Restore {
         let locks = AllLocks::take(dir)?;
         let unpacked = Unpacked::of(archive, file, dir)?;
         undo_partial(dir).map_err(unwritable)?;
+        remove_empty_partials(dir).map_err(unwritable)?;
         Ok(Self {
             unpacked,
             dir: dir.to_owned(),
@@ -137,7 +141,7 @@ fn marked(dir: &Path) -> io::Result<Option<PathBuf>> {
 
 fn partial(aside: &Path) -> PathBuf {
     let mut name = aside.as_os_str().to_owned();
-    name.push(".partial");
+    name.push(PARTIAL);
     name.into()
 }
 
@@ -186,6 +190,20 @@ fn undo_partial(dir: &Path) -> io::Result<()> {
     fs::remove_file(dir.join(RESTORE_MARKER))?;
     sync(dir)?;
     fs::remove_dir(partial)
+}
+
+/// Removes the directories of restores that were interrupted before they moved anything.
+fn remove_empty_partials(dir: &Path) -> io::Result<()> {
+    for name in files::children(dir, Path::new(""))? {
+        if name
+            .to_str()
+            .is_some_and(|name| name.starts_with(REPLACED) && name.ends_with(PARTIAL))
+        {
+            // This fails for a directory that is not empty, which must stay.
+            let _ = fs::remove_dir(dir.join(name));
+        }
+    }
+    Ok(())
 }
 
 /// Durably moves those of the named entries that exist. Never overwrites one.

@@ -77,7 +77,14 @@ pub(super) fn take(dir: &Path, copy: &Path) -> Result<Taken, UserError> {
         missing_before = taken.missing;
     };
     for Pinned { file, conn } in pinned {
-        creation::create(copy, file, |to| creation::copy(&conn, to))?;
+        creation::create(copy, file, |to| creation::copy(&conn, to)).map_err(|error| match error {
+            StoreError::NotWritable { detail, .. } => uncopied(io::Error::other(detail)),
+            StoreError::Corrupt { detail } => StoreError::Corrupt {
+                detail: format!("`{file}`: {detail}"),
+            }
+            .into(),
+            error => error.into(),
+        })?;
     }
     for name in SETTINGS {
         files::copy(dir, copy, Path::new(name)).map_err(uncopied)?;

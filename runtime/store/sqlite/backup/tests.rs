@@ -296,6 +296,18 @@ async fn a_correct_checksum_does_not_hide_newer_damaged_or_stray_data() {
 }
 
 #[tokio::test]
+async fn an_older_format_is_not_migrated() {
+    let site = Site::new().await;
+    site.sql("journal.db", "PRAGMA user_version = 5");
+    site.back_up().expect("it is written");
+    let aside = site.restore(0).expect("it is restored").expect("there was data");
+    for dir in [site.data(), aside] {
+        let journal = Connection::open(dir.join("journal.db")).expect("it opens");
+        assert_eq!(crate::sqlite::schema::user_version(&journal), Ok(5));
+    }
+}
+
+#[tokio::test]
 async fn a_restore_refuses_a_directory_in_use() {
     let site = Site::new().await;
     site.back_up().expect("it is written");

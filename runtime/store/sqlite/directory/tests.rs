@@ -21,7 +21,7 @@ fn only_its_owner_may_look_into_it() {
 fn the_second_one_hears_who_was_first() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut first = claim(folder.path()).expect("it is free");
-    fs::write(folder.path().join(JOURNAL_FILE), "").expect("it may be written");
+    fs::write(folder.path().join(JOURNAL_FILE), "jobs").expect("it may be written");
     first.sign().expect("it is ours");
     let refused = claim(folder.path()).expect_err("somebody has it");
     let StoreError::InUse { holder, path } = refused else {
@@ -55,7 +55,7 @@ fn a_journal_that_is_gone_gets_no_successor() {
     let mut first = claim(folder.path()).expect("it is free");
     let dir = first.path.clone();
     let (journal, aside) = (dir.join(JOURNAL_FILE), dir.join("aside"));
-    fs::write(&journal, "").expect("it may be written");
+    fs::write(&journal, "jobs").expect("it may be written");
     first.sign().expect("it is ours");
     drop(first);
     let open = OpenFile::of(&dir, JOURNAL_FILE).expect("it is there");
