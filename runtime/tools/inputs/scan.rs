@@ -125,9 +125,8 @@ pub(super) fn scan_extracted(
         }
         Err(reason) => return Ok(Verdict::Skipped(reason)),
     };
-    // Work on a text that another version extracted from the same file has other offsets, and must not be reused.
-    scan.digest = Digest::of_parts([original.as_bytes().as_slice(), scan.digest.as_bytes()]);
-    scan.spooled = Some(extraction.store(&extracted)?);
+    let spooled = extraction.store(&extracted)?;
+    (scan.digest, scan.spooled) = (spooled.with_file(original), Some(spooled));
     Ok(Verdict::Document(Arc::new(scan)))
 }
 
