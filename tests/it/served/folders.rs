@@ -219,8 +219,12 @@ fn callers_see_the_names_that_they_used_and_no_path_of_the_daemon() {
         workplace().with_variable("ANTHILL_KEY", &key),
         format!("http://{}", served.http),
     );
+    let tasks = served
+        .call(("GET", &format!("/v1/jobs/{}/tasks", jobs[3])), Some(&key), None)
+        .json();
+    let task = tasks["rows"][0]["task_id"].as_str().expect("an id");
     let transcript = client
-        .run(["transcript", &jobs[3], "work", "--server", &url])
+        .run(["job", "transcript", &jobs[3], task, "--server", &url])
         .ok();
     assert!(transcript.contains("located in [program]"), "{transcript}");
     let for_owner = served.place.run(["job", "events", &jobs[0], "--json"]).ok();
