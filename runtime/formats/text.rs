@@ -171,7 +171,7 @@ pub(crate) fn one_line(text: &str) -> String {
         }
         match letter {
             'ﬀ'..='ﬆ' => {
-                line += ["ff", "fi", "fl", "ffi", "ffl", "st", "st"][letter as usize - 'ﬀ' as usize]
+                line += ["ff", "fi", "fl", "ffi", "ffl", "st", "st"][letter as usize - 'ﬀ' as usize];
             }
             _ => line.push(letter),
         }

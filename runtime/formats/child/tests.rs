@@ -8,7 +8,7 @@ const CHILD: &str = "as-the-child";
 const PATIENT: Duration = Duration::from_mins(2);
 
 fn overflow(depth: usize) -> usize {
-    let frame = black_box([depth; 4096]);
+    let frame = black_box([depth; 1024]);
     if black_box(true) {
         overflow(depth + 1) + frame[0]
     } else {

@@ -178,7 +178,7 @@ impl Reader<'_> {
                 "tab" | "ptab" => paragraph.text.push(' '),
                 "noBreakHyphen" => paragraph.text.push('-'),
                 "br" if element.attribute("type").as_deref() == Some("page") => {
-                    paragraph.text.push(EXPLICIT_BREAK)
+                    paragraph.text.push(EXPLICIT_BREAK);
                 }
                 "br" | "cr" => paragraph.text.push('\n'),
                 "lastRenderedPageBreak" => paragraph.text.push(RENDERED_BREAK),

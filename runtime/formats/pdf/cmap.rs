@@ -33,7 +33,7 @@ impl CharacterMap {
                             .extend(bounds.map(|(&low, &high)| (first.len(), low..=high)));
                     }
                     (b"endbfchar" | b"endcidchar", ..) => {
-                        drop(map.singles.insert(code(first), target(second)))
+                        drop(map.singles.insert(code(first), target(second)));
                     }
                     (b"endbfrange", _, [Token::ArrayStart, tail @ ..]) => {
                         let count = tail.iter().take_while(|token| **token != Token::ArrayEnd).count();
