@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use anthill_contracts::ports::store::StoreError;
 
-use self::members::Kind;
 use self::tree::Tree;
 
 mod members;
@@ -19,6 +18,9 @@ mod tree;
 
 /// Maximum number of members, including hidden ones.
 const MEMBERS_MAX: usize = 1_000_000;
+
+/// The size of a tar header.
+const BLOCK: u64 = 512;
 
 /// Limits on unpacked sizes.
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +44,20 @@ pub struct ArchiveEntry {
     pub name: PathBuf,
     /// The content, or the reason why there is none.
     content: Result<Content, &'static str>,
+}
+
+/// The type of a member.
+enum Kind {
+    /// A file with its declared unpacked size.
+    File {
+        bytes: u64,
+    },
+    Directory,
+    /// A further name for an earlier member.
+    HardLink(Vec<u8>),
+    SymbolicLink(Vec<u8>),
+    /// A device or a pipe.
+    Special,
 }
 
 /// The member that holds a file's bytes.

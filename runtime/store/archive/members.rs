@@ -10,10 +10,7 @@ use zip::unstable::read::ZipIterable;
 use zip::{CompressionMethod, ZipReadOptions};
 
 use super::sparse::Sparse;
-use super::{invalid, invalid_name, tree};
-
-/// The size of a tar header.
-pub(super) const BLOCK: u64 = 512;
+use super::{BLOCK, Kind, invalid, invalid_name, tree};
 
 /// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
@@ -38,20 +35,6 @@ pub(super) struct Member<'a> {
     pub(super) name: Vec<u8>,
     pub(super) kind: Kind,
     pub(super) content: &'a mut dyn Read,
-}
-
-/// The type of a member.
-pub(super) enum Kind {
-    /// A file with its declared unpacked size.
-    File {
-        bytes: u64,
-    },
-    Directory,
-    /// A further name for an earlier member.
-    HardLink(Vec<u8>),
-    SymbolicLink(Vec<u8>),
-    /// A device or a pipe.
-    Special,
 }
 
 /// Receives each member with its position in the archive.

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::ops::Range;
 
-use super::members::BLOCK;
+use super::BLOCK;
 
 /// Maximum number of stored ranges in one file.
 const RANGES_MAX: u64 = 256 * 1024;

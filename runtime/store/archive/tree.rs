@@ -9,8 +9,7 @@ use std::path::Path;
 
 use anthill_contracts::ports::store::StoreError;
 
-use super::members::Kind;
-use super::{ArchiveEntry, Content, invalid, invalid_name};
+use super::{ArchiveEntry, Content, Kind, invalid, invalid_name};
 
 /// Maximum number of files and directories. Hidden ones are counted separately, and ignored beyond the limit.
 pub(super) const ENTRIES_MAX: usize = 100_000;
