@@ -38,6 +38,9 @@ const NOT_PERMITTED: &[&str] = &["Operation not permitted", "operation not permi
 
 const OWN_PROCESS: &[&str] = &["/proc/", "uv_resident_set_memory"];
 
+/// Shared semaphores of Python and the network interfaces of Node, which no setting allows.
+const UNAVAILABLE: &[&str] = &["_multiprocessing.SemLock(", "uv_interface_addresses"];
+
 const OFFLINE: &[&str] = &[
     "name resolution",
     "Name or service not known",
@@ -181,6 +184,11 @@ impl Advisor {
         let is_blocked = self.holds.network && shows(NOT_PERMITTED);
         let is_offline = self.holds.network && !self.network.is_open() && shows(OFFLINE);
         let is_denied = self.holds.files && shows(DENIED);
+        if self.holds.files && shows(UNAVAILABLE) {
+            return Some(
+                "the sandbox blocks `/dev/shm` and the list of network interfaces, whatever `may` allows",
+            );
+        }
         if self.network.is_off() && (is_blocked || is_offline) {
             return Some(
                 "the sandbox blocks the network and some system calls; `may.network` allows the network",

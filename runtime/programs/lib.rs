@@ -63,6 +63,9 @@ const SCRATCH_VARIABLES: [&str; 2] = ["TMPDIR", "HOME"];
 /// The system configuration of git. It can contain credentials, and git fails if it exists and cannot be read.
 const GIT_CONFIG: &str = "/etc/gitconfig";
 
+/// Turns off the maintenance that git starts after a commit. It would print an error, because it may not detach.
+const GIT_SETTINGS: (&str, &str) = ("GIT_CONFIG_PARAMETERS", "'maintenance.auto=false'");
+
 /// Most bytes of a file that holds a secret.
 const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
@@ -207,6 +210,7 @@ impl Host {
             .envs(given)
             .envs(versions.map(|folder| ("ASDF_DATA_DIR", folder)))
             .envs((!reads_git_config).then_some(("GIT_CONFIG_NOSYSTEM", "1")))
+            .envs([GIT_SETTINGS])
             .envs(SCRATCH_VARIABLES.map(|name| (name, places.scratch)))
             .current_dir(places.bundle)
             .process_group(0)

@@ -48,6 +48,11 @@ fn a_symptom_names_its_setting() {
             "local sockets",
         ),
         (&off, "ModuleNotFoundError: No module named 'a'", "`may.read`"),
+        (
+            &off,
+            "uv_interface_addresses returned an error",
+            "network interfaces",
+        ),
         (&off, "MemoryError", "`may.memory_mib`"),
         (&off, "OSError: [Errno 27] File too large", "`may.disk_mib`"),
         (&off, "sh: 1: Cannot fork", "`may.processes`"),
