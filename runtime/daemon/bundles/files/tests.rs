@@ -108,11 +108,11 @@ fn a_file_above_the_bound_is_refused() {
 
 #[test]
 fn a_bundle_has_files_up_to_the_bound() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder(&[MANIFEST]);
     let programs = folder.path().join(PROGRAMS);
     fs::create_dir(&programs).expect("it can be made");
     let add = |number: usize| fs::write(programs.join(number.to_string()), "").expect("it can be written");
-    (0..FILES_MAX).for_each(add);
+    (1..FILES_MAX).for_each(add);
     assert_eq!(
         files_of(folder.path()).map(|files| files.len()).ok(),
         Some(FILES_MAX)
