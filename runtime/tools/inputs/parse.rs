@@ -37,6 +37,8 @@ pub(super) struct Context {
     pub(super) place: Position,
     /// What the text before it left open.
     pub(super) inside: Option<Inside>,
+    /// Whether it starts inside of a line, so that its first line has no indentation of its own.
+    is_in_line: bool,
     headings: Headings,
     tables: Tables,
     merged: html::Merged,
@@ -95,6 +97,7 @@ pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
         tables: context.tables.clone(),
         merged: context.merged.clone(),
         markdown: context.markdown,
+        is_in_line: context.is_in_line,
         is_code: format == Format::Listing,
         unreported: None,
         work: text.len() as u64,
@@ -108,6 +111,7 @@ pub(super) fn parse(format: Format, text: &str, context: &Context) -> Parsed {
             heading: page.heading,
             place: Position::Later,
             inside,
+            is_in_line: !text.ends_with('\n'),
             headings: page.headings,
             tables: page.tables,
             merged: page.merged,
@@ -241,6 +245,8 @@ struct Page {
     tables: Tables,
     merged: html::Merged,
     markdown: markdown::Open,
+    /// Whether the segment starts inside of a line.
+    is_in_line: bool,
     /// Whether the current text is code.
     is_code: bool,
     /// The last heading while no text stands under it: if none comes, it is all that is said there.

@@ -67,7 +67,7 @@ fn a_text_filter_gets_the_header_with_each_chunk() {
     );
     place.run(["run", "job.toml", "--out", "out"]).ok();
     assert_eq!(
-        place.read("out/top.txt"),
+        place.read("out/top.md"),
         "hive | keeper\nMoor | Jo Lind\n".repeat(2)
     );
 }

@@ -93,19 +93,19 @@ impl Reader<'_> {
     /// Starts and ends tables, rows and cells. `rest` follows the item.
     fn follow_table(&mut self, item: &Item, rest: &[Item]) {
         match &item.kind {
-            Kind::Open(name) if rows::is_cell(name) => {
+            Kind::Open(name) if element::is_cell(name) => {
                 if let Some(row) = &mut self.row {
                     row.start_cell(item.span, self.page);
                 }
             }
-            Kind::Open(name) if rows::is_row(name) => {
+            Kind::Open(name) if element::is_row(name) => {
                 self.end_row();
                 self.end_block();
                 self.row = OpenRow::start(rest, self.outline, self.section, self.page);
                 self.place = Place::default();
                 self.page.is_code = false;
             }
-            Kind::Open(name) | Kind::Close(name) if rows::ends_row(name) => {
+            Kind::Open(name) | Kind::Close(name) if element::ends_row(name) => {
                 self.end_row();
                 let is_start = matches!(item.kind, Kind::Open(_));
                 match (&**name, is_start) {
@@ -113,7 +113,7 @@ impl Reader<'_> {
                     ("table", false) => self.page.tables.close(),
                     _ => {}
                 }
-                if !rows::is_row(name) {
+                if !element::is_row(name) {
                     let is_head = is_start && &**name == "thead";
                     self.section = if is_head { Section::Head } else { Section::Body };
                     self.page.merged = Merged::default();

@@ -31,7 +31,7 @@ pub(in crate::inputs) struct Open {
     pub(super) indented: Indented,
     /// Whether the current segment ends in a listing.
     is_in_listing: bool,
-    /// Whether the cut is inside of a line.
+    /// Whether the current segment starts inside of a line.
     is_in_line: bool,
 }
 
@@ -47,6 +47,7 @@ pub(in crate::inputs) struct Fences {
 /// Parses one segment.
 pub(super) fn parse(text: &str, (place, fences): (Position, &Fences), page: &mut Page) {
     page.markdown.is_in_listing = fences.continues;
+    page.markdown.is_in_line = page.is_in_line && fences.open.is_none();
     let listing = fences.open.as_deref().map_or(0, |fence| listing_end(text, fence));
     if listing > 0 {
         page.code(|page| plain::parse(without_fence(&text[..listing]), Style::Listing, page));
@@ -94,7 +95,6 @@ fn parse_at(
     Open {
         columns,
         indented: rewritten.next,
-        is_in_line: !text.ends_with('\n'),
         ..open
     }
 }

@@ -107,7 +107,7 @@ impl Block {
             Self::Drawn(table) => return table.read(lines, page),
             Self::ListTable(table) => return table.read(lines, page),
             Self::AsciiDocTable(table) => return table.read(lines, page),
-            Self::Literal(outer) => (count_until(&|line| !is_inside(line, *outer)), 0),
+            Self::Literal(outer) => (end_of_indented(lines, *outer, page), 0),
             Self::Session => (count_until(&is_blank), 0),
             Self::Delimited(marker) => (count_until(&|line| line.trim_end() == &**marker), 1),
         };
@@ -132,9 +132,12 @@ fn indent(line: &str) -> usize {
     white.map(|byte| if byte == b'\t' { 8 } else { 1 }).sum()
 }
 
-/// Whether a line belongs to a block whose marker has the indentation `outer`.
-fn is_inside(line: &str, outer: usize) -> bool {
-    is_blank(line) || indent(line) > outer
+/// Returns the number of lines in a block whose marker has the indentation `outer`, if the block ends in these lines.
+fn end_of_indented(lines: &[Line<'_>], outer: usize, page: &Page) -> Option<usize> {
+    lines.iter().position(|(start, line)| {
+        let is_continued = *start == 0 && page.is_in_line;
+        !(is_continued || is_blank(line) || indent(line) > outer)
+    })
 }
 
 /// Adds `tail`, the end of a line, to the current text.

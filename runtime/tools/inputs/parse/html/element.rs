@@ -54,6 +54,32 @@ impl Element {
     }
 }
 
+/// How many columns and rows a cell covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) columns: u16,
+    pub(super) rows: u16,
+}
+
+impl Span {
+    pub(super) const ONE: Self = Self { columns: 1, rows: 1 };
+}
+
+/// Whether an element is a table row.
+pub(super) fn is_row(name: &str) -> bool {
+    matches!(name, "tr" | "row")
+}
+
+/// Whether an element is a table cell.
+pub(super) fn is_cell(name: &str) -> bool {
+    matches!(name, "td" | "th" | "entry")
+}
+
+/// Whether a start or end tag with this name ends a row.
+pub(super) fn ends_row(name: &str) -> bool {
+    is_row(name) || matches!(name, "table" | "thead" | "tbody" | "tfoot" | "caption")
+}
+
 /// A character as it stands above the line: a power and the number of a note are no digits of the number before them.
 pub(in crate::inputs) const fn raised(letter: char) -> char {
     match letter {

@@ -17,9 +17,8 @@ use html5ever::{LocalName, QualName, local_name, ns};
 use html5gum::emitters::callback::{Callback, CallbackEmitter, CallbackEvent};
 use html5gum::{Emitter, ForwardingEmitter, Span, State, Tokenizer};
 
-use super::element::Element;
+use super::element::{self, Element, Span as CellSpan};
 use super::mask::{self, masked};
-use super::rows::{self, Span as CellSpan};
 use super::tree::{self, Finished, NOWHERE, Node, Place, Shown, Tree};
 use crate::inputs::render::Range;
 
@@ -240,8 +239,8 @@ impl<'a> Outline<'a> {
             }
             let begins = match &item.kind {
                 Kind::Text => continue,
-                Kind::Open(name) if rows::is_row(name) => Begins::Row,
-                Kind::Close(name) if rows::ends_row(name) => Begins::AfterRow,
+                Kind::Open(name) if element::is_row(name) => Begins::Row,
+                Kind::Close(name) if element::ends_row(name) => Begins::AfterRow,
                 Kind::Open(name) if Element::of(name).parts_passages() => Begins::Passage,
                 _ => Begins::Nothing,
             };

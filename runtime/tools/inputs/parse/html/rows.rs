@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::element::Element;
+use super::element::{Element, Span, ends_row, is_cell};
 use super::outline::{Item, Kind, Outline};
 use crate::inputs::parse::Page;
 use crate::inputs::parse::table::{self, Row, RowKind};
@@ -17,33 +17,9 @@ const MERGED_COLUMNS_MAX: usize = 64;
 /// Most bytes of merged cells that are repeated in one row of data.
 const REPEATED_BYTES_MAX: usize = 200;
 
-/// How many columns and rows a cell covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Span {
-    pub(super) columns: u16,
-    pub(super) rows: u16,
-}
-
-impl Span {
-    pub(super) const ONE: Self = Self { columns: 1, rows: 1 };
-}
-
 /// Merged cells that cover the next rows: their text and the number of those rows, by column.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::inputs) struct Merged(BTreeMap<usize, (Arc<str>, u16)>);
-
-pub(super) fn is_row(name: &str) -> bool {
-    matches!(name, "tr" | "row")
-}
-
-pub(super) fn is_cell(name: &str) -> bool {
-    matches!(name, "td" | "th" | "entry")
-}
-
-/// Whether a start or end tag with this name ends a row.
-pub(super) fn ends_row(name: &str) -> bool {
-    is_row(name) || matches!(name, "table" | "thead" | "tbody" | "tfoot" | "caption")
-}
 
 /// The content of a row.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! The blocks of reStructuredText: literal blocks, code directives, admonitions and list tables.
 
-use super::{Block, Extent, Opening, indent, is_blank, is_inside, push_tail};
+use super::{Block, Extent, Opening, end_of_indented, indent, is_blank, push_tail};
 use crate::inputs::parse::Page;
 use crate::inputs::parse::lines::{Line, Lines};
 use crate::inputs::parse::markdown::is_admonition;
@@ -120,7 +120,7 @@ pub(super) fn push((start, line): Line<'_>, prose: &mut Lines, page: &mut Page) 
 
 impl ListTable {
     pub(super) fn read(&mut self, lines: &[Line<'_>], page: &mut Page) -> Extent {
-        let end = lines.iter().position(|(_, line)| !is_inside(line, self.outer));
+        let end = end_of_indented(lines, self.outer, page);
         let mut row = Row::at(self.column);
         for (start, line) in lines[..end.unwrap_or(lines.len())].iter().copied() {
             let mut content = line.trim_start();
