@@ -561,7 +561,8 @@ fn demand_documents(spec: &JobSpec, sources: &dyn Sources) -> Result<(), SourceE
     if !listed.documents.is_empty() {
         return Ok(());
     }
-    Err(SourceError::no_documents(&spec.inputs, &listed.skipped))
+    let paths = spec.inputs.iter().map(|input| input.path.as_path());
+    Err(SourceError::no_documents(paths, &listed.skipped))
 }
 
 fn start_executor(handle: ExecutorHandle, arguments: ExecutorArguments) -> ChildStart {

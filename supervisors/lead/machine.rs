@@ -61,6 +61,7 @@ mod frames;
 mod history;
 mod ladder;
 mod learning;
+mod listed_text;
 mod listing;
 mod lookup;
 mod material;
@@ -89,6 +90,7 @@ pub use bugs::{Bugs, LeadBugs, NoBugs};
 pub use call_answer::{CallAnswer, CallAnswerKind};
 pub use ladder::tier_end;
 pub use learning::unreported;
+pub use listed_text::{ListedText, LoadedText};
 pub use listing::Listed;
 pub use lookup::{Lookup, PartialResult};
 pub use material::Prices;
@@ -96,7 +98,6 @@ pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
 pub use reading::{Found, QuestionDraft, Reading, Subject};
-pub use texts::{ListedText, LoadedText};
 
 /// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
 pub const FRAMES_AHEAD_MAX: usize = 2;

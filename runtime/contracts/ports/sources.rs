@@ -2,6 +2,7 @@
 //!
 //! The methods block on the disk. Actors call them on the blocking pool, never in a handler.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -12,7 +13,6 @@ use crate::digest::Digest;
 use crate::fault::{AgentFailure, UserError};
 use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped};
 use crate::job::extracted::Provenance;
-use crate::job::spec::InputSpec;
 use crate::job::task::ReasonCode;
 
 /// Longest place of quoted words, in bytes: of words with more markup between them, another place is looked for.
@@ -161,8 +161,8 @@ pub enum SourceError {
 
 impl SourceError {
     /// Returns the error for inputs in which every file was skipped.
-    pub fn no_documents(inputs: &[InputSpec], skipped: &[Skipped]) -> Self {
-        let inputs = inputs.iter().map(|input| format!("`{}`", input.path.display()));
+    pub fn no_documents<'a>(inputs: impl Iterator<Item = &'a Path>, skipped: &[Skipped]) -> Self {
+        let inputs = inputs.map(|path| format!("`{}`", path.display()));
         let others = skipped.iter().filter(|file| file.reason != SkipReason::OwnOutput);
         let mut others: Vec<&Skipped> = others.collect();
         let own = skipped.len() - others.len();

@@ -445,7 +445,8 @@ fn write_archive(inputs: &[InputSpec], out: Outgoing) -> io::Result<()> {
         }
     }
     if files.is_empty() {
-        return Err(io::Error::other(SourceError::no_documents(inputs, &unsent)));
+        let paths = inputs.iter().map(|input| input.path.as_path());
+        return Err(io::Error::other(SourceError::no_documents(paths, &unsent)));
     }
     unsent.retain(|file| file.reason != SkipReason::OwnOutput);
     if !unsent.is_empty() {

@@ -11,7 +11,7 @@ use anthill_contracts::job::plan::{ITEMS_MAX, Item};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::sources::{Document, Listing};
 
-use super::texts::ListedText;
+use super::listed_text::ListedText;
 
 /// The inputs, listed.
 #[derive(Debug, Clone)]

@@ -20,12 +20,12 @@ use anthill_contracts::fault::UserError;
 
 use super::assignment::AgentPlan;
 use super::call_answer::CallAnswer;
+use super::listed_text::{ListedText, LoadedText};
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
 use super::planning::{PlanProposal, PlanRequest};
 use super::questions::PersonAnswer;
 use super::reading::{Found, Reading};
-use super::texts::{ListedText, LoadedText};
 
 /// Numbers from outside that a step may need.
 #[derive(Debug, Clone, Copy, Default)]
