@@ -42,6 +42,8 @@ pub fn findings(
             looked_up += 1;
             quotes.push(if looked_up > QUOTES_MAX {
                 unplaced(path_of(quote, default_path), quote)
+            } else if let Some(whole) = whole_passage(quote, passages, sources) {
+                whole
             } else {
                 placed(quote, default_path, sources)?
             });
@@ -135,6 +137,27 @@ fn placed(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Places a quotation of a whole passage at the passage's bytes, which saves a search through a long page.
+///
+/// Only ASCII is taken, because the document's encoding is not known here.
+fn whole_passage(quote: &QuoteAnswer, passages: &[Passage], sources: &dyn Sources) -> Option<Quote> {
+    let (start, end) = (quote.start?, quote.end?);
+    let passage = passages.iter().find(|passage| {
+        (passage.start, passage.end) == (start, end)
+            && passage.path == quote.path
+            && passage.text == quote.quote
+    })?;
+    let length = end
+        .checked_sub(start)
+        .filter(|length| (1..=QUOTE_BYTES_MAX).contains(length))?;
+    let text = String::from_utf8(sources.bytes(&passage.path, start, length).ok()?).ok()?;
+    (text.len() as u64 == length && text.is_ascii() && !text.contains(['\0', '\u{1b}'])).then(|| Quote {
+        path: passage.path.clone(),
+        quote: text,
+        place: Some(Place { start, end }),
+    })
 }
 
 /// Looks where the answer says that the words stand: in a long document much cheaper than a search. Only white space

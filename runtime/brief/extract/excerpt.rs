@@ -8,7 +8,7 @@ use anthill_text::line::shortened;
 
 use super::pieces::{Kind, Piece, Text};
 use super::question::Hits;
-use super::sentences::{as_claim, refers_back};
+use super::sentences::{as_claim, is_question, refers_back};
 use super::words::{has_literal, is_literal};
 use crate::answer::{ClaimAnswer, QuoteAnswer};
 use crate::check::CLAIM_BYTES_MAX;
@@ -147,7 +147,13 @@ fn sequel(main: &Piece<'_>, after: &[&Piece<'_>]) -> (usize, bool) {
     let Some(next) = after.first() else {
         return (0, false);
     };
-    if next.kind == Kind::Code || main.text.ends_with([':', '\u{ff1a}']) {
+    if is_question(&main.text) && next.kind != Kind::Code {
+        return (usize::from(!is_question(&next.text)), true);
+    }
+    let is_open_ended = [":", "\u{ff1a}", " of", " either", " are", " include"]
+        .iter()
+        .any(|end| main.text.ends_with(end));
+    if next.kind == Kind::Code || is_open_ended {
         return (run_length(after), true);
     }
     let is_bridge = next.kind != Kind::Label && next.text.len() <= BRIDGE_BYTES_MAX;
@@ -199,15 +205,25 @@ fn field(main: usize, pieces: &[Piece<'_>]) -> Option<usize> {
     fields.min_by_key(|index| index.abs_diff(main))
 }
 
-/// Quotes a passage from one piece to another. Offsets in the file are known if the passage has the file's length there.
+/// Quotes a passage from one piece to another. Offsets in the file are known for a whole passage, or one without markup.
 fn quote(first: &Piece<'_>, last: &Piece<'_>) -> QuoteAnswer {
     let passage = first.passage;
     let is_verbatim = passage.end.checked_sub(passage.start) == Some(passage.text.len() as u64);
-    let in_file = |offset: usize| is_verbatim.then(|| passage.start + offset as u64);
+    let range = first.range.start..last.range.end;
+    let place = if range.len() == passage.text.len() {
+        Some((passage.start, passage.end))
+    } else {
+        is_verbatim.then(|| {
+            (
+                passage.start + range.start as u64,
+                passage.start + range.end as u64,
+            )
+        })
+    };
     QuoteAnswer {
         path: passage.path.clone(),
-        quote: passage.text[first.range.start..last.range.end].to_owned(),
-        start: in_file(first.range.start),
-        end: in_file(last.range.end),
+        quote: passage.text[range].to_owned(),
+        start: place.map(|(start, _)| start),
+        end: place.map(|(_, end)| end),
     }
 }

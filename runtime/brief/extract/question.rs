@@ -76,8 +76,15 @@ impl Question {
                 let index = question.index_of(term, language);
                 terms.extend(index.filter(|index| !terms.contains(index)));
             }
+            let expects = Expects::of(part);
+            if expects == Expects::Variable {
+                // These words name the kind of the answer, which need not repeat them.
+                let kind = language.terms("environment env variable");
+                for term in question.terms.iter_mut().filter(|term| kind.contains(&term.text)) {
+                    term.is_weak = true;
+                }
+            }
             if terms.iter().any(|index| !question.terms[*index].is_weak) {
-                let expects = Expects::of(part);
                 question.parts.push(Part { terms, expects });
             }
         }

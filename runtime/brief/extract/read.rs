@@ -20,6 +20,8 @@ use crate::answer::FindingsAnswer;
 const COMPARED_MAX: usize = 400;
 /// Number of excerpts that are compared for each claim that is wanted.
 const CANDIDATES_PER_CLAIM: usize = 8;
+/// Minimum coverage of a candidate by the weights of its own document. It is low, because those of the corpus differ.
+const COVERAGE_MIN: f64 = 0.2;
 /// Share of centrality in the score of the `blend` strategy.
 const CENTRALITY_SHARE: f64 = 0.1;
 /// Share of a heading's terms that the question must have for the `sections` strategy to look below it.
@@ -114,7 +116,7 @@ fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<
         let excerpt = Excerpt::around(main, text);
         let matched = matched(&excerpt, text, question)?;
         let score = matched.coverage(&weights[matched.part]) * fraction(matched.form);
-        Some(Candidate {
+        (matched.coverage(&weights[matched.part]) >= COVERAGE_MIN).then_some(Candidate {
             excerpt,
             matched,
             score,

@@ -8,7 +8,8 @@ use super::evidence::{Match, milli};
 use super::excerpt::Excerpt;
 use super::pieces::{Kind, Piece, Text};
 use super::question::{Expects, Hits, Part, Question};
-use super::words::has_literal;
+use super::sentences::is_question;
+use super::words::{Language, document_terms, has_literal, is_literal};
 
 /// Value of a term by its place, relative to a term in the main piece.
 const IN_LABEL: f64 = 0.9;
@@ -29,6 +30,10 @@ const PAIRS_MAX: usize = 2;
 /// Bonuses for a heading and a piece that consist of the question's terms.
 const HEADING_BONUS: f64 = 0.25;
 const DENSITY_BONUS: f64 = 0.15;
+/// Bonus for a sentence that starts with the verb of a how-to question: "To cool the kiln, ..." or "Cool the kiln with ...".
+const VERB_BONUS: f64 = 0.35;
+/// Bonus for a flag, identifier or variable that is named after a term of the question.
+const NAME_BONUS: f64 = 0.2;
 /// Number of terms above which a piece matches by chance more easily, and the cost of each further such length.
 const USUAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
@@ -44,7 +49,8 @@ pub(super) fn matched(excerpt: &Excerpt, text: &Text<'_>, question: &Question) -
         && excerpt.sequel.is_empty()
         && question.count_in(&main.terms) == main.terms.len()
         && !sentence::is_ended(&main.text);
-    if !is_named || is_echo || main.kind == Kind::Label {
+    let is_unanswered = is_question(&main.text) && excerpt.sequel.is_empty() && main.kind != Kind::Row;
+    if !is_named || is_unanswered || is_echo || main.kind == Kind::Label {
         return None;
     }
     let in_sequel = if excerpt.introduces {
@@ -75,6 +81,7 @@ pub(super) fn matched(excerpt: &Excerpt, text: &Text<'_>, question: &Question) -
     let form = kind_factor(excerpt, text)
         * wording_factor(main, part, question)
         * answer_factor(excerpt, text, part.expects)
+        * instruction_factor(excerpt, text, part, question)
         * (1.0 + HEADING_BONUS * section.heading_share);
     Some(Match {
         part: number,
@@ -108,6 +115,7 @@ fn coverage(part: &Part, found: &[f64], question: &Question) -> Option<f64> {
 fn kind_factor(excerpt: &Excerpt, text: &Text<'_>) -> f64 {
     let main = &text.pieces[excerpt.main];
     let factor = match main.kind {
+        Kind::Sentence(_) if is_question(&main.text) => 0.8,
         Kind::Sentence(shape) if main.text.ends_with(':') && excerpt.sequel.is_empty() => 0.6 * shape,
         Kind::Sentence(shape) => shape,
         Kind::Row => 1.0,
@@ -156,9 +164,9 @@ fn answer_factor(excerpt: &Excerpt, text: &Text<'_>, expects: Expects) -> f64 {
     let (fits, factor) = match expects {
         Expects::Instruction => (
             body.any(|piece| piece.kind == Kind::Code) || has_literal(&excerpt.wording(text)),
-            1.35,
+            1.25,
         ),
-        Expects::Variable => (excerpt.wording(text).split(' ').any(is_variable), 1.35),
+        Expects::Variable => (excerpt.wording(text).split(' ').any(is_variable), 1.25),
         Expects::Number => (
             body.any(|piece| piece.text.contains(|letter: char| letter.is_ascii_digit())),
             1.25,
@@ -181,6 +189,36 @@ fn answer_factor(excerpt: &Excerpt, text: &Text<'_>, expects: Expects) -> f64 {
         Expects::Anything => (false, 1.0),
     };
     if fits { factor } else { 1.0 }
+}
+
+/// Prefers an excerpt that explains how to do what is asked to one that only mentions it.
+fn instruction_factor(excerpt: &Excerpt, text: &Text<'_>, part: &Part, question: &Question) -> f64 {
+    let is_name = match part.expects {
+        Expects::Instruction => is_literal,
+        Expects::Variable => is_variable,
+        _ => return 1.0,
+    };
+    let main = &text.pieces[excerpt.main];
+    let hits_of = |word: &str| question.hits(&document_terms(word, Language::english()));
+    let opening = main
+        .text
+        .strip_prefix("To ")
+        .or_else(|| main.text.strip_prefix("You can "));
+    let mut words = opening.unwrap_or(&main.text).split(' ');
+    let is_verb =
+        |word: &str| !word.ends_with("ing") && !word.ends_with('s') && hits_of(word).has(part.terms[0]);
+    let starts_with_verb = main.kind != Kind::Code && words.next().is_some_and(is_verb);
+    let wording = excerpt.wording(text);
+    let names = wording
+        .split(' ')
+        .filter(|word| is_name(word) && !word.contains("://"));
+    let hits = names.map(hits_of).fold(Hits::default(), |all, hits| all | hits);
+    let is_named = part
+        .terms
+        .iter()
+        .any(|term| hits.has(*term) && !question.terms[*term].is_weak);
+    let bonus = |applies: bool, bonus: f64| if applies { 1.0 + bonus } else { 1.0 };
+    bonus(starts_with_verb, VERB_BONUS) * bonus(is_named, NAME_BONUS)
 }
 
 fn is_variable(word: &str) -> bool {

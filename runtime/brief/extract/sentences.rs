@@ -48,11 +48,7 @@ pub(super) fn shape(text: &str, language: &Language) -> Option<f64> {
     } else {
         1.0
     };
-    shape *= if text.ends_with(['?', '\u{ff1f}', '\u{61f}']) {
-        0.4
-    } else {
-        1.0
-    };
+    shape *= if is_question(text) { 0.4 } else { 1.0 };
     shape *= if has_any(&joined, &BOILERPLATE) { 0.4 } else { 1.0 };
     let is_pointer = has_any(&joined, &SIGNPOSTS)
         || words
@@ -108,6 +104,11 @@ const SIGNPOSTS: [&str; 24] = [
 
 fn has_any(text: &str, phrases: &[&str]) -> bool {
     phrases.iter().any(|phrase| text.contains(phrase))
+}
+
+pub(super) fn is_question(text: &str) -> bool {
+    text.trim_end_matches(['"', '\''])
+        .ends_with(['?', '\u{ff1f}', '\u{61f}'])
 }
 
 /// Whether a sentence depends on the one before it.

@@ -149,8 +149,11 @@ fn quotations_stand_where_they_are_said_to_stand() {
     }
     let answer = findings(read("waggle run", rendered));
     assert!(
-        answer.claims.iter().all(|claim| claim.quotes[0].start.is_none()),
-        "markup was removed: no place"
+        answer.claims.iter().flat_map(|claim| &claim.quotes).all(|quote| {
+            let is_whole = BEES.iter().any(|(_, text)| *text == quote.quote);
+            quote.start.is_some() == is_whole
+        }),
+        "markup was removed: only a whole passage has a place"
     );
 }
 

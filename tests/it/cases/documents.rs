@@ -61,8 +61,10 @@ fn check_read(path: &str, text: &str) {
 #[track_caller]
 fn check_bytes(path: &str, bytes: &[u8]) {
     let brief = brief(&[(path, bytes)], None);
-    let cited = brief["citations"].as_array().map_or(0, Vec::len);
-    assert!(cited >= 2, "{path} is cited {cited} times: {brief:#}");
+    let claims = brief["sections"].to_string();
+    for words in ["tide rises", "tide falls"] {
+        assert!(claims.contains(words), "{path} lacks `{words}`: {brief:#}");
+    }
     assert_eq!(brief["unused"], serde_json::json!([]), "{path}");
 }
 

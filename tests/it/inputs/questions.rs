@@ -46,7 +46,9 @@ fn run(place: &Workplace, job: &str) -> Vec<String> {
         format!("name = \"kiln\"\ninputs = [{{ path = \"docs\" }}]\n{job}"),
     );
     place.run(["run", "job.toml", "--out", "out", "--quiet"]).ok();
-    claims(place)
+    let claims = claims(place);
+    std::fs::remove_dir_all(place.path("out")).expect("the result can be removed");
+    claims
 }
 
 fn claims(place: &Workplace) -> Vec<String> {

@@ -53,7 +53,8 @@ async fn a_long_conversation_is_kept_once_and_read_back_word_for_word() {
         .filter(|step| matches!(step.kind, StepKind::Model { .. }));
     let bodies: Vec<Digest> = asked.map(|step| step.request).collect();
     let sent = colony.oracle.asked();
-    assert_eq!((bodies.len(), sent.len()), (SEARCHES + 1, SEARCHES + 1));
+    // The built-in model reads around the results before it answers.
+    assert_eq!((bodies.len(), sent.len()), (SEARCHES + 2, SEARCHES + 2));
     let mut written = 0;
     for (body, sent) in bodies.iter().zip(&sent) {
         let sent: ModelRequest = serde_json::from_str(sent).expect("a request");

@@ -104,6 +104,11 @@ fn a_claim_includes_what_completes_it() {
             "Use wet clay. It seals the vent for a week.",
         ),
         (
+            "Is the kiln safe?",
+            "Is the kiln safe to touch?\nOnly when it is cold.",
+            "Is the kiln safe to touch? Only when it is cold.",
+        ),
+        (
             "How do I skip the preheating?",
             "--cold\nSkips the preheating of the chamber.",
             "--cold: Skips the preheating of the chamber.",
@@ -121,6 +126,14 @@ fn a_claim_includes_what_completes_it() {
     ] {
         assert_eq!(answers(question, &[("a.md", text)])[0], expected);
     }
+}
+
+#[test]
+fn an_instruction_leads_a_mention() {
+    let mention = "The kiln cools when fan_speed is high.";
+    let instruction = "To cool the kiln in a hurry, pass --vent to the controller.";
+    let documents = [("a.md", mention), ("b.md", instruction)];
+    assert_eq!(answers("How do I cool the kiln?", &documents)[0], instruction);
 }
 
 #[test]

@@ -17,6 +17,7 @@ const GROUPS: &str = "enable activate turn
     check verify validate assert
     store save place put locate location
     require need
+    read access get retrieve
     cancel terminate abort
     buy purchase
     error exception failure fail
@@ -35,7 +36,16 @@ const GROUPS: &str = "enable activate turn
     temporary temp tmp
     documentation docs doc
     database db
-    automatic auto";
+    automatic auto
+    two 2
+    three 3
+    four 4
+    five 5
+    six 6
+    seven 7
+    eight 8
+    nine 9
+    ten 10";
 
 static STEMMED: LazyLock<Vec<Vec<String>>> = LazyLock::new(|| {
     GROUPS
