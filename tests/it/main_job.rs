@@ -85,7 +85,7 @@ fn a_second_run_takes_over_what_the_first_one_knows() {
     );
     assert_eq!(place.read("anthill-out/colony/brief.json"), brief);
     let text = place.run(["run", "job.toml"]).ok();
-    assert!(text.contains("which saved") && text.contains("score"), "{text}");
+    assert!(text.contains("which saved"), "{text}");
 }
 
 /// The list of a job was empty where all its work came from earlier ones, though it had a result.

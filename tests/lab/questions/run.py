@@ -12,19 +12,18 @@ import tempfile
 from pathlib import Path
 
 LEAD = 3
-HALVES = ("tuning", "held-out")
+GROUPS = ("tuning", "held-out")
 
 
-def questions(half: str) -> list[list[str]]:
-    """Returns the set, question and patterns of one half: odd lines are for tuning, even ones are held out."""
+def questions(group: str) -> list[list[str]]:
+    """Returns the set, the question and the patterns of each line of a file of questions."""
     lines = (
         Path(__file__)
-        .with_name("questions.tsv")
+        .with_name(f"{group}.tsv")
         .read_text(encoding="utf-8")
         .splitlines()
     )
-    rows = [line.split("\t") for line in lines if not line.startswith("#")]
-    return rows[HALVES.index(half) :: 2]
+    return [line.split("\t") for line in lines if not line.startswith("#")]
 
 
 def claims(program: str, directory: str, question: str) -> list[str]:
@@ -56,13 +55,13 @@ def position(texts: list[str], patterns: str) -> int | None:
 def main() -> None:
     if (
         len(sys.argv) < 4
-        or sys.argv[2] not in HALVES
+        or sys.argv[2] not in GROUPS
         or not all("=" in arg for arg in sys.argv[3:])
     ):
         sys.exit(__doc__)
-    program, half = sys.argv[1:3]
+    program, group = sys.argv[1:3]
     directories = dict(argument.split("=", 1) for argument in sys.argv[3:])
-    asked = [row for row in questions(half) if row[0] in directories]
+    asked = [row for row in questions(group) if row[0] in directories]
     answered = first = total = 0
     for name, question, patterns in asked:
         texts = claims(program, directories[name], question)
