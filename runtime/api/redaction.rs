@@ -30,16 +30,36 @@ mod paths;
 const MACHINE_ROUTES: [&str; 4] = ["/v1/collect", "/v1/health", "/v1/nodes", "/v1/reload"];
 
 /// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
-const USER_FIELDS: [&str; 9] = [
+const USER_FIELDS: [&str; 29] = [
+    "about",
+    "answer",
+    "args",
     "arguments",
+    "at",
+    "because",
+    "choices",
+    "contracts",
     "delta",
+    "deny",
+    "description",
+    "edit",
+    "exclude",
     "goal",
+    "include",
+    "instructions",
+    "items",
+    "label",
+    "name",
     "output",
     "params",
     "quotes",
     "requested",
+    "result",
     "system",
+    "text",
+    "trigger",
     "user",
+    "value",
 ];
 
 /// The start of a job's input that is an absolute path, in JSON.
@@ -138,8 +158,11 @@ fn in_value(value: &mut Value, paths: &[PrivatePath], origin: Origin) -> bool {
             }
         }
         Value::Object(fields) => {
+            // The `text` beside a `remedy` is the daemon's explanation of a job's state.
+            let is_explanation = fields.contains_key("remedy");
             for (name, field) in fields {
-                let is_users = origin == Origin::User || USER_FIELDS.contains(&name.as_str());
+                let is_users =
+                    origin == Origin::User || (!is_explanation && USER_FIELDS.contains(&name.as_str()));
                 has_changed |= in_value(field, paths, if is_users { Origin::User } else { origin });
                 has_changed |= !is_users && name == "inputs" && in_inputs(field);
             }

@@ -87,3 +87,21 @@ fn fields_that_users_wrote_keep_paths_that_users_may_know() {
     let only_after_a_line_break = json!({ "detail": "failed:\n/srv/hill" }).to_string();
     assert!(in_json(&only_after_a_line_break, &private(), Origin::Daemon).is_some());
 }
+
+#[test]
+fn signals_questions_and_plans_are_unchanged_but_explanations_are_not() {
+    let said = "Read /srv/hill first";
+    let written = json!({
+        "signal": { "body": { "text": said }, "trigger": { "require": { "folder": said } } },
+        "question": { "text": said, "choices": [said], "answer": said },
+        "node": { "instructions": said, "items": [said], "at": "/srv/hill" },
+        "inputs": [{ "path": "wiki", "exclude": ["/srv/hill"] }],
+        "hold": { "because": said },
+    });
+    assert_eq!(in_json(&written.to_string(), &private(), Origin::Daemon), None);
+    let explained = |text: &str| json!({ "reasons": [{ "text": text, "remedy": null }] }).to_string();
+    assert_eq!(
+        in_json(&explained("`/srv/hill` is full"), &private(), Origin::Daemon),
+        Some(explained("`[data]` is full"))
+    );
+}
