@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{AuditFlaw, StoreError};
 use rusqlite::{Connection, ErrorCode, InterruptHandle};
 
 use crate::sqlite::blobs::{self, BlobFolder};
@@ -118,13 +118,19 @@ impl Checker {
         let reader = Reader::open(dir, Arc::new(BlobFolder::new(dir)))?;
         self.register(&reader.journal);
         let report = audit::verify(&reader, None, &|| self.check_wanted().is_ok())?;
-        if let Some(flaw) = report.flaws.first() {
+        if let Some(flaw) = report.flaws.iter().find(|flaw| self.persists(&reader, flaw)) {
             return Ok(Some(format!(
                 "job {}, frame {}: {}",
                 flaw.job_id, flaw.seq, flaw.detail
             )));
         }
         self.read_blobs(&reader).map(|()| None)
+    }
+
+    /// Whether a job's flaw is found again. A read may have failed only briefly, as for lack of file descriptors.
+    pub(crate) fn persists(&self, reader: &Reader, flaw: &AuditFlaw) -> bool {
+        let again = audit::verify(reader, Some(flaw.job_id), &|| self.check_wanted().is_ok());
+        !again.is_ok_and(|report| report.flaws.is_empty())
     }
 
     /// Reads every blob. The audit reads only those that events name, which leaves out the files of bundles.

@@ -17,8 +17,11 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::conformance::samples;
+use crate::sqlite::audit;
+use crate::sqlite::blobs::BlobFolder;
 use crate::sqlite::directory::RESTORE_MARKER;
 use crate::sqlite::integrity::Checker;
+use crate::sqlite::readers::Reader;
 use crate::{CheckStage, ControlDb, KnowledgeDb, SqliteStore, StoreOptions};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
@@ -488,4 +491,16 @@ async fn damaged_projections_are_rebuilt() {
     drop(store);
     assert!(!site.path("data/views.db").exists());
     assert_eq!(job_count(&site.data()).await, 2);
+}
+
+#[tokio::test]
+async fn a_read_that_fails_only_once_is_no_damage() {
+    let site = Site::new().await;
+    let (data, checker) = (site.data(), Checker::default());
+    let reader = Reader::open(&data, Arc::new(BlobFolder::new(&data))).expect("it opens");
+    fs::rename(site.path("data/blobs"), site.path("away")).expect("it is moved");
+    let flaws = audit::verify(&reader, None, &|| true).expect("it ends").flaws;
+    assert!(checker.persists(&reader, &flaws[0]));
+    fs::rename(site.path("away"), site.path("data/blobs")).expect("it is moved");
+    assert!(!checker.persists(&reader, &flaws[0]));
 }
