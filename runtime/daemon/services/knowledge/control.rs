@@ -15,7 +15,7 @@ use anthill_contracts::knowledge::report::{
 };
 use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal, Visibility};
 use anthill_contracts::ports::colony::{Answer, KnowledgeControl};
-use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_knowledge::KnowledgeHandle;
@@ -74,7 +74,7 @@ impl Control {
             return Err(of_one_tenant(&self.caller.name, because));
         }
         if proposal.source.is_empty() {
-            proposal.source.clone_from(&self.caller.name);
+            caller_id(&self.caller.name).clone_into(&mut proposal.source);
         }
         let object = format!("{scope} from {}", proposal.source);
         let asked = self.record("knowledge contribute", &object).await?;

@@ -408,3 +408,20 @@ async fn rows_are_chosen_and_bounded() {
         assert_eq!(code(refused), Some(&codes::REQUEST_INVALID), "{limit}");
     }
 }
+
+#[tokio::test]
+async fn a_signal_names_its_source_without_the_display_name() {
+    let rig = Rig::start(1).await;
+    let user = Caller {
+        name: "corp:u7 (ada@example.com)".to_owned(),
+        ..operator("ours")
+    };
+    rig.say(&user, text("Read the tables first.")).await;
+    let sources: Vec<String> = rig
+        .listed(&user)
+        .await
+        .into_iter()
+        .map(|row| row.source)
+        .collect();
+    assert_eq!(sources, ["corp:u7"]);
+}
