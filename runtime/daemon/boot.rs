@@ -212,13 +212,19 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
 /// The documents of a job, without what jobs of this data directory have written. A job without any is refused before
 /// it is submitted.
 pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, SourceError> {
-    let own = own_output::known(data_dir, &spec.inputs).map_err(|problem| SourceError::Unreadable {
+    let mut inputs = spec.inputs.clone();
+    for input in &mut inputs {
+        if let Some(path) = UploadFolder::relocated(data_dir, &spec.tenant, &input.path) {
+            input.path = path;
+        }
+    }
+    let own = own_output::known(data_dir, &inputs).map_err(|problem| SourceError::Unreadable {
         path: data_dir.display().to_string(),
         detail: problem.message,
     })?;
     // Before the job is known to go on: a collection under way may have looked for open jobs already.
-    UploadFolder::mark(data_dir, spec.inputs.iter().map(|input| input.path.as_path()));
-    let sources = open_inputs(&spec.inputs, SourceLimits::of(&spec.work), data_dir)?;
+    UploadFolder::mark(data_dir, inputs.iter().map(|input| input.path.as_path()));
+    let sources = open_inputs(&inputs, SourceLimits::of(&spec.work), data_dir)?;
     Ok(Arc::new(sources.without(own)))
 }
 

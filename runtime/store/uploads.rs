@@ -113,6 +113,21 @@ impl UploadFolder {
         touch(&place).then_some(place)
     }
 
+    /// Returns the current location of a missing path in a tenant's upload, after the data was moved or restored to `dir`.
+    /// Blocks on the disk.
+    pub fn relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
+        if path.exists() {
+            return None;
+        }
+        let home = Self::below(dir).join(tenant.as_str());
+        let uploads = path.ancestors().filter(|folder| is_upload(folder));
+        uploads
+            .filter_map(Path::parent)
+            .filter(|former| former.ends_with(tenant.as_str()))
+            .filter_map(|former| home.join(path.strip_prefix(former).ok()?).canonicalize().ok())
+            .last()
+    }
+
     /// Notes that a job is about to read these paths, of which some may lie in uploads of this data directory: they are used
     /// from now on. Blocks on the disk.
     pub fn mark<'a>(dir: &Path, paths: impl IntoIterator<Item = &'a Path>) {

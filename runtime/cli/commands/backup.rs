@@ -132,12 +132,9 @@ impl RestoreReport {
     async fn of(file: &Path, unpacked: &Unpacked, dir: &Path) -> Self {
         let manifest = unpacked.manifest();
         let rollback = Rollback::of(unpacked, dir, &boot::clock()).await;
-        let is_moved = dir.canonicalize().or_else(|_| std::path::absolute(dir)).ok()
-            != Some(manifest.data_dir.clone().into());
         let warnings = [
             report::unknown_changes(manifest, rollback.as_ref()),
             report::resuming_jobs(manifest),
-            report::moved_uploads(manifest).filter(|_| is_moved),
             is_of_fleet(unpacked).then(|| report::FLEET_NODE.to_owned()),
         ];
         Self {

@@ -7,7 +7,7 @@
 //! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
@@ -452,7 +453,9 @@ impl Collector {
                 filter.before = Some(last.job_id);
                 listed.extend(page.into_iter().map(|job| Listed {
                     job_id: job.job_id,
-                    is_partial: [Some(&codes::JOB_PARTIAL), Some(&codes::JOB_UNREAD)].contains(&job.code()),
+                    is_partial: job.code() == Some(&codes::JOB_PARTIAL)
+                        || (job.status == JobStatus::Paused
+                            && job.reason.is_some_and(ReasonCode::ends_partial)),
                     tenant: job.tenant,
                     seq: job.seq,
                     updated_at: job.updated_at,
@@ -521,14 +524,16 @@ impl Collector {
         if unused.is_empty() {
             return Ok(());
         }
+        // Only the tenant and the name count, because the data directory may have moved since the job was submitted.
+        let key = |folder: &Path| folder.iter().rev().take(2).collect::<PathBuf>();
+        let mut used = BTreeSet::new();
         let open = self.listed(false, None).await?.into_iter().map(|job| job.job_id);
         for job_id in open.chain(self.kept().await?) {
             let begin = self.arguments.store.frames(job_id, 1, 1).await?;
             let inputs = begin.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
-            for folder in inputs.flat_map(|input| input.path.ancestors()) {
-                unused.remove(folder);
-            }
+            used.extend(inputs.flat_map(|input| input.path.ancestors()).map(key));
         }
+        unused.retain(|folder, _| !used.contains(&key(folder)));
         Ok(())
     }
 }

@@ -69,7 +69,6 @@ pub fn create(dir: &Path, file: &Path, existing: Existing, now: Timestamp) -> Re
         data_dir: dir.display().to_string(),
         jobs: taken.jobs,
         unfinished_jobs: taken.unfinished_jobs,
-        unfinished_jobs_with_uploads: taken.unfinished_jobs_with_uploads,
     };
     let unwritten = |error: io::Error| unwritable(file, &error);
     let draft = scratch.file().map_err(unwritten)?;

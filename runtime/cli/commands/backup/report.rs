@@ -183,14 +183,3 @@ pub(super) fn resuming_jobs(manifest: &Manifest) -> Option<String> {
         )
     })
 }
-
-/// Warns that jobs refer to uploads below the directory that was backed up.
-pub(super) fn moved_uploads(manifest: &Manifest) -> Option<String> {
-    (manifest.unfinished_jobs_with_uploads > 0).then(|| {
-        format!(
-            "the uploads of {} are expected in `{}`; restore into that path, or make it a link to this directory",
-            words::counted(manifest.unfinished_jobs_with_uploads, "unfinished job"),
-            manifest.data_dir
-        )
-    })
-}

@@ -117,6 +117,7 @@ async fn partial_jobs_are_removed_only_with_a_retention_period() {
     let reasons = [
         "documents_unread",
         "budget_exhausted:usd",
+        "writer_failed",
         "unanswered",
         "model_error",
     ];
@@ -137,9 +138,9 @@ async fn partial_jobs_are_removed_only_with_a_retention_period() {
     let mut config = Config::default();
     config.data.dir = folder.path().to_owned();
     for (partial, expected) in [
-        (None, 0..4),
-        (Some(Millis(u64::MAX)), 0..4),
-        (Some(Millis(1)), 2..4),
+        (None, 0..5),
+        (Some(Millis(u64::MAX)), 0..5),
+        (Some(Millis(1)), 3..5),
     ] {
         config.serve.keep.partial = partial;
         let left = offline(&config, async |collector| {
@@ -149,4 +150,35 @@ async fn partial_jobs_are_removed_only_with_a_retention_period() {
         let expected = expected.map(|number| JobId::new(1, number)).collect();
         assert_eq!(left.await, Ok(expected), "{partial:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_keeps_and_finds_its_upload_after_the_data_has_moved() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let below = Path::new("uploads/default").join("a".repeat(64));
+    let upload = folder.path().join(&below);
+    fs::create_dir_all(&upload).expect("a folder");
+    fs::write(upload.join("ants.md"), "Ants").expect("a document");
+    let aged = File::open(&upload).and_then(|folder| folder.set_modified(SystemTime::UNIX_EPOCH));
+    aged.expect("its owner may");
+    // The name of a container's volume looks like that of an upload.
+    let former = folder.path().join("volumes").join("b".repeat(64)).join(below);
+    let event = submitted(&json!([{ "path": former.join("ants.md") }]));
+    let store = SqliteStore::open(folder.path(), boot::clock(), StoreOptions::default()).expect("it opens");
+    append_frames(&store, JobId::new(1, 1), [(vec![event.clone()], Vec::new())]).await;
+    drop(store);
+
+    let mut config = Config::default();
+    config.data.dir = folder.path().to_owned();
+    let collected = offline(&config, async |collector| collector.collect(false).await).await;
+    assert_eq!(collected.map(|collection| collection.uploads), Ok(0));
+    let JobEvent::JobSubmitted { spec } = event else {
+        panic!("expected a submission");
+    };
+    assert!(boot::open_sources(&spec, folder.path()).is_ok());
+    let foreign = JobSpec {
+        tenant: "web".parse().expect("a tenant"),
+        ..JobSpec::clone(&spec)
+    };
+    assert!(boot::open_sources(&foreign, folder.path()).is_err());
 }

@@ -54,8 +54,6 @@ pub struct Manifest {
     pub jobs: u64,
     /// The number of jobs that can resume.
     pub unfinished_jobs: u64,
-    /// The number of those that read uploads, which they refer to by absolute path.
-    pub unfinished_jobs_with_uploads: u64,
 }
 
 impl Manifest {

@@ -41,7 +41,6 @@ const ATTEMPTS_MAX: usize = 20;
 pub(super) struct Taken {
     pub(super) jobs: u64,
     pub(super) unfinished_jobs: u64,
-    pub(super) unfinished_jobs_with_uploads: u64,
     /// Files that the databases refer to and the copy lacks, relative to the directory.
     pub(super) missing: BTreeSet<PathBuf>,
 }
@@ -189,11 +188,8 @@ fn survey_jobs(
         taken.unfinished_jobs += 1;
         let first = frame(journal, &lease, 1);
         let inputs = first.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
-        let uploads = inputs.filter_map(|input| input.path.strip_prefix(&root).ok());
-        let uploads: Vec<PathBuf> = uploads.map(|below| below.iter().take(2).collect()).collect();
-        taken.unfinished_jobs_with_uploads += u64::from(!uploads.is_empty());
-        for upload in uploads {
-            visit(Path::new(UPLOADS).join(upload));
+        for below in inputs.filter_map(|input| input.path.strip_prefix(&root).ok()) {
+            visit(Path::new(UPLOADS).join(below.iter().take(2).collect::<PathBuf>()));
         }
     }
     Ok(())
