@@ -179,6 +179,31 @@ pub(crate) fn one_line(text: &str) -> String {
     line
 }
 
+/// Returns a superscript with raised digits, so that an exponent or a footnote mark does not join the number before it.
+pub(crate) fn raised(text: &str) -> String {
+    if text.contains(char::is_alphabetic) {
+        return text.to_owned();
+    }
+    let raise = |letter: char| match letter {
+        '-' | '−' | '–' => '⁻',
+        _ => letter
+            .to_digit(10)
+            .and_then(|digit| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth(digit as usize))
+            .unwrap_or(letter),
+    };
+    text.chars().map(raise).collect()
+}
+
+/// Appends text that is struck through, between `~~` marks. It extends such text directly before it.
+pub(crate) fn push_struck(line: &mut String, text: &str) {
+    match line.strip_suffix("~~") {
+        _ if text.trim().is_empty() => return line.push_str(text),
+        Some(open) => line.truncate(open.len()),
+        None => line.push_str("~~"),
+    }
+    line.extend([text, "~~"]);
+}
+
 /// Returns the text as it is written in a cell.
 pub(crate) fn cell_text(text: &str) -> String {
     let line = one_line(text);

@@ -4,7 +4,7 @@ use html5gum::{DefaultEmitter, StartTag, Token, Tokenizer};
 
 use crate::limits::{Budget, Result, TEXT_BYTES_MAX};
 use crate::table::{self, Cell, SPAN_MAX};
-use crate::text::Block;
+use crate::text::{Block, push_struck, raised};
 
 const BLOCK_ELEMENTS: &[&str] = &[
     "p",
@@ -49,6 +49,8 @@ struct Reader {
     is_preformatted: bool,
     /// The open element whose content is not shown.
     hidden: Option<String>,
+    /// The open element that raises its content or strikes it through.
+    effect: Option<String>,
     tables: Vec<Table>,
     budget: Budget,
 }
@@ -62,6 +64,7 @@ pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
         heading: None,
         is_preformatted: false,
         hidden: None,
+        effect: None,
         tables: Vec::new(),
         budget: Budget::new(TEXT_BYTES_MAX),
     };
@@ -75,7 +78,12 @@ pub(super) fn blocks(html: &str) -> Result<Vec<Block>> {
                 } else {
                     &['\n', '\r']
                 };
-                reader.line += &String::from_utf8_lossy(&text).replace(breaks, " ");
+                let text = String::from_utf8_lossy(&text).replace(breaks, " ");
+                match reader.effect.as_deref() {
+                    None => reader.line += &text,
+                    Some("sup") => reader.line += &raised(&text),
+                    Some(_) => push_struck(&mut reader.line, &text),
+                }
             }
             _ => {}
         }
@@ -103,6 +111,7 @@ impl Reader {
         };
         match name.as_ref() {
             "script" | "style" | "title" => self.hidden = Some(name.into_owned()),
+            "sup" | "s" | "strike" | "del" => self.effect = Some(name.into_owned()),
             "br" => self.line.push('\n'),
             "table" => {
                 self.end_block();
@@ -137,6 +146,7 @@ impl Reader {
 
     fn close(&mut self, name: &str) -> Result<()> {
         self.hidden.take_if(|hidden| hidden == name);
+        self.effect.take_if(|effect| effect == name);
         if name == "table" {
             self.end_cell();
             if let Some(table) = self.tables.pop() {

@@ -127,6 +127,12 @@ fn html_yields_data_tables_but_not_layout_tables() {
 }
 
 #[test]
+fn html_keeps_superscripts_and_struck_text_apart() {
+    let text = body("Content-Type: text/html", b"10<sup>-3</sup> in <s>30</s>60 days");
+    assert_eq!(text.as_deref(), Ok("<body>10⁻³ in ~~30~~60 days"));
+}
+
+#[test]
 fn a_saved_web_page_is_read_without_its_resources() {
     let parts = [
         "Content-Type: text/html\n\n<p>Page",

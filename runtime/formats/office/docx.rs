@@ -11,7 +11,7 @@ use super::styles::Styles;
 use super::xml::{self, Element};
 use crate::limits::{Budget, Result};
 use crate::table::{self, Cell, SPAN_MAX};
-use crate::text::{Block, Text};
+use crate::text::{Block, Text, push_struck, raised};
 
 mod pages;
 
@@ -174,7 +174,11 @@ impl Reader<'_> {
             match element.name.as_str() {
                 "pPr" | "rPr" | "del" | "moveFrom" | "rt" => {}
                 "r" if is_on(element.at(&["rPr", "vanish"])) && element.at(&["fldChar"]).is_none() => {}
-                "t" if !is_code => paragraph.text.push_str(&element.text.replace(['\n', '\r'], " ")),
+                "t" if !is_code => push_run(
+                    parent,
+                    &element.text.replace(['\n', '\r'], " "),
+                    &mut paragraph.text,
+                ),
                 "tab" | "ptab" => paragraph.text.push(' '),
                 "noBreakHyphen" => paragraph.text.push('-'),
                 "br" if element.attribute("type").as_deref() == Some("page") => {
@@ -208,6 +212,16 @@ impl Reader<'_> {
             }
         }
         Ok(())
+    }
+}
+
+fn push_run(run: &Element, text: &str, line: &mut String) {
+    if is_on(run.at(&["rPr", "strike"])) || is_on(run.at(&["rPr", "dstrike"])) {
+        push_struck(line, text);
+    } else if run.value(&["rPr", "vertAlign"]).as_deref() == Some("superscript") {
+        line.push_str(&raised(text));
+    } else {
+        line.push_str(text);
     }
 }
 

@@ -41,12 +41,15 @@ pub(super) fn general(value: f64) -> String {
 /// Applies a number format such as `#,##0.00 "€"` or `0%`. Fractions, exponents and conditions fall back to [`general`].
 pub(super) fn formatted(value: f64, code: &str) -> String {
     let sections: Vec<&str> = code.split(';').collect();
-    let (section, shown) = match sections.get(1) {
-        // A section that marks negative numbers by colour alone still needs the sign.
-        Some(negative) if value < 0.0 && negative.contains(['-', '(']) => (*negative, -value),
-        _ => (sections[0], value),
-    };
-    Pattern::parse(section).map_or_else(|| general(value), |pattern| pattern.apply(shown))
+    // A section that marks negative numbers by colour alone still needs the sign.
+    let negative = sections.get(1).filter(|_| value < 0.0);
+    match negative
+        .and_then(|it| Pattern::parse(it))
+        .filter(Pattern::has_sign)
+    {
+        Some(pattern) => pattern.apply(-value),
+        None => Pattern::parse(sections[0]).map_or_else(|| general(value), |pattern| pattern.apply(value)),
+    }
 }
 
 #[derive(Default)]
@@ -93,6 +96,10 @@ impl Pattern {
         }
         // A trailing comma scales by 1,000, which would misstate the value without its column's caption.
         (pattern.digits.contains(['0', '#']) && !pattern.digits.ends_with(',')).then_some(pattern)
+    }
+
+    fn has_sign(&self) -> bool {
+        self.before.contains(['-', '(']) || self.after.trim_start().starts_with('-')
     }
 
     fn apply(&self, value: f64) -> String {

@@ -9,7 +9,7 @@ use super::package::Package;
 use super::xml::{self, Element};
 use crate::limits::{Budget, Result};
 use crate::table::{self, Cell};
-use crate::text::{Block, Text};
+use crate::text::{Block, Text, push_struck, raised};
 
 pub(super) fn read(
     package: &mut Package,
@@ -111,12 +111,27 @@ fn cell(element: &Element) -> Cell {
 }
 
 fn paragraphs(element: &Element) -> impl Iterator<Item = String> {
-    let run = |run: &Element| match run.name.as_str() {
-        "br" => "\n".to_owned(),
-        _ => run.descendants("t").iter().map(|it| it.text.as_str()).collect(),
-    };
-    let texts = element.descendants("p").into_iter();
-    texts
-        .map(move |paragraph| paragraph.children.iter().map(run).collect::<String>())
-        .filter(|text| !text.trim().is_empty())
+    let texts = element.descendants("p").into_iter().map(paragraph);
+    texts.filter(|text| !text.trim().is_empty())
+}
+
+fn paragraph(element: &Element) -> String {
+    let mut line = String::new();
+    for run in &element.children {
+        let text: String = run.descendants("t").iter().map(|it| it.text.as_str()).collect();
+        let properties = run.at(&["rPr"]);
+        if run.name == "br" {
+            line.push('\n');
+        } else if properties
+            .and_then(|it| it.attribute("strike"))
+            .is_some_and(|it| it != "noStrike")
+        {
+            push_struck(&mut line, &text);
+        } else if properties.and_then(|it| it.number("baseline")) > Some(0) {
+            line.push_str(&raised(&text));
+        } else {
+            line.push_str(&text);
+        }
+    }
+    line
 }

@@ -174,14 +174,19 @@ fn is_title(lines: &[Line]) -> bool {
             && next.cells.len() == 2);
     }
     let is_label = first.cells[0].1.text.ends_with(':') && !first.cells[1].1.text.ends_with(':');
-    let is_wider_header = |line: &Line| {
+    let is_banner =
+        next.row > first.row + 1 && 2 * first.cells.len() <= next.cells.len() && !next.has_number();
+    let is_wider_header = |index: usize| {
+        let line = &lines[index];
         let looks_different = first.has_number() || line.is_bold() && !first.is_bold();
         looks_different
             && line.right() > first.right()
+            // A single wider line is a row with a note beside it.
+            && lines[index + 1..].iter().take(LOOKAHEAD).any(|it| it.right() > first.right())
             && line.cells.len() > first.cells.len()
             && !line.has_number()
     };
-    is_label || lines[1..].iter().take(LOOKAHEAD).any(is_wider_header)
+    is_label || is_banner || (1..lines.len() - 1).take(LOOKAHEAD).any(is_wider_header)
 }
 
 /// Whether the lines after a gap are something other than more rows under `header`.

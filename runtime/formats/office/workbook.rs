@@ -1,17 +1,20 @@
 //! Reads the cells of XLSX, XLS and ODS workbooks.
 
-use std::io::Cursor;
+use std::io::{Cursor, Read as _};
 
 use anthill_contracts::job::document::SkipReason;
 use anthill_contracts::ports::extractor::Extracted;
 use calamine::{Data, Dimensions, Ods, OdsError, Range, Reader, Xls, XlsError, Xlsx, XlsxError};
 
+use self::formats::Codes;
 use super::number;
 use super::package::Package;
 use super::sheet::{Sheet, Value};
 use crate::kind;
 use crate::limits::{Budget, Result, TEXT_BYTES_MAX, damaged};
 use crate::text::{Text, cell_text};
+
+mod formats;
 
 /// Streams the cells, so that only those with a value take memory.
 pub(super) fn read_xlsx(package: &mut Package) -> Result<Extracted> {
@@ -55,7 +58,12 @@ pub(super) fn read_xls(bytes: &[u8]) -> Result<Extracted> {
         XlsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
     })?;
-    read_ranges(workbook, |workbook, name| {
+    let mut stream = Vec::new();
+    let mut file = cfb::CompoundFile::open(Cursor::new(bytes)).map_err(damaged)?;
+    if let Ok(mut found) = file.open_stream("Workbook") {
+        found.read_to_end(&mut stream).map_err(damaged)?;
+    }
+    read_ranges(workbook, &formats::of_xls(&stream), |workbook, name| {
         workbook.merge_cells_by_sheet_name(name).unwrap_or_default()
     })
 }
@@ -66,7 +74,8 @@ pub(super) fn read_ods(package: &mut Package) -> Result<Extracted> {
         OdsError::Password => SkipReason::Encrypted,
         _ => SkipReason::Damaged,
     })?;
-    read_ranges(workbook, |_, _| Vec::new())
+    let codes = formats::of_ods(&package.text("content.xml")?)?;
+    read_ranges(workbook, &codes, |_, _| Vec::new())
 }
 
 /// Checks every entry against its declared size, before calamine reads any. Returns whether any cells may be merged.
@@ -79,17 +88,23 @@ fn verify(package: &mut Package) -> Result<bool> {
 
 fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
     mut workbook: W,
+    codes: &[Codes],
     merges: impl Fn(&W, &str) -> Vec<Dimensions>,
 ) -> Result<Extracted> {
     let mut text = Text::default();
     let mut budget = Budget::new(TEXT_BYTES_MAX);
-    for name in workbook.sheet_names() {
+    for (index, name) in workbook.sheet_names().into_iter().enumerate() {
         let range: Range<Data> = workbook.worksheet_range(&name).map_err(damaged)?;
         let (top, left) = range.start().unwrap_or_default();
         let mut sheet = Sheet::default();
         for (cells, row) in range.rows().zip(top..) {
             for (data, column) in cells.iter().zip(left..).filter(|(data, _)| **data != Data::Empty) {
-                sheet.insert((row, column), value_of(data, None), &mut budget)?;
+                let code = codes.get(index).and_then(|codes| codes.get(&(row, column)));
+                sheet.insert(
+                    (row, column),
+                    value_of(data, code.map(AsRef::as_ref)),
+                    &mut budget,
+                )?;
             }
         }
         sheet.merge(&merges(&workbook, &name), &mut budget)?;
@@ -101,6 +116,9 @@ fn read_ranges<'a, W: Reader<Cursor<&'a [u8]>>>(
 fn value_of(data: &Data, code: Option<&str>) -> Value {
     let text = match (data, code) {
         (Data::Float(value), Some(code)) => number::formatted(*value, code),
+        (Data::Int(value), Some(code)) => {
+            i32::try_from(*value).map_or_else(|_| value.to_string(), |it| number::formatted(it.into(), code))
+        }
         (Data::Float(value), None) => number::general(*value),
         (Data::DateTime(value), _) => number::date(*value),
         (Data::DateTimeIso(value), _) => value.trim_end_matches("T00:00:00").replace('T', " "),

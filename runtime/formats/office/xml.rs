@@ -88,6 +88,18 @@ pub(super) fn root_name(source: &str) -> Result<String> {
     }
 }
 
+/// Visits each opening tag, as an element without content.
+pub(super) fn each_tag(source: &str, mut visit: impl FnMut(Element) -> Result<()>) -> Result<()> {
+    let mut reader = Reader::from_str(source);
+    loop {
+        match reader.read_event().map_err(damaged)? {
+            Event::Start(tag) | Event::Empty(tag) => visit(Element::new(tag))?,
+            Event::Eof => return Ok(()),
+            _ => {}
+        }
+    }
+}
+
 /// Returns the root element.
 pub(super) fn parse(source: &str) -> Result<Element<'_>> {
     let mut root = None;

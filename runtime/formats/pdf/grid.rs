@@ -1,6 +1,6 @@
 //! Finds tables among the fragments of a page: consecutive rows whose cells are aligned in columns.
 //!
-//! Writers draw a table cell by cell, so the lines of a wrapped cell follow each other.
+//! Most writers draw a table cell by cell, so the lines of a wrapped cell follow each other.
 
 use std::ops::Range;
 
@@ -11,8 +11,14 @@ use super::prose;
 const CELL_LINES_MAX: usize = 12;
 const COLUMNS_MAX: usize = 64;
 
+/// Consecutive rows that do not fit a table's columns.
+const IRREGULAR_ROWS_MAX: usize = 2;
+
 /// Length of a header cell's line. A longer one is text with a wide space in it.
 const HEADER_LINE_BYTES_MAX: usize = 70;
+
+/// Mean length of the fragments on a page that may be sorted. Columns of text have longer lines.
+const SORTED_CELL_BYTES_MAX: usize = 20;
 
 type Cell<'a> = &'a [Fragment];
 
@@ -59,7 +65,34 @@ pub(super) struct Table {
     pub(super) rows: Vec<Vec<String>>,
 }
 
-pub(super) fn tables(fragments: &[Fragment]) -> Vec<Table> {
+/// Returns the tables of a page. A page that is one large table, but is not drawn row by row, is sorted by position.
+pub(super) fn tables(fragments: &mut Vec<Fragment>) -> Vec<Table> {
+    let drawn = in_order(fragments);
+    let covered = |tables: &[Table]| {
+        let large = tables
+            .iter()
+            .filter(|it| it.columns.len() > 2 && it.rows.len() > 3);
+        large.map(|table| table.range.len()).sum::<usize>()
+    };
+    let bytes: usize = fragments.iter().map(|fragment| fragment.text.len()).sum();
+    if bytes > SORTED_CELL_BYTES_MAX * fragments.len() || 2 * covered(&drawn) >= fragments.len() {
+        return drawn;
+    }
+    let mut sorted = fragments.clone();
+    sorted.sort_by(|one, other| other.y.total_cmp(&one.y));
+    for line in sorted.chunk_by_mut(Fragment::is_on_line_of) {
+        line.sort_by(|one, other| one.left.total_cmp(&other.left));
+    }
+    let found = in_order(&sorted);
+    let in_tables: usize = drawn.iter().map(|table| table.range.len()).sum();
+    if 4 * covered(&found) < 3 * sorted.len() || covered(&found) < 2 * in_tables {
+        return drawn;
+    }
+    *fragments = sorted;
+    found
+}
+
+fn in_order(fragments: &[Fragment]) -> Vec<Table> {
     let mut tables = Vec::new();
     let mut start = 0;
     while start < fragments.len() {
@@ -92,6 +125,8 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
     let mut end = start + length(&header);
     let mut rows = vec![header];
     let mut gap_max = 0.0_f64;
+    // The last row that fits the columns.
+    let mut regular = 0;
     // The table up to its last row of several cells.
     let mut complete = (rows.len(), end, columns.clone());
     while let (Some(above), Some(first)) = (rows.last(), fragments.get(end)) {
@@ -100,27 +135,42 @@ fn table<'a>(fragments: &'a [Fragment], start: usize, header: Vec<Cell<'a>>) -> 
         let gap = (bottom(above) - top) / first.size;
         // A single cell may be a label within the table, but only at the table's own spacing.
         let is_label = next.len() == 1 || above.len() == 1;
-        let is_near = (0.5..if is_label { 1.15 * gap_max } else { 4.0 }).contains(&gap);
-        let is_row = is_near && next.len() + above.len() > 2 && !(is_list_item(&next) && rows[0].len() > 2);
-        let Some(widened) = with_row(&columns, &rows, &next).filter(|_| is_row) else {
-            break;
+        let spacing = if rows.len() == 1 && above.len() > 2 {
+            2.2
+        } else {
+            1.15 * gap_max
         };
-        (columns, end, gap_max) = (widened, end + length(&next), gap_max.max(gap));
-        if next.len() > 1 {
-            complete = (rows.len() + 1, end, columns.clone());
+        let is_near = (0.5..if is_label { spacing } else { 4.0 }).contains(&gap);
+        let is_row = is_near && next.len() + above.len() > 2 && !(is_list_item(&next) && rows[0].len() > 2);
+        end += length(&next);
+        match with_row(&columns, &rows[..=regular], &next) {
+            Some(widened) if is_row && next.len() > 1 => {
+                (columns, regular) = (widened, rows.len());
+                complete = (rows.len() + 1, end, columns.clone());
+            }
+            // A label or a row with merged cells belongs to the table only if a regular row follows it.
+            _ if is_row && gap < spacing && rows.len() - regular <= IRREGULAR_ROWS_MAX => {}
+            _ => break,
         }
+        gap_max = gap_max.max(gap);
         rows.push(next);
     }
     let (count, end, mut columns) = complete;
     rows.truncate(count);
     merge_complementary(&mut columns, &rows);
-    let text = |row: &Vec<Cell>, column: &Span| {
-        let cells = row.iter().filter(|cell| Span::of(cell).overlaps(*column));
+    let column_of = |cell: Cell| {
+        let left = Span::of(cell).left;
+        columns
+            .partition_point(|it| it.right <= left)
+            .min(columns.len() - 1)
+    };
+    let text = |row: &Vec<Cell>, column: usize| {
+        let cells = row.iter().filter(|cell| column_of(cell) == column);
         prose::joined(cells.flat_map(|cell| cell.iter()), &[])
     };
     let rows: Vec<Vec<String>> = rows
         .iter()
-        .map(|row| columns.iter().map(|it| text(row, it)).collect())
+        .map(|row| (0..columns.len()).map(|column| text(row, column)).collect())
         .collect();
     (rows.len() > 1).then_some(Table {
         range: start..end,
@@ -202,9 +252,12 @@ fn with_row(columns: &[Span], rows: &[Vec<Cell>], row: &[Cell]) -> Option<Vec<Sp
         }
         last = Some(index);
     }
-    // A centred header is aligned with none of its cells, but has as many.
-    let is_like_header =
-        rows.len() == 1 && row.len() == rows[0].len() && columns.len() == row.len() && row.len() > 2;
+    // A centred header is aligned with none of its cells, but has as many, or none above the row labels.
+    let unnamed = usize::from(columns[0].right <= Span::of(rows[0][0]).left);
+    let is_like_header = rows.len() == 1
+        && row.len() == rows[0].len() + unnamed
+        && columns.len() == row.len()
+        && rows[0].len() > 2;
     ((2 * aligned >= row.len() || is_like_header) && columns.len() <= COLUMNS_MAX).then_some(columns)
 }
 

@@ -27,7 +27,7 @@ impl Layout {
         let main_size = main_size(&fragments);
         let mut open_table = self.open_table.take();
         let mut start = 0;
-        for mut table in grid::tables(&fragments) {
+        for mut table in grid::tables(&mut fragments) {
             let before = &fragments[start..table.range.start];
             self.write_prose(before, main_size, text)?;
             // Only a running header and footer may come between the two parts of a table.
@@ -51,9 +51,17 @@ impl Layout {
 
     fn write_table(&mut self, mut table: Table, fragments: &[Fragment], text: &mut Text) -> Result<()> {
         text.start_table();
-        table.rows.iter().try_for_each(|row| text.row(row))?;
-        let is_last =
-            fragments[table.range.end - 1].y < BOTTOM_MARGIN && fragments.len() - table.range.end <= 3;
+        let has_header = !is_data(&table.rows[0]);
+        for row in &table.rows {
+            if has_header {
+                text.row(row)?;
+            } else {
+                text.paragraph(&row.join(" | "))?;
+            }
+        }
+        let is_last = has_header
+            && fragments[table.range.end - 1].y < BOTTOM_MARGIN
+            && fragments.len() - table.range.end <= 3;
         self.open_table = is_last.then(|| (table.columns, table.rows.swap_remove(0)));
         self.last_line = None;
         Ok(())
@@ -85,6 +93,16 @@ impl Layout {
         }
         Ok(())
     }
+}
+
+/// Whether most cells are numbers that do not look like a header's years or dates: one is an amount such as `1,250` or `7.5`,
+/// or the first cell is a number other than a year.
+fn is_data(row: &[String]) -> bool {
+    let is_number = |cell: &&String| cell.contains(char::is_numeric) && !cell.contains(char::is_alphabetic);
+    let is_amount = |cell: &String| cell.contains(',') || cell.matches('.').count() == 1;
+    let has_key = row.first().filter(is_number).is_some_and(|cell| cell.len() != 4);
+    let mut numbers = row.iter().filter(is_number);
+    2 * numbers.clone().count() > row.len() && (has_key || numbers.any(is_amount))
 }
 
 /// Removes the page's own number where it is the lowest text and alone on its line.

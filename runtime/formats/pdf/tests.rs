@@ -177,6 +177,56 @@ fn narrow_gaps_and_labels_do_not_end_a_table() {
     );
 }
 
+/// Returns the cells of lines with semicolons, row by row, in columns of 100 points.
+fn cells(lines: &str) -> Vec<(u32, u32, &str)> {
+    let rows = lines.split('\n').zip(0..);
+    let all = rows.flat_map(|(line, row)| {
+        let texts = line.split(';').zip(0..);
+        texts.map(move |(text, column)| (70 + 100 * column, 700 - 24 * row, text))
+    });
+    all.filter(|cell| !cell.2.is_empty()).collect()
+}
+
+#[test]
+fn an_irregular_row_does_not_end_a_table() {
+    let note = "closed until the roof has been repaired";
+    let lines =
+        format!("Room;Floor;Use\nHall;top;talks\nDen;{note}\nLoft;top;rest\n{note}\nBar;low;food\n{note}");
+    check(
+        &[&placed(&cells(&lines))],
+        &format!(
+            "<page 1>| Room | Floor | Use |\n| Hall | top | talks |\n| Den | {note} |\n| Loft | top | rest |\n\
+             | {note} |\n| Bar | low | food |\n\n{note}"
+        ),
+    );
+}
+
+#[test]
+fn a_table_that_is_drawn_by_column_is_read_by_row() {
+    let mut texts = cells("Room;Floor;Use\nHall;top;talks\nDen;low;games\nBar;low;food");
+    texts.sort_by_key(|cell| cell.0);
+    check(
+        &[&placed(&texts)],
+        "<page 1>| Room | Floor | Use |\n| Hall | top | talks |\n| Den | low | games |\n| Bar | low | food |",
+    );
+}
+
+#[test]
+fn amounts_are_not_a_header_but_years_are() {
+    check(
+        &[&placed(&cells("3/5/26;Hall;7\n4/5/26;Den;8"))],
+        "<page 1>3/5/26 | Hall | 7\n\n4/5/26 | Den | 8",
+    );
+    check(
+        &[&placed(&cells("Hall;1,250;7\nDen;900;8"))],
+        "<page 1>Hall | 1,250 | 7\n\nDen | 900 | 8",
+    );
+    check(
+        &[&placed(&cells(";2025;2026\nDen;900;8"))],
+        "<page 1>|  | 2025 | 2026 |\n| Den | 900 | 8 |",
+    );
+}
+
 #[test]
 fn columns_of_text_are_not_a_table() {
     let columns = [

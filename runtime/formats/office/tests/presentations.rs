@@ -20,7 +20,10 @@ fn slides_are_read_in_presentation_order() {
         cell(r#"vMerge="1""#, "") + &cell("", "14"),
     ];
     let opening = [
-        shape("body", "Sales grew."),
+        shape(
+            "body",
+            r#"Sales grew by 10</a:t></a:r><a:r><a:rPr baseline="30000"/><a:t>3</a:t></a:r><a:r><a:rPr strike="sngStrike"/><a:t>4"#,
+        ),
         shape("sldNum", "1"),
         shape("title", "Review"),
     ];
@@ -60,7 +63,7 @@ fn slides_are_read_in_presentation_order() {
             "<dgm:dataModel><dgm:t><a:p><a:r><a:t>Plan</a:t></a:r></a:p></dgm:t></dgm:dataModel>",
         ),
     ]);
-    let expected = "<slide 1># Review\n\nSales grew.\n\nPlan\n\nThank the team.\n\n\
+    let expected = "<slide 1># Review\n\nSales grew by 10³~~4~~\n\nPlan\n\nThank the team.\n\n\
         <slide 2>[Slide 2 was not read: damaged or unsupported; export it again.]\n\n\
         <slide 3>| Team | Goal |\n| North | 12 |\n| North | 14 |";
     assert_eq!(read("deck", &bytes).as_deref(), Ok(expected));

@@ -141,3 +141,24 @@ fn pages_are_named_only_where_they_are_known() {
     );
     assert_eq!(docx(&body, 1), expected);
 }
+
+#[test]
+fn superscripts_and_struck_text_do_not_join_a_number() {
+    let (up, struck) = (r#"<w:vertAlign w:val="superscript"/>"#, "<w:strike/>");
+    let runs = [
+        ("", "10"),
+        (up, "5"),
+        ("", " by the 1"),
+        (up, "st"),
+        ("", " in "),
+        (struck, "3"),
+        (struck, "0"),
+        ("", "60"),
+    ];
+    let runs =
+        runs.map(|(properties, text)| format!("<w:r><w:rPr>{properties}</w:rPr><w:t>{text}</w:t></w:r>"));
+    assert_eq!(
+        docx(&format!("<w:p>{}</w:p>", runs.concat()), 1),
+        "<page 1>10⁵ by the 1st in ~~30~~60"
+    );
+}

@@ -73,6 +73,18 @@ fn titles_gaps_and_notes_leave_rows_under_their_header() {
 }
 
 #[test]
+fn a_banner_is_no_header_and_a_note_makes_none() {
+    check(
+        &grid("Staff,,,Draft\n\nName,Role,Team,City\nAda,cook,A,Bern"),
+        "<One R1C1>| Staff |  |  | Draft |\n\n<One R3C1>| Name | Role | Team | City |\n| Ada | cook | A | Bern |",
+    );
+    check(
+        &grid("Site,2025\nHeath,4\nMoor,none,closed\nFen,6"),
+        "<One R1C1>| Site | 2025 |\n| Heath | 4 |\n| Moor | none | closed |\n| Fen | 6 |",
+    );
+}
+
+#[test]
 fn a_second_table_gets_its_own_header() {
     check(
         &grid("Name,Days\nAda,30\n\nRooms\nRoom,Seats\nHall,80"),
@@ -106,7 +118,9 @@ fn the_last_cell_of_a_hidden_sheet_costs_one_line() {
 #[test]
 fn ods_is_read() {
     let content = r#"<office:document-content><office:body><office:spreadsheet><table:table table:name="One"><table:table-row>
-        <table:table-cell/><table:table-cell office:value-type="float" office:value="7.5"/></table:table-row></table:table>
+        <table:table-cell/><table:table-cell office:value-type="float" office:value="7.5"/></table:table-row>
+        <table:table-row table:number-rows-repeated="2"><table:table-cell table:number-columns-repeated="2" office:value-type="percentage" office:value="0.075"/>
+        <table:table-cell office:value-type="currency" office:currency="EUR" office:value="1250"/></table:table-row></table:table>
         </office:spreadsheet></office:body></office:document-content>"#;
     let bytes = zipped(&[
         ("mimetype", "application/vnd.oasis.opendocument.spreadsheet"),
@@ -115,7 +129,9 @@ fn ods_is_read() {
     ]);
     assert_eq!(
         read("book", &bytes).as_deref(),
-        Ok("<sheet One># One\n\n<One R1C2>7.5")
+        Ok(
+            "<sheet One># One\n\n<One R1C2>7.5\n\n<One R2C1>| 7.5% | 7.5% | 1,250.00 EUR |\n| 7.5% | 7.5% | 1,250.00 EUR |"
+        )
     );
 }
 
@@ -128,17 +144,27 @@ fn xls_is_read() {
         0x203,
         &[[2, 0, 1, 0, 0, 0].as_slice(), &7.5_f64.to_le_bytes()].concat(),
     );
-    // The sheet's records start at byte 39.
-    let sheet = record(0x85, b"\x27\0\0\0\0\0\x03\0One");
+    // The whole numbers 3 and 2 in C3 and D3, with styles 1 and 2.
+    let several = record(0xBD, &[2, 0, 2, 0, 1, 0, 14, 0, 0, 0, 2, 0, 10, 0, 0, 0, 3, 0]);
+    let styles = [0, 9, 164].map(|format| record(0xE0, &[0, 0, format, 0]));
+    let format = record(0x41E, b"\xA4\0\x04\0\x000 \\m");
+    // The sheet's records start at byte 76.
+    let sheet = record(0x85, b"\x4C\0\0\0\0\0\x03\0One");
     let stream = [
         start(5),
+        format,
+        styles.concat(),
         sheet,
         record(0xA, &[]),
         start(0x10),
         number,
+        several,
         record(0xA, &[]),
     ]
     .concat();
     let text = read("book.xls", &compound("Workbook", &stream));
-    assert_eq!(text.as_deref(), Ok("<sheet One># One\n\n<One R3C2>7.5"));
+    assert_eq!(
+        text.as_deref(),
+        Ok("<sheet One># One\n\n<One R3C2>| 7.5 | 300% | 2 m |")
+    );
 }
