@@ -33,6 +33,7 @@ mod cut;
 mod decode;
 mod extraction;
 mod format;
+mod gaps;
 mod location;
 mod own;
 mod parse;
@@ -370,6 +371,7 @@ impl Sources for FolderSources {
             }
             let reason = match self.judge(&path) {
                 Ok(Verdict::Document(scan)) => {
+                    listing.skipped.extend(scan.gaps.skipped(&path));
                     listing.documents.push(scan.document(path));
                     continue;
                 }
@@ -418,6 +420,9 @@ impl Sources for FolderSources {
             }
         }
         passages.retain(|passage| (slice.start..slice.end).contains(&passage.start));
+        if scan.spooled.is_some() {
+            passages.retain(|passage| gaps::note(&passage.text).is_none());
+        }
         Ok(passages)
     }
 

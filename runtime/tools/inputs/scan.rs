@@ -15,6 +15,7 @@ use anthill_contracts::ports::sources::Document;
 use super::decode::Decoded;
 use super::extraction::{Extraction, Spooled};
 use super::format::Format;
+use super::gaps::Gaps;
 use super::parse::{self, Context};
 use super::spread::Text;
 use super::{cut, sniff};
@@ -38,6 +39,7 @@ pub(super) struct Scan {
     pub(super) segments: Vec<Segment>,
     /// The extracted text, which `bytes` and the segments then refer to.
     pub(super) spooled: Option<Spooled>,
+    pub(super) gaps: Gaps,
 }
 
 /// A stretch of a document that is parsed by itself.
@@ -125,6 +127,7 @@ pub(super) fn scan_extracted(
         }
         Err(reason) => return Ok(Verdict::Skipped(reason)),
     };
+    scan.gaps = Gaps::of(&extracted.text);
     let spooled = extraction.store(&extracted)?;
     (scan.digest, scan.spooled) = (spooled.with_file(original), Some(spooled));
     Ok(Verdict::Document(Arc::new(scan)))
@@ -154,6 +157,7 @@ fn cut_up(
                 format,
                 segments,
                 spooled: None,
+                gaps: Gaps::default(),
             });
         }
     }

@@ -226,3 +226,21 @@ fn a_program_receives_the_decoded_text_of_a_mail() {
         assert!(copied.contains(words), "{words}: {copied}");
     }
 }
+
+#[test]
+fn unread_pages_are_listed_and_their_notes_are_no_claims() {
+    let place = workplace();
+    place.write(
+        "docs/lease.pdf",
+        samples::partly_scanned_pdf("The lease runs for two years.", 5),
+    );
+    let goal = "Which content of a page was scanned without text?";
+    place
+        .run(["run", "--input", "docs", "--goal", goal, "--out", "out"])
+        .ok();
+    let brief = brief(&place, "out");
+    let unread = json!({ "path": "lease.pdf (page 2, page 3, page 4 and 2 more)", "reason": "scanned" });
+    let skipped = brief["skipped"].as_array().expect("a list");
+    assert!(skipped.contains(&unread), "{skipped:?}");
+    assert_eq!(brief["citations"], json!([]));
+}

@@ -24,6 +24,13 @@ pub(super) fn scanned_pdf() -> Vec<u8> {
     pdf_of(&["q 600 0 0 800 0 0 cm /Im1 Do Q".to_owned()])
 }
 
+/// A PDF with a line of text, followed by this many pages that are images.
+pub(super) fn partly_scanned_pdf(line: &str, images: usize) -> Vec<u8> {
+    let mut pages = vec![format!("BT /F1 12 Tf 72 700 Td ({line}) Tj ET")];
+    pages.resize(1 + images, "q 600 0 0 800 0 0 cm /Im1 Do Q".to_owned());
+    pdf_of(&pages)
+}
+
 fn pdf_of(contents: &[String]) -> Vec<u8> {
     let stream =
         |keys: &str, data: &str| format!("<< {keys} /Length {} >>\nstream\n{data}\nendstream", data.len());

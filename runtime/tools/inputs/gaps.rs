@@ -1,0 +1,60 @@
+//! Parts of a document that extraction could not read, such as a scanned page or an encrypted attachment.
+//!
+//! The extracted text has a note in their place. A listing reports the notes as skipped, and they are not passages.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::job::document::{SkipReason, Skipped};
+
+/// Most parts that one entry of a listing names.
+const NAMED_MAX: usize = 3;
+
+/// Reasons that a note can give.
+const REASONS: [SkipReason; 8] = [
+    SkipReason::Scanned,
+    SkipReason::Encrypted,
+    SkipReason::Damaged,
+    SkipReason::UnpacksTooLarge,
+    SkipReason::OldFormat,
+    SkipReason::Binary,
+    SkipReason::UnknownEncoding,
+    SkipReason::Empty,
+];
+
+/// The unread parts of one document, described per reason.
+#[derive(Debug, Default)]
+pub(super) struct Gaps(Vec<(SkipReason, String)>);
+
+impl Gaps {
+    /// Finds the notes in an extracted text.
+    pub(super) fn of(text: &str) -> Self {
+        let mut parts: BTreeMap<SkipReason, Vec<&str>> = BTreeMap::new();
+        for (part, reason) in text.lines().filter_map(note) {
+            parts.entry(reason).or_default().push(part);
+        }
+        let described = parts.into_iter().map(|(reason, parts)| {
+            let (named, rest) = parts.split_at(parts.len().min(NAMED_MAX));
+            match rest.len() {
+                0 => (reason, named.join(", ")),
+                more => (reason, format!("{} and {more} more", named.join(", "))),
+            }
+        });
+        Self(described.collect())
+    }
+
+    /// Returns the entries for a listing, such as `lease.pdf (page 3)`.
+    pub(super) fn skipped<'a>(&'a self, path: &'a str) -> impl Iterator<Item = Skipped> + 'a {
+        self.0.iter().map(move |(reason, parts)| Skipped {
+            path: format!("{path} ({parts})"),
+            reason: *reason,
+        })
+    }
+}
+
+/// Parses `[PART was not read: REASON.]`.
+pub(super) fn note(line: &str) -> Option<(&str, SkipReason)> {
+    let inner = line.strip_prefix('[')?.strip_suffix(".]")?;
+    let (part, words) = inner.rsplit_once(" was not read: ")?;
+    let reason = REASONS.into_iter().find(|reason| reason.words() == words)?;
+    Some((part.trim_start_matches("Content of "), reason))
+}
