@@ -253,8 +253,9 @@ fn tell(
     }
     let option = option_for(tenant.as_ref());
     let lifting = setting.call.command(&format!("resume {}{option}", hold.scope));
+    let only = tenant.map_or_else(String::new, |tenant| format!(" for tenant {tenant}"));
     console.line(format!(
-        "{} is paused; lift the hold with `{lifting}`",
+        "{} is paused{only}; lift the hold with `{lifting}`",
         hold.scope
     ))?;
     Ok(0)

@@ -62,7 +62,7 @@ impl ColonyGate for LocalGate {
         let (jobs, bundles) = (self.jobs.reads(caller), self.bundles.control(caller, runs_on));
         let holds = NameCheckedHolds {
             holds: self.holds.control(caller),
-            tenant: caller.tenant.clone(),
+            caller: caller.clone(),
             jobs: Arc::clone(&jobs),
             bundles: Arc::clone(&bundles),
             keys: self.keys.clone(),

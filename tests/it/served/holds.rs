@@ -326,8 +326,10 @@ fn an_unknown_name_is_paused_with_a_warning_that_gives_the_nearest_one() {
         assert_eq!(warning(&["pause", meant]), "");
     }
     assert!(warning(&["degrade", "1", "tenant:wbe"]).contains("`tenant:web`"));
+    assert!(warning(&["pause", "all", "--tenant", "wbe"]).contains("`tenant:web`"));
+    assert_eq!(warning(&["pause", "all", "--tenant", "web"]), "");
     let listed = served.place.run(["pause", "--json"]).json();
-    assert_eq!(listed["holds"].as_array().map(Vec::len), Some(10));
+    assert_eq!(listed["holds"].as_array().map(Vec::len), Some(12));
     assert!(!listed.to_string().contains("warning"), "{listed}");
     let guess = json!({ "scope": "tenant:wbe" });
     let refused = served.call(("POST", "/v1/holds"), Some(&shop), Some(&guess));

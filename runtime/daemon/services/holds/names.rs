@@ -11,6 +11,7 @@ use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::colony::{Answer, BundleControl, JobReads};
+use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{
     Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
 };
@@ -28,8 +29,8 @@ const JOBS_MAX: usize = 1000;
 pub(crate) struct NameCheckedHolds {
     /// The caller's holds.
     pub(crate) holds: Arc<dyn HoldControl>,
-    /// The caller's tenant, if it is limited to one.
-    pub(crate) tenant: Option<TenantId>,
+    /// The caller.
+    pub(crate) caller: Caller,
     /// The caller's jobs.
     pub(crate) jobs: Arc<dyn JobReads>,
     /// The caller's bundles.
@@ -73,11 +74,20 @@ impl HoldControl for NameCheckedHolds {
 }
 
 impl NameCheckedHolds {
-    /// Returns a warning if the scope names nothing that the caller knows. A failed lookup gives none.
+    /// Returns a warning if the scope, or the tenant that the caller acts for, is unknown.
     async fn warning(&self, scope: &Scope) -> Option<String> {
+        if let Some(tenant) = &self.caller.tenant
+            && let Some(warning) = self.unknown(&Scope::Tenant(tenant.clone())).await
+        {
+            return Some(warning);
+        }
+        self.unknown(scope).await
+    }
+
+    /// Returns a warning if the scope names nothing that the caller knows. A failed lookup gives none.
+    async fn unknown(&self, scope: &Scope) -> Option<String> {
         let (kind, name, known) = match scope {
             Scope::All | Scope::Effects | Scope::Job(_) => return None,
-            Scope::Tenant(_) if self.tenant.is_some() => return None,
             Scope::Tenant(tenant) => ("tenant", tenant.as_str(), self.tenants(tenant).await.ok()?),
             Scope::Provider(name) => ("provider", name.as_str(), self.models.provider_names()),
             Scope::Bundle(name) => {
@@ -130,6 +140,7 @@ impl NameCheckedHolds {
                     .map(|job| job.row.tenant),
             );
         }
+        known.retain(|tenant| self.caller.is_owner || self.caller.sees(tenant));
         Ok(known.iter().map(ToString::to_string).collect())
     }
 
