@@ -201,8 +201,8 @@ impl Advisor {
         }
         if is_denied && shows(OWN_PROCESS) {
             return Some(
-                "the sandbox hides `/proc`; `/proc/self` in `may.read` lets the program, but not its child processes, read \
-                 its own statistics",
+                "the sandbox hides `/proc`; only a program's first process can read its own statistics: add `/proc/self` to \
+                 `may.read`, and in a script start the command with `exec`",
             );
         }
         if is_denied {

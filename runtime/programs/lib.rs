@@ -36,6 +36,7 @@ use crate::warden::Warden;
 
 mod confinement;
 mod hint;
+mod java;
 mod keeper;
 mod place;
 mod proxy;
@@ -194,11 +195,6 @@ impl Host {
         if !name.contains('/') {
             command.arg0(name);
         }
-        if path.ends_with("java") {
-            // Java ignores `TMPDIR` and `HOME`. It announces options in its environment on stderr, so these are arguments.
-            let scratch = places.scratch.display();
-            command.args(["java.io.tmpdir", "user.home"].map(|key| format!("-D{key}={scratch}")));
-        }
         let reads_git_config = program
             .may
             .read
@@ -264,7 +260,8 @@ impl Programs for Host {
         command
             .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .env(MARK, &mark)
-            .envs(given.iter().map(|(name, value)| (name, value)));
+            .envs(given.iter().map(|(name, value)| (name, value)))
+            .env(java::OPTIONS, java::options(scratch.path(), &given));
         let hosts = match &program.may.network {
             Network::Hosts(hosts) if !hosts.is_empty() => {
                 proxy::announce(&mut command);

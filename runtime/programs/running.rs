@@ -98,7 +98,7 @@ pub(crate) struct Running {
     disk_mib: u32,
     /// These go when the group has ended.
     _folder: FolderHold,
-    _scratch: Scratch,
+    scratch: Scratch,
 }
 
 /// A process group, which ends with its owner.
@@ -189,7 +189,7 @@ impl Running {
             excess,
             disk_mib: may.disk_mib,
             _folder: folder,
-            _scratch: scratch,
+            scratch,
         })
     }
 
@@ -354,10 +354,13 @@ impl Running {
         Heard::Ended(Exit { hint, ..exit })
     }
 
-    /// The one limit for whose breach the operating system itself ends a process.
+    /// Reports a file over the limit. The kernel kills a process for that, but [`limit`] is called just after the start, and
+    /// a fast program can write the file before.
     fn too_large_a_file(&self, status: Option<ExitStatus>) -> Option<String> {
         let is_told = status.and_then(|status| status.signal()) == Some(Signal::XFSZ.as_raw());
-        is_told.then(|| format!("more than {} MiB in a file", self.disk_mib))
+        let bytes_max = u64::from(self.disk_mib) * 1024 * 1024;
+        (is_told || self.scratch.has_file_over(bytes_max))
+            .then(|| format!("more than {} MiB in a file", self.disk_mib))
     }
 
     fn keep_complaint(&mut self, bytes: &[u8]) {
@@ -377,7 +380,7 @@ impl Running {
             let begin = text.ceil_char_boundary(self.redactor.longest().min(text.len()));
             text.drain(..begin);
         }
-        text
+        crate::java::without_notice(&text)
     }
 }
 

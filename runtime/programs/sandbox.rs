@@ -329,7 +329,10 @@ impl Sandbox {
                 .iter()
                 .map(|root| Sources::of_trusted(root, home)),
         );
-        for executable in places.executables {
+        // A script may start the interpreter of an environment that `may.read` names.
+        let environments = may.read.iter().filter(|place| runtimes::is_environment(place));
+        let interpreters: Vec<PathBuf> = environments.map(|root| root.join("bin/python")).collect();
+        for executable in places.executables.iter().chain(&interpreters) {
             grants.reads_own_process |= own_process::is_needed_by(executable);
             for root in runtimes::roots(executable, home) {
                 // The hidden directory has the files of bundles, uploads, and what programs have written.

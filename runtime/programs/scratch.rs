@@ -21,6 +21,10 @@ use tokio::runtime::Handle;
 /// How the names of all folders here begin; the process that made one follows.
 const PREFIX: &str = "scratch-";
 
+/// Maximum number of entries that are examined for an oversized file. A program needs longer to create more than its limits
+/// take to apply.
+const ENTRIES_MAX: usize = 64;
+
 /// Makes the folders of programs.
 pub(crate) struct Scratches {
     root: PathBuf,
@@ -103,6 +107,22 @@ impl Scratch {
         self.folders
             .as_ref()
             .map_or(Path::new(""), |(folder, _)| folder.path())
+    }
+
+    /// Returns whether one of the first files in it has more than this many bytes. Links are not followed.
+    pub(crate) fn has_file_over(&self, bytes: u64) -> bool {
+        let (mut open, mut left) = (vec![self.path().to_owned()], ENTRIES_MAX);
+        while let Some(folder) = open.pop() {
+            for entry in fs::read_dir(folder).into_iter().flatten().flatten().take(left) {
+                left -= 1;
+                match entry.metadata() {
+                    Ok(about) if about.is_dir() => open.push(entry.path()),
+                    Ok(about) if about.is_file() && about.len() > bytes => return true,
+                    _ => {}
+                }
+            }
+        }
+        false
     }
 
     /// The name of the folder, which no other has.

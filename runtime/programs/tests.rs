@@ -325,12 +325,14 @@ async fn it_is_given_what_it_asks_for_and_no_more() {
     let mut program = shell("env | cut -d= -f1 | grep -vE '^(PWD|_|SHLVL|OLDPWD)$' | sort | tr '\\n' ' '");
     assert_eq!(
         exchange(&mut start(&program), "", true).await,
-        line("ANTHILL_KEEPER HOME PATH TMPDIR ")
+        line("ANTHILL_KEEPER GIT_CONFIG_NOSYSTEM GIT_CONFIG_PARAMETERS HOME JAVA_TOOL_OPTIONS PATH TMPDIR ")
     );
     program.env = vec!["SECRET".to_owned(), "UNKNOWN".to_owned()];
     assert_eq!(
         exchange(&mut start(&program), "", true).await,
-        line("ANTHILL_KEEPER HOME PATH SECRET TMPDIR ")
+        line(
+            "ANTHILL_KEEPER GIT_CONFIG_NOSYSTEM GIT_CONFIG_PARAMETERS HOME JAVA_TOOL_OPTIONS PATH SECRET TMPDIR "
+        )
     );
 }
 
@@ -556,4 +558,27 @@ async fn a_keeper_that_was_killed_is_followed_by_another_one() {
     drop(keeper);
     dies(&child.id().to_string()).await;
     child.wait().expect("it has ended");
+}
+
+#[tokio::test]
+async fn a_file_that_escaped_the_limit_is_reported_at_the_end() {
+    for (bytes, excess) in [
+        (1 << 20, None),
+        ((1 << 20) + 1, Some("more than 1 MiB in a file")),
+    ] {
+        let mut program =
+            shell("mkdir $TMPDIR/a; ln -s /bin/sh $TMPDIR/link; echo $TMPDIR/a/file; read -r go");
+        program.may.disk_mib = 1;
+        let mut started = start(&program);
+        let Heard::Line(path) = exchange(&mut started, "", false).await else {
+            panic!("it names a file");
+        };
+        // The file is sparse, so the warden does not count it.
+        let file = fs::File::create(&*String::from_utf8_lossy(&path)).expect("a file");
+        file.set_len(bytes).expect("a size");
+        let Heard::Ended(exit) = exchange(&mut started, "go\n", true).await else {
+            panic!("it ends");
+        };
+        assert_eq!(exit.excess.as_deref(), excess);
+    }
 }

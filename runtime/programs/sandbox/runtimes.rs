@@ -73,7 +73,7 @@ pub(super) fn beside(programs: &Path) -> Vec<PathBuf> {
 /// of its interpreter. Those in `/usr` are left out unless they are environments, because they are always readable.
 pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     let environment = executable.parent().and_then(root_of);
-    let environment = environment.filter(|root| is_regular(&root.join("pyvenv.cfg")));
+    let environment = environment.filter(|root| is_environment(root));
     let mut interpreters = vec![executable.to_owned()];
     if let Some(root) = &environment {
         interpreters.push(root.join("bin/python"));
@@ -92,6 +92,11 @@ pub(super) fn roots(executable: &Path, home: Option<&Path>) -> Vec<PathBuf> {
     roots.retain(|root| !is_private(root, home));
     roots.dedup();
     roots
+}
+
+/// Returns whether a directory is a virtual environment of Python.
+pub(super) fn is_environment(root: &Path) -> bool {
+    is_regular(&root.join("pyvenv.cfg"))
 }
 
 /// Returns the parts of a root that its programs need.

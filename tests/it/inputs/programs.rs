@@ -102,10 +102,11 @@ fn java_reads_its_settings_and_writes_temporary_files() {
         System.out.println(java.security.MessageDigest.getInstance(\"SHA-1\").digest().length);
     } }";
     place.write("b/programs/Sum.java", source);
-    assert_eq!(
-        output(&place, "[java, '-XX:TieredStopAtLevel=1', programs/Sum.java]"),
-        "20"
+    place.write(
+        "b/programs/sum.sh",
+        "java -XX:TieredStopAtLevel=1 programs/Sum.java\n",
     );
+    assert_eq!(output(&place, "[sh, programs/sum.sh]"), "20");
 }
 
 #[test]

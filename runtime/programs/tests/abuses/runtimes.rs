@@ -223,3 +223,23 @@ async fn only_an_interpreter_is_run_from_a_closed_directory() {
     let detail = started.err().expect("it is closed").detail;
     assert!(detail.contains("add the directory to `may.read`"), "{detail}");
 }
+
+#[tokio::test]
+async fn a_script_can_activate_an_environment_that_it_may_read() {
+    let Some(machine) = Machine::new("env") else {
+        return;
+    };
+    machine.write(&["project/shop/__init__.py", "project/.env"]);
+    machine.install("shop.pth", "@project\n");
+    let script = format!(
+        ". {}/bin/activate && python -c 'import shop; print(shop.__name__)' && cat {}",
+        machine.environment.display(),
+        machine.path("project/.env")
+    );
+    let mut activating = program(&["sh", "-c", &script]);
+    assert_eq!(run(&activating).await.0, "");
+    activating.may.read = vec![machine.environment.clone()];
+    let (said, exit) = run(&activating).await;
+    assert_eq!(said, "shop", "{exit:?}");
+    assert!(exit.complaint.contains(".env: Permission denied"), "{exit:?}");
+}

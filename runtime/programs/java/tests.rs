@@ -1,0 +1,18 @@
+//! Java's options and its notice about them.
+
+use super::*;
+
+#[test]
+fn the_path_is_quoted_and_the_options_of_the_user_come_last() {
+    let given = [(OPTIONS.to_owned(), "-Xmx1g".to_owned())];
+    assert_eq!(
+        options(Path::new("/a \"b"), &given),
+        r#"-Djava.io.tmpdir="/a "'"'"b" -Duser.home="/a "'"'"b" -Xmx1g"#
+    );
+}
+
+#[test]
+fn only_the_notice_is_removed() {
+    let errors = "starting\nPicked up JAVA_TOOL_OPTIONS: -Da=b\nException";
+    assert_eq!(without_notice(errors), "starting\nException");
+}
