@@ -21,7 +21,7 @@ use anthill_text::page_url;
 use serde_json::Map;
 use tar::{Builder, EntryType, Header};
 
-use super::files::{FILES_MAX, files_of, name_of};
+use super::files::{files_of, name_of};
 use super::{demand_flawless, known, own_natives, read_files};
 
 /// What to do about a part that a tenant may not bring.
@@ -29,6 +29,9 @@ const REMEDY: &str = "remove it, or ask the operator to list the bundle's direct
 
 /// Maximum unpacked size of an archive, which is held in memory. It equals the limit on the request.
 const BYTES_MAX: u64 = 2 * 1024 * 1024;
+
+/// Maximum number of files: as many as an uncompressed tar archive of that size can hold.
+const FILES_MAX: usize = 4096;
 
 /// Packs the files of a bundle's folder.
 pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {

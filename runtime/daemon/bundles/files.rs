@@ -16,7 +16,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 
 /// Maximum number of files in a bundle.
-pub(super) const FILES_MAX: usize = 512;
+const FILES_MAX: usize = 512;
 
 /// Maximum size of one file.
 pub(super) const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -93,6 +93,10 @@ impl Listing<'_> {
         }
         for name in [POLICY, ROLES, TOOLS] {
             self.add(name, Scope::Files)?;
+        }
+        // Docker creates a directory for a missing mount. That must not pass for a bundle without rules.
+        if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
+            return Err(invalid(&self.given.join(POLICY), &"expected a regular file"));
         }
         if !(self.found.contains_key(MANIFEST) && self.layout().uses_roles_folder()) {
             for name in AGENT_FOLDERS {

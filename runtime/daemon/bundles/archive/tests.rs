@@ -163,6 +163,8 @@ fn limits_apply_to_the_unpacked_files() {
         .map(|number| format!("roles/{number}.md"))
         .collect();
     let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
+    let (_, files) = unpacked(&archive(&many[2..])).expect("they fit");
+    assert_eq!(files.len(), 4096);
     let refused = read(&archive(&many)).expect_err("they are too many");
-    assert!(refused.message.contains("more than 512 files"), "{refused}");
+    assert!(refused.message.contains("more than 4096 files"), "{refused}");
 }

@@ -124,3 +124,14 @@ fn a_bundle_has_files_up_to_the_bound() {
         "{refused:?}"
     );
 }
+
+#[test]
+fn a_directory_in_the_place_of_the_policy_is_rejected() {
+    let bundle = folder(&["bundle.toml", "roles/one.md"]);
+    fs::create_dir(bundle.path().join(POLICY)).expect("a directory");
+    let error = files_of(bundle.path()).expect_err("it has no rules");
+    assert!(
+        error.message.contains("policy.toml`: expected a regular file"),
+        "{error:?}"
+    );
+}
