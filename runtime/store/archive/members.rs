@@ -15,6 +15,9 @@ use super::{BLOCK, Kind, invalid, invalid_name, tree};
 /// Maximum bytes between two files of a tar archive: long names and other attributes, which the `tar` crate holds in memory.
 pub(super) const ATTRIBUTES_BYTES_MAX: u64 = 64 * 1024;
 
+/// Maximum bytes after the ends of the tar archives in a gzip stream. `tar` pads to a record, by default of 10 KiB.
+pub(super) const PADDING_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
 /// The signatures of formats that are recognized only to be named in an error.
 const UNSUPPORTED: [(&[u8], &str); 7] = [
     (b"BZh", "bzip2"),
@@ -52,7 +55,7 @@ pub(super) fn each(
         return Ok(());
     }
     if starts_tar(&head) {
-        return each_in_tar(head, &mut BufReader::new(source), visit);
+        return each_in_tar(head, &mut BufReader::new(source), u64::MAX, visit);
     }
     if head.starts_with(b"PK") {
         return each_in_zip(source, visit);
@@ -72,7 +75,7 @@ pub(super) fn each(
         let detail = format!("it is compressed with gzip but contains no tar archive; {EXPECTED}");
         return Err(invalid(detail));
     }
-    let walked = each_in_tar(head, &mut BufReader::new(&mut unpacked), visit);
+    let walked = each_in_tar(head, &mut BufReader::new(&mut unpacked), PADDING_BYTES_MAX, visit);
     if unpacked.limit() == 0 {
         return Err(invalid(format!(
             "it totals more than {bytes_max} bytes when unpacked"
@@ -104,8 +107,18 @@ fn is_zero(block: &[u8]) -> bool {
 }
 
 /// Visits one tar archive, or several that were concatenated. `head` is the first block.
-fn each_in_tar(mut head: Vec<u8>, rest: &mut dyn Read, visit: &mut Visit<'_>) -> Result<(), StoreError> {
-    let mut number = 0;
+fn each_in_tar(
+    mut head: Vec<u8>,
+    rest: &mut dyn Read,
+    padding_max: u64,
+    visit: &mut Visit<'_>,
+) -> Result<(), StoreError> {
+    let (mut number, mut padding_left) = (0, padding_max);
+    let too_padded = || {
+        invalid(format!(
+            "more than {padding_max} bytes follow the end of its tar archive"
+        ))
+    };
     while starts_tar(&head) {
         let allowed = Cell::new(ATTRIBUTES_BYTES_MAX);
         let mut archive = tar::Archive::new(Metered {
@@ -128,11 +141,17 @@ fn each_in_tar(mut head: Vec<u8>, rest: &mut dyn Read, visit: &mut Visit<'_>) ->
             return Err(invalid("it is truncated"));
         }
         while is_zero(&head) {
+            padding_left = padding_left.checked_sub(BLOCK).ok_or_else(too_padded)?;
             head = block(rest)?;
         }
     }
     // The checksum of a gzip stream is verified at its end.
-    io::copy(rest, &mut io::sink()).map(drop).map_err(invalid)
+    let mut trailing = rest.take(padding_left.saturating_add(1));
+    let bytes = io::copy(&mut trailing, &mut io::sink()).map_err(invalid)?;
+    if bytes > padding_left {
+        return Err(too_padded());
+    }
+    Ok(())
 }
 
 fn visit_tar_entry(

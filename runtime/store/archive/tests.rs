@@ -303,3 +303,22 @@ fn links_to_directories_cannot_multiply_without_limit() {
         .collect();
     check_rejected(&tar(&members), "more than 100000 files");
 }
+
+#[test]
+fn a_gzip_stream_is_not_decompressed_far_beyond_its_archive() {
+    let limits = ArchiveLimits {
+        bytes_max: 1 << 30,
+        ..LIMITS
+    };
+    for filler in [0, b'x'] {
+        let mebibyte = gzip(&vec![filler; 1 << 20]);
+        let list = |count: u64| {
+            let padding = mebibyte.repeat(usize::try_from(count).expect("it is small"));
+            let bytes = [gzip(&tar(&[(FILE, "a", "1")])), padding].concat();
+            Archive::new(Cursor::new(bytes), limits).list()
+        };
+        assert_eq!(list(1).expect("a large record").len(), 1);
+        let error = list((members::PADDING_BYTES_MAX >> 20) + 1).expect_err("it is too long");
+        assert!(error.to_string().contains("follow the end"), "{error}");
+    }
+}
