@@ -16,7 +16,6 @@ mod question;
 mod read;
 mod relevance;
 mod search;
-mod sections;
 mod sentences;
 mod similarity;
 mod strategy;

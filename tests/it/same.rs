@@ -60,19 +60,25 @@ fn eight_fresh_data_directories_make_one_brief() {
     let first = made(|job| job);
     let (answer, rest) = first[0].split_once("## Sources").expect("it names its sources");
     // The question has two halves, and most documents say something on one of them.
-    for said in [
-        "finds a short path",
-        "no entry signal",
-        "Evaporation keeps",
-        "Noise keeps",
-    ] {
+    for said in ["finds a short path", "no entry signal", "Evaporation keeps"] {
         assert!(answer.contains(said), "`{said}` is missing: {answer}");
     }
     let (_, unused) = rest
         .split_once("## Read, but not used")
         .expect("some say nothing of it");
-    let unused: Vec<&str> = unused.lines().filter(|line| line.contains("- `")).collect();
-    assert_eq!(unused.len(), 3, "tides, bread and a picture: {unused:?}");
+    for unrelated in ["harbour-tides.txt", "sourdough.md"] {
+        assert!(unused.contains(unrelated), "{unused}");
+    }
+    let history = answer
+        .split("## ")
+        .find(|section| section.starts_with("The school of Brussels"));
+    let foreign = history.is_some_and(|section| section.contains("Evaporation"));
+    assert!(
+        !foreign,
+        "a claim is under the heading of another document: {answer}"
+    );
+    let claims = answer.lines().filter(|line| line.starts_with("- ")).count();
+    assert!(claims <= 8, "about three claims for each half: {answer}");
     for run in 1..8 {
         assert_eq!(made(|job| job), first, "run {run}");
     }

@@ -9,7 +9,7 @@ use super::similarity::Similarity;
 use crate::brief::Findings;
 
 /// Number of distinct claims that lead the answer to each part of a question.
-pub(super) const LEAD_CLAIMS: usize = 3;
+const LEAD_CLAIMS: usize = 3;
 /// Minimum score of a leading claim, as a share of the best score.
 const LEAD_SHARE: f64 = 0.45;
 /// The same for any further claim.
@@ -24,6 +24,8 @@ const LARGE_COVERAGE_MIN: f64 = 0.5;
 const LARGE_CORPUS: usize = 500;
 /// Score of a claim that a reading strategy chose, as a share of its document's best score.
 const INDIRECT_SHARE: f64 = 0.5;
+/// Factor for each better claim of the same document, if the question has several parts: it is broad and calls for several sources.
+const SAME_DOCUMENT: f64 = 0.85;
 /// Maximum number of claims that are compared in search of distinct leading ones.
 const COMPARED_MAX: usize = 64;
 
@@ -66,7 +68,15 @@ fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usiz
     let mut parts: BTreeMap<usize, Vec<Scored<'_>>> = BTreeMap::new();
     for (report, (evidence, texts)) in reports.iter().enumerate() {
         let Some(evidence) = evidence else { continue };
+        let repetition = if evidence.parts.len() > 1 {
+            SAME_DOCUMENT
+        } else {
+            1.0
+        };
+        let mut factors: BTreeMap<usize, f64> = BTreeMap::new();
+        // A reader reports the claims of each part best first.
         for (claim, (matched, text)) in evidence.matches.iter().zip(texts).enumerate() {
+            let factor = factors.entry(matched.part).or_insert(1.0);
             let terms = evidence.parts.get(matched.part).into_iter().flatten();
             let coverage = matched.coverage(&terms.map(|term| corpus.weight(term)).collect::<Vec<_>>());
             parts.entry(matched.part).or_default().push(Scored {
@@ -74,9 +84,12 @@ fn relevance(reports: &[(Option<&Evidence>, Vec<&str>)]) -> HashMap<(usize, usiz
                 claim,
                 text,
                 coverage,
-                score: coverage * fraction(matched.form),
+                score: coverage * fraction(matched.form) * *factor,
                 is_indirect: matched.is_indirect,
             });
+            if !matched.is_indirect {
+                *factor *= repetition;
+            }
         }
     }
     let size = (corpus.passages as f64 / LARGE_CORPUS as f64).min(1.0);

@@ -114,7 +114,7 @@ fn candidates(text: &Text<'_>, question: &Question, evidence: &Evidence) -> Vec<
         .collect();
     let candidate = |main: usize| {
         let excerpt = Excerpt::around(main, text);
-        let matched = matched(&excerpt, text, question)?;
+        let matched = matched(&excerpt, text, question, &weights)?;
         let score = matched.coverage(&weights[matched.part]) * fraction(matched.form);
         (matched.coverage(&weights[matched.part]) >= COVERAGE_MIN).then_some(Candidate {
             excerpt,

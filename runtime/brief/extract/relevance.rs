@@ -39,7 +39,14 @@ const USUAL_TERMS: usize = 12;
 const LENGTH_COST: f64 = 0.1;
 
 /// Returns the match with the part of the question that the excerpt covers best, or `None` if it answers no part.
-pub(super) fn matched(excerpt: &Excerpt, text: &Text<'_>, question: &Question) -> Option<Match> {
+///
+/// `weights` has the weight of each term of each part within the document.
+pub(super) fn matched(
+    excerpt: &Excerpt,
+    text: &Text<'_>,
+    question: &Question,
+    weights: &[Vec<f64>],
+) -> Option<Match> {
     let main = &text.pieces[excerpt.main];
     let section = &text.sections[main.section];
     let hits_of = |index: Option<usize>| index.map_or_else(Hits::default, |index| text.pieces[index].hits);
@@ -75,24 +82,29 @@ pub(super) fn matched(excerpt: &Excerpt, text: &Text<'_>, question: &Question) -
     };
     let found: Vec<f64> = (0..question.terms.len()).map(value).collect();
     let parts = question.parts.iter().enumerate().rev();
-    let covered = parts.filter_map(|(number, part)| Some((number, coverage(part, &found, question)?)));
-    let (number, _) = covered.max_by(|one, other| one.1.total_cmp(&other.1))?;
-    let part = &question.parts[number];
+    let answered = parts.filter(|(_, part)| is_answered(part, &found, question));
+    let matches = answered.map(|(number, part)| Match {
+        part: number,
+        found: part.terms.iter().map(|term| milli(found[*term])).collect(),
+        form: 0,
+        is_indirect: false,
+    });
+    let coverage = |matched: &Match| matched.coverage(&weights[matched.part]);
+    let best = matches.max_by(|one, other| coverage(one).total_cmp(&coverage(other)))?;
+    let part = &question.parts[best.part];
     let form = kind_factor(excerpt, text)
         * wording_factor(main, part, question)
         * answer_factor(excerpt, text, part.expects)
         * instruction_factor(excerpt, text, part, question)
         * (1.0 + HEADING_BONUS * section.heading_share);
     Some(Match {
-        part: number,
-        found: part.terms.iter().map(|term| milli(found[*term])).collect(),
         form: milli(form),
-        is_indirect: false,
+        ..best
     })
 }
 
-/// Returns the share of a part that was found, or `None` if that is too little for an answer.
-fn coverage(part: &Part, found: &[f64], question: &Question) -> Option<f64> {
+/// Whether enough of a part was found for an answer.
+fn is_answered(part: &Part, found: &[f64], question: &Question) -> bool {
     let is_strong = |term: &usize| !question.terms[*term].is_weak;
     let is_present = |term: &usize| found[*term] >= IN_PASSAGE;
     let importance = |term: &usize| question.terms[*term].importance();
@@ -108,7 +120,7 @@ fn coverage(part: &Part, found: &[f64], question: &Question) -> Option<f64> {
         / part.terms.iter().map(importance).sum::<f64>();
     let has_enough = present > 0 && (strong < LONG_PART || present + usize::from(has_subject) >= 2);
     let is_on_topic = question.parts.len() == 1 || has_subject || share >= WITHOUT_SUBJECT;
-    (has_enough && is_on_topic).then_some(share)
+    has_enough && is_on_topic
 }
 
 /// Prefers sentences and rows to bare code and fragments, and anything to a changelog.

@@ -40,10 +40,6 @@ impl Similarity {
         }
     }
 
-    pub(super) fn vector(&self, index: usize) -> &Vector {
-        &self.vectors[index]
-    }
-
     /// Whether two texts state the same.
     pub(super) fn are_same(&self, one: usize, other: usize) -> bool {
         self.normalized[one] == self.normalized[other]

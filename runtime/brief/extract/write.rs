@@ -3,9 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::corpus::LEAD_CLAIMS;
 use super::evidence::fraction;
-use super::sections::{self, Item, Likeness};
 use super::similarity::Similarity;
 use super::titles;
 use crate::answer::{OutlineAnswer, OutlineClaim, OutlineSection};
@@ -47,8 +45,18 @@ pub(super) fn outline(findings: &[Finding], room: Room) -> OutlineAnswer {
         }
     }
     let mut taken = BTreeSet::new();
-    let section = |group: &Vec<usize>| OutlineSection {
-        title: titles::unused(&ranked.titles(group), &mut taken),
+    let titles_of = |number: usize, group: &[usize]| {
+        let source = |position: &usize| path(ranked.finding(*position));
+        let is_mixed = group.iter().any(|position| source(position) != source(&group[0]));
+        // The last section takes all remaining claims, whatever their topics.
+        match number + 1 {
+            1 if is_mixed && room.sections == 1 => Vec::new(),
+            count if is_mixed && count == room.sections => vec!["Further findings".to_owned()],
+            _ => ranked.titles(group),
+        }
+    };
+    let section = |(number, group): (usize, &Vec<usize>)| OutlineSection {
+        title: titles::unused(&titles_of(number, group), &mut taken),
         claims: group
             .iter()
             .map(|position| ranked.claim(*position, room.words))
@@ -56,7 +64,12 @@ pub(super) fn outline(findings: &[Finding], room: Room) -> OutlineAnswer {
     };
     let groups = ranked.groups(&chosen, room.sections);
     OutlineAnswer {
-        sections: groups.iter().take(room.sections).map(section).collect(),
+        sections: groups
+            .iter()
+            .take(room.sections)
+            .enumerate()
+            .map(section)
+            .collect(),
     }
 }
 
@@ -98,35 +111,17 @@ impl<'a> Ranked<'a> {
         self.findings[position].1
     }
 
-    fn item(&self, position: usize) -> Item<'_> {
-        Item {
-            vector: self.similarity.vector(position),
-            heading: self.finding(position).heading.as_deref(),
-            path: path(self.finding(position)),
-        }
-    }
-
-    /// Groups the claims into sections. The leading claims keep their order, and the others are grouped by topic.
+    /// Groups the claims into sections, in their order. Neighbors with the same document and heading share one.
     fn groups(&self, chosen: &[usize], sections_max: usize) -> Vec<Vec<usize>> {
         let source = |position: usize| (path(self.finding(position)), &self.finding(position).heading);
         let mut groups: Vec<Vec<usize>> = Vec::new();
-        let mut others = Vec::new();
-        for (rank, position) in chosen.iter().copied().enumerate() {
+        for position in chosen.iter().copied() {
             let is_full = groups.len() >= sections_max;
             match groups.last_mut() {
                 Some(last) if is_full || source(last[0]) == source(position) => last.push(position),
-                _ if rank < LEAD_CLAIMS => groups.push(vec![position]),
-                _ => others.push(position),
+                _ => groups.push(vec![position]),
             }
         }
-        let items: Vec<Item<'_>> = others.iter().map(|position| self.item(*position)).collect();
-        let mut topics = sections::group(&Likeness::new(&items), sections_max.saturating_sub(groups.len()));
-        for topic in &mut topics {
-            *topic = topic.iter().map(|item| others[*item]).collect();
-            topic.sort_unstable();
-        }
-        topics.sort_unstable();
-        groups.extend(topics);
         groups
     }
 

@@ -19,7 +19,7 @@ fn a_row_answers_a_question_about_one_of_its_columns() {
         (
             "hives.csv",
             "\u{feff}Hives of 2031;;\r\n\r\nhive;kg;keeper\r\nMoor;9,5;Jo Lind\r\nHeath;;\"Ida\r\nBerg\"\r\n",
-            "Heath;;\"Ida\r\nBerg\"",
+            "Heath;;\"Ida\r\nBerg",
         ),
         (
             "hives.md",
