@@ -28,12 +28,8 @@ impl KnowledgeState {
     /// Restores the snapshots of an earlier process, and converts those of knowledge format 1.
     pub(super) fn restore_cuts(&mut self, stored: StoredCuts) {
         for (job_id, snapshot) in stored.snapshots {
-            if self.base.pin(&snapshot) {
-                self.cuts.insert(job_id, snapshot);
-            } else {
-                tracing::warn!(%job_id, "the job's snapshot was taken with different initial knowledge");
-                self.ledger.put(kept::snapshot_key(job_id), None);
-            }
+            self.base.pin(&snapshot);
+            self.cuts.insert(job_id, snapshot);
         }
         self.base.history().restore(stored.records);
         let mut jobs = Vec::new();

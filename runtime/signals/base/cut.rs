@@ -49,7 +49,7 @@ pub struct Snapshot {
     pub cut: Cut,
     version: u64,
     view: ViewSource,
-    /// Digest of the built-in signals, which are not stored.
+    /// Digest of the built-in signals when it was taken. Part of the stored format.
     builtins: Digest,
 }
 
@@ -113,14 +113,10 @@ impl KnowledgeBase {
         snapshot
     }
 
-    /// Keeps a stored snapshot readable. Returns false if it was taken with other built-in signals.
-    pub fn pin(&mut self, snapshot: &Snapshot) -> bool {
-        let is_readable = snapshot.builtins == self.held.builtin_digest;
-        if is_readable {
-            self.history().pin(snapshot.version);
-            self.history().pin(snapshot.view.0);
-        }
-        is_readable
+    /// Keeps a stored snapshot readable. Built-in signals are not stored, so it is read with the current ones.
+    pub fn pin(&mut self, snapshot: &Snapshot) {
+        self.history().pin(snapshot.version);
+        self.history().pin(snapshot.view.0);
     }
 
     /// Releases a snapshot.

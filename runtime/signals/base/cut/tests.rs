@@ -362,7 +362,7 @@ fn a_snapshot_reads_the_same_after_every_kind_of_change_and_after_a_restart() {
         ..Opening::default()
     });
     restarted.set_vector(early, Vector::new(vec![-1, -2, -3]).expect("a vector"));
-    assert!(restarted.pin(&second));
+    restarted.pin(&second);
     let stored = live.history().take_unsaved().into_iter();
     restarted.history().restore(
         stored
