@@ -157,18 +157,21 @@ async fn a_revocation_binds_within_a_job_that_began_before_it() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_any_more_is_gone_and_said_so() {
+async fn a_snapshot_survives_a_change_of_the_builtin_signals() {
     let store = Arc::new(MemoryKnowledge::default());
     let (handle, cell) = start(&store, &NAMES).await;
     let cut = handle.cut(job(1)).await.expect("it is held");
     kill(cell).await;
-    // Another program knows other things from the start.
     let (handle, _) = start(&store, &NAMES[..2]).await;
-    let gone = handle.recall(asked(job(1), 1, cut)).await;
-    assert_eq!(gone, Err(KnowledgeError::CutGone));
-    let next = handle.cut(job(1)).await.expect("it is held");
-    assert_ne!(next, cut);
-    handle.recall(asked(job(1), 1, next)).await.expect("a receipt");
+    assert_eq!(handle.cut(job(1)).await, Ok(cut));
+    for number in 1..=20 {
+        let receipt = handle
+            .recall(asked(job(1), number, cut))
+            .await
+            .expect("a receipt");
+        let shown = format!("{:?}", receipt.exposures);
+        assert!(!shown.contains(NAMES[2]), "a removed signal is shown: {shown}");
+    }
 }
 
 #[tokio::test]
