@@ -15,11 +15,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// What passes by itself, so that the same request may be sent again.
-static PASSING: [&Code; 5] = [
+static PASSING: [&Code; 7] = [
     &codes::DESCRIPTORS_EXHAUSTED,
     &codes::KNOWLEDGE_AWAY,
     &codes::SERVER_BUSY,
     &codes::STORE_BUSY,
+    &codes::DATABASE_UNAVAILABLE,
+    &codes::OWNER_CHANGED,
     &codes::TENANT_LIMIT,
 ];
 

@@ -252,6 +252,14 @@ codes! {
     FLEET_INVALID = "AH0804", 4, "invalid fleet credentials in the data directory", "fix the reported problem, or restore a backup with `anthill restore FILE`; keep the `fleet` directory, which may hold the only copy of a key";
     /// No node of a fleet answers at an address.
     FLEET_AWAY = "AH0805", 7, "no fleet node responds at this address", "check the address, and that `anthill serve` is running there";
+    /// The database is unavailable.
+    DATABASE_UNAVAILABLE = "AH0810", 7, "the database is unavailable", "check the PostgreSQL server; nodes continue by themselves when it is back";
+    /// Cannot use the database.
+    DATABASE_UNUSABLE = "AH0811", 4, "cannot use the database", "fix the reported problem; `anthill doctor` checks the database";
+    /// The job is moving to another node.
+    OWNER_CHANGED = "AH0812", 7, "the job is moving to another node", "try again in a few seconds";
+    /// No node can run the job.
+    NO_NODE = "AH0813", 7, "no node can run the job", "configure the missing folder, bundle or provider on a node, or start such a node";
 }
 
 /// The code of this id, whatever its case.

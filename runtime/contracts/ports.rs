@@ -3,6 +3,7 @@
 pub mod answers;
 pub mod calls;
 pub mod clock;
+pub mod cluster;
 pub mod colony;
 pub mod control;
 pub mod extractor;

@@ -10,9 +10,9 @@
 
 mod archive;
 mod bundles;
-#[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
 mod encoding;
+mod engine;
 pub mod fold;
 pub mod journal;
 mod memory;
@@ -25,6 +25,7 @@ mod uploads;
 pub use archive::{Archive, ArchiveEntry, ArchiveLimits};
 pub use bundles::BundleFolder;
 pub use encoding::{decode_events, encode_events};
+pub use engine::Engine;
 pub use memory::MemoryKnowledge;
 pub use sqlite::{
     CheckStage, ControlDb, Damage, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, backup,

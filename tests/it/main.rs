@@ -4,6 +4,7 @@ mod bench;
 mod bundles;
 mod cases;
 mod cli;
+mod cluster;
 mod compat;
 mod counterparts;
 mod effects;

@@ -7,6 +7,8 @@
 
 use futures::future::BoxFuture;
 
+use crate::id::TenantId;
+use crate::ports::clock::Timestamp;
 use crate::ports::operations::AuditEntry;
 use crate::ports::store::{StoreError, TrailReport};
 
@@ -35,9 +37,41 @@ pub enum ControlSpace {
     Traces,
     /// Keys that operators have given to the first admin, by their ids.
     GivenKeys,
+    /// Settings that apply to every node of a cluster, such as the policy.
+    Settings,
+    /// The shares of budgets that nodes hold, by tenant.
+    Accounts,
+    /// The authority, members and revocations of a cluster's fleet.
+    Fleet,
 }
 
 impl ControlSpace {
+    /// Every space.
+    pub const ALL: [Self; 14] = [
+        Self::Keys,
+        Self::Submissions,
+        Self::Probes,
+        Self::Holds,
+        Self::Kept,
+        Self::Answers,
+        Self::Bundles,
+        Self::Starts,
+        Self::Levels,
+        Self::Traces,
+        Self::GivenKeys,
+        Self::Settings,
+        Self::Accounts,
+        Self::Fleet,
+    ];
+
+    /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
+    pub const fn is_watched(self) -> bool {
+        matches!(
+            self,
+            Self::Keys | Self::Holds | Self::Bundles | Self::Levels | Self::Settings | Self::Fleet
+        )
+    }
+
     /// The word under which its rows are stored; it never changes.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -52,6 +86,9 @@ impl ControlSpace {
             Self::Levels => "levels",
             Self::Traces => "traces",
             Self::GivenKeys => "given_keys",
+            Self::Settings => "settings",
+            Self::Accounts => "accounts",
+            Self::Fleet => "fleet",
         }
     }
 }
@@ -120,4 +157,18 @@ pub trait ControlStore: Send + Sync {
 
     /// Verifies the hash chains of the audit log.
     fn verify_trail(&self) -> BoxFuture<'_, Result<TrailReport, StoreError>>;
+}
+
+/// A control store whose audit log can also be listed and shortened.
+pub trait AuditedControl: ControlStore {
+    /// Returns the entries of one tenant, or of all, newest first: at most `rows_max`, with numbers below `before` if it is given.
+    fn trail(
+        &self,
+        tenant: Option<TenantId>,
+        before: Option<u64>,
+        rows_max: usize,
+    ) -> BoxFuture<'_, Result<Vec<AuditEntry>, StoreError>>;
+
+    /// Removes the entries from before this time.
+    fn forget_trail(&self, before: Timestamp) -> BoxFuture<'_, Result<(), StoreError>>;
 }

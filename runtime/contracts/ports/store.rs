@@ -86,7 +86,8 @@ pub trait Close {
 
 /// The journals of jobs: each has one writer, which holds its lease.
 pub trait JournalStore: Close + Send + Sync {
-    /// Makes the holder the job's single writer: every later append with a lower epoch is refused.
+    /// Makes the holder the job's single writer: every later append with a lower epoch is refused. In a cluster it fails with
+    /// [`StoreError::Owned`] if another live node owns the job, and with [`StoreError::LeaseLost`] if the holder has departed.
     fn take_lease(&self, job_id: JobId, holder: NodeId) -> BoxFuture<'_, Result<Lease, StoreError>>;
 
     /// Takes one frame in; what it answers with waits until the frame and its blobs are durable.
@@ -730,14 +731,40 @@ pub enum StoreError {
         /// The first failure.
         detail: String,
     },
+    /// The database does not respond. The outcome of a write that was in flight is unknown.
+    #[error("the database is unavailable: {detail}")]
+    Unavailable {
+        /// The error of the connection or the server, without credentials.
+        detail: String,
+    },
+    /// The database rejects the URL, the credentials or a statement.
+    #[error("cannot use the database: {detail}")]
+    Unusable {
+        /// The reason, without credentials.
+        detail: String,
+    },
+    /// Another live node owns the job.
+    #[error("job {job_id} is owned by node {owner}")]
+    Owned {
+        /// The job.
+        job_id: JobId,
+        /// Its owner.
+        owner: NodeId,
+    },
+    /// The node is no longer a live member of its cluster.
+    #[error("this node has lost its lease, and other nodes continue its jobs")]
+    LeaseLost,
 }
 
 impl StoreError {
     /// What the runtime does about it.
     pub const fn fault(&self) -> Fault {
         match self {
-            Self::Busy { .. } => Fault::Transient,
+            Self::Busy { .. } | Self::Unavailable { .. } => Fault::Transient,
             Self::InUse { .. }
+            | Self::Unusable { .. }
+            | Self::Owned { .. }
+            | Self::LeaseLost
             | Self::NotWritable { .. }
             | Self::DescriptorsExhausted { .. }
             | Self::NoData { .. }
@@ -771,6 +798,9 @@ impl StoreError {
             Self::NoBlob { .. } => &codes::BLOB_NOT_FOUND,
             Self::Busy { .. } => &codes::STORE_BUSY,
             Self::Stopped { .. } => &codes::STORE_STOPPED,
+            Self::Unavailable { .. } => &codes::DATABASE_UNAVAILABLE,
+            Self::Unusable { .. } => &codes::DATABASE_UNUSABLE,
+            Self::Owned { .. } | Self::LeaseLost => &codes::OWNER_CHANGED,
         }
     }
 }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::control::{AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{StoreError, TrailReport};
 use futures::future::BoxFuture;
@@ -155,6 +155,21 @@ impl ControlDb {
         });
         let worked = working.await;
         worked.unwrap_or_else(|error| Err(stopped(error.to_string())))
+    }
+}
+
+impl AuditedControl for ControlDb {
+    fn trail(
+        &self,
+        tenant: Option<TenantId>,
+        before: Option<u64>,
+        rows_max: usize,
+    ) -> BoxFuture<'_, Result<Vec<AuditEntry>, StoreError>> {
+        Box::pin(self.trail(tenant, before, rows_max))
+    }
+
+    fn forget_trail(&self, before: Timestamp) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.forget_trail(before))
     }
 }
 

@@ -1,0 +1,255 @@
+//! Coordination of the daemons that share a store: node leases, the owner of each job, commands and the control version.
+//!
+//! No rule here reads a clock that two machines share. A node renews its lease by incrementing a counter. Another node expires the
+//! lease after it has seen the same count for a whole lease period, measured on its own monotonic clock while it was in contact with
+//! the store. So a clock that jumps expires nobody, and after an outage of the store every node has one period to renew.
+//!
+//! Every method may be called again after an unknown outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+use crate::id::{JobId, NodeId, TenantId};
+use crate::ports::clock::Timestamp;
+use crate::ports::control::ControlSpace;
+use crate::ports::store::StoreError;
+
+/// The result of a call to the store.
+pub type Stored<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// Resources that a job needs and a node offers, such as `folder:docs`, `bundle:triage` or `provider:openai`.
+pub type Resources = BTreeSet<String>;
+
+/// Format numbers by the name of the format, such as `event`.
+pub type Formats = BTreeMap<String, u32>;
+
+/// A node's description of itself. It is stored as JSON, so that nodes of different versions read each other's.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeCard {
+    /// A name for people, which stays the same across restarts.
+    pub name: String,
+    /// The version of the program.
+    pub version: String,
+    /// The address of its fleet links, once it listens.
+    pub address: Option<String>,
+    /// Its number in the fleet; 0 until it has one.
+    pub fleet_number: u64,
+    /// Its lease period in milliseconds. Other nodes wait this long before they expire it.
+    pub lease_ms: u64,
+    /// The newest formats that it reads.
+    pub formats: Formats,
+    /// Hashes of the settings that should be equal on all nodes, by configuration key.
+    pub settings: BTreeMap<String, Digest>,
+    /// The resources that its jobs can use.
+    pub offers: Resources,
+    /// The maximum number of jobs that it runs at once.
+    pub jobs_max: u64,
+    /// Whether it is handing its jobs over and accepts no more.
+    pub is_draining: bool,
+}
+
+/// The frequently changing part of a live node's row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// The node. Every start, and every rejoin after an expired lease, has a new id.
+    pub node_id: NodeId,
+    /// Its position in the order of joining. The live node with the lowest rank does the work that only one may do.
+    pub rank: u64,
+    /// How often it has renewed its lease.
+    pub renewals: u64,
+    /// The control version that it has applied.
+    pub applied: u64,
+    /// The number of jobs that it ran at its last renewal.
+    pub jobs: u64,
+    /// Increases whenever its card changes.
+    pub card_version: u64,
+}
+
+/// A lease renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Renewal {
+    /// The control version that the node has applied.
+    pub applied: u64,
+    /// The number of jobs that it runs.
+    pub jobs: u64,
+}
+
+/// The one recurring request of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Poll {
+    /// The node.
+    pub node_id: NodeId,
+    /// The renewal, if one is due. Without it the poll writes nothing.
+    pub renewal: Option<Renewal>,
+}
+
+/// The state of the cluster, read in one snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Polled {
+    /// All live nodes by rank. The polling node is missing if its lease was expired.
+    pub nodes: Vec<Heartbeat>,
+    /// The control version at which each watched space last changed. The highest is the cluster's control version.
+    pub versions: BTreeMap<ControlSpace, u64>,
+    /// The earliest wake time of the jobs that have no owner.
+    pub next_wake: Option<Timestamp>,
+    /// The commands for the polling node that have no reply yet, oldest first.
+    pub commands: Vec<CommandId>,
+}
+
+/// Why a node's row is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Departure {
+    /// It stopped in order. Its jobs are not blamed.
+    Left,
+    /// Its count stayed at `renewals` for a whole lease period. Each of its jobs counts one more death.
+    Expired {
+        /// The count that was observed. The node stays if it has renewed since.
+        renewals: u64,
+    },
+}
+
+/// The ownership row of a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Assignment {
+    /// The job.
+    pub job_id: JobId,
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// The live node that owns it.
+    pub owner: Option<NodeId>,
+    /// The time from which a node should claim it; `None` while it has an owner, waits for a person, or has ended.
+    pub wake_at: Option<Timestamp>,
+    /// The resources that its owner must offer.
+    pub needs: Resources,
+    /// The number of its owners that died in a row while it made no progress.
+    pub deaths: u32,
+    /// Its progress when `deaths` was last set, as a number that only its owners interpret.
+    pub progress: u64,
+}
+
+impl Assignment {
+    /// The row of a job that has no history and no owner.
+    pub const fn new(job_id: JobId, tenant: TenantId) -> Self {
+        Self {
+            job_id,
+            tenant,
+            owner: None,
+            wake_at: None,
+            needs: Resources::new(),
+            deaths: 0,
+            progress: 0,
+        }
+    }
+}
+
+/// A request to own one job, which need not exist yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Acquisition {
+    /// The node that asks.
+    pub node_id: NodeId,
+    /// The job.
+    pub job_id: JobId,
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// The maximum number of jobs of this tenant that may have an owner, this one included.
+    pub tenant_jobs_max: Option<usize>,
+}
+
+/// The outcome of an [`Acquisition`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Acquired {
+    /// The node owns the job, now or already.
+    Granted(Assignment),
+    /// Another live node owns it.
+    Owned(NodeId),
+    /// The tenant is at its limit.
+    TenantFull,
+}
+
+/// A request to own jobs that are due.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    /// The node that asks.
+    pub node_id: NodeId,
+    /// Jobs whose wake time is this or earlier are due.
+    pub now: Timestamp,
+    /// Only jobs whose needs are all among these.
+    pub offers: Resources,
+    /// The maximum number of jobs to claim, the earliest wake times first.
+    pub jobs_max: usize,
+    /// The maximum number of owned jobs over all nodes, for the tenants that have a limit.
+    pub tenant_jobs_max: BTreeMap<TenantId, usize>,
+}
+
+/// The id of a command, drawn at random by its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct CommandId(pub [u8; 16]);
+
+/// A request from one node to another. It is removed with the row of its sender.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Command {
+    /// Its id.
+    pub id: CommandId,
+    /// The sender.
+    pub from: NodeId,
+    /// The recipient.
+    pub to: NodeId,
+    /// The service that handles it.
+    pub topic: String,
+    /// The request, which only that service interprets.
+    pub body: Vec<u8>,
+    /// The reply, once there is one.
+    pub reply: Option<Vec<u8>>,
+}
+
+/// The tables through which daemons coordinate. A method that gives a node something fails with [`StoreError::LeaseLost`] unless that
+/// node is live.
+pub trait Coordinator: Send + Sync {
+    /// Adds a live node. An id that has departed must not be used again.
+    fn join(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()>;
+
+    /// Replaces the card of a live node.
+    fn update_card(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()>;
+
+    /// Returns the cards of the live nodes.
+    fn cards(&self) -> Stored<'_, BTreeMap<NodeId, NodeCard>>;
+
+    /// Renews the lease if asked to, and returns the state of the cluster. This is one query.
+    fn poll(&self, poll: Poll) -> Stored<'_, Polled>;
+
+    /// Removes a node, and returns whether this call did. In the same transaction each of its jobs loses its owner, gets a new
+    /// epoch and becomes due, so no later append of that node succeeds.
+    fn depart(&self, node_id: NodeId, departure: Departure) -> Stored<'_, bool>;
+
+    /// Makes a node the owner of a job, unless another live node owns it.
+    fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired>;
+
+    /// Makes a node the owner of due jobs, and returns them. Two nodes never get the same job.
+    fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>>;
+
+    /// Stores these rows, skipping those of jobs that the node does not own. A row whose `owner` is `None` releases its job; the
+    /// `owner` of any other must be the node.
+    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()>;
+
+    /// Returns the rows of those of these jobs that have one.
+    fn assignments(&self, jobs: Vec<JobId>) -> Stored<'_, Vec<Assignment>>;
+
+    /// Returns the rows of all jobs that have an owner.
+    fn owned(&self) -> Stored<'_, Vec<Assignment>>;
+
+    /// Stores a command, unless one with its id exists.
+    fn send(&self, command: Command) -> Stored<'_, ()>;
+
+    /// Returns those of these commands that exist.
+    fn commands(&self, ids: Vec<CommandId>) -> Stored<'_, Vec<Command>>;
+
+    /// Stores the reply to a command.
+    fn reply(&self, id: CommandId, reply: Vec<u8>) -> Stored<'_, ()>;
+
+    /// Removes a command.
+    fn forget(&self, id: CommandId) -> Stored<'_, ()>;
+}

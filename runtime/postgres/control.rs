@@ -1,0 +1,1 @@
+//! Control rows and the audit log.

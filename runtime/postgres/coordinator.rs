@@ -1,0 +1,1 @@
+//! Node leases, job owners and commands.

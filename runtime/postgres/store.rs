@@ -1,0 +1,1 @@
+//! Journals, blobs and read models.

@@ -1,0 +1,66 @@
+//! The operations that a daemon needs of its store beyond the ports that jobs use: health probes, and following journals.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::store::{Store, StoreError};
+use futures::future::BoxFuture;
+
+use crate::{Grown, SqliteStore};
+
+/// A store that a daemon runs on.
+pub trait Engine: Store {
+    /// Returns the failure after which the store must be reopened, if any.
+    fn failure(&self) -> Option<StoreError>;
+
+    /// Waits until the read models include this process's appends. Returns `false` if nothing updates them any more.
+    fn projects(&self) -> BoxFuture<'_, bool>;
+
+    /// Waits until everything that was enqueued before is durable.
+    fn writes(&self) -> Stored<'_, ()>;
+
+    /// Starts to note the jobs that this process appends to, for [`Self::grown`], and notes the jobs whose last frame is from this
+    /// time or later.
+    fn follow(&self, since: Timestamp) -> Stored<'_, ()>;
+
+    /// Waits until a job has grown since the last call of [`Self::grown`].
+    fn grows(&self) -> BoxFuture<'_, ()>;
+
+    /// Returns the jobs that have grown since the last call, with their new frames if these are still in memory.
+    fn grown(&self) -> Grown;
+
+    /// Returns the jobs that have a journal.
+    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>>;
+}
+
+impl Engine for SqliteStore {
+    fn failure(&self) -> Option<StoreError> {
+        self.failure()
+    }
+
+    fn projects(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.projects())
+    }
+
+    fn writes(&self) -> Stored<'_, ()> {
+        Box::pin(self.writes())
+    }
+
+    fn follow(&self, since: Timestamp) -> Stored<'_, ()> {
+        Box::pin(self.follow(since))
+    }
+
+    fn grows(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.grows())
+    }
+
+    fn grown(&self) -> Grown {
+        self.grown()
+    }
+
+    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>> {
+        Box::pin(self.job_ids())
+    }
+}

@@ -1,0 +1,10 @@
+//! Several daemons on one `PostgreSQL` database, as their users see them.
+
+mod budgets;
+mod control;
+mod database;
+mod files;
+mod fleet;
+mod jobs;
+mod migrate;
+mod nodes;
