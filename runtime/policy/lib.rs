@@ -5,6 +5,7 @@
 //! resumed lead and a simulated one come to the same verdicts. The choice rejected was a budget actor that others ask
 //! over a mailbox: the lead is the journal's single writer anyway, and a second owner of the same sums could only differ.
 
+pub mod chunks;
 pub mod degrade;
 pub mod key;
 pub mod ledger;

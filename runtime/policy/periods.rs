@@ -11,7 +11,7 @@ pub use anthill_contracts::ports::operations::Period;
 use anthill_contracts::ports::operations::PeriodLimits;
 
 /// What is counted over several jobs.
-const COUNTED: [Dimension; 3] = [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
+pub(crate) const COUNTED: [Dimension; 3] = [Dimension::Usd, Dimension::TokensIn, Dimension::TokensOut];
 
 /// Why a call does not fit into a budget. The greatest of several is the one that lasts longest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,0 +1,412 @@
+//! A budget that several nodes share: each node draws a [`Chunk`] from one [`Account`] row, and counts its calls inside that chunk.
+//!
+//! Invariant: in every period, the account's spending plus all chunks is at most the limit. A chunk is not tied to a period, because
+//! its calls may end in the next one. Spending is booked in the periods of the spender's own clock, as in the journals, and a chunk
+//! must also fit the following period, which a node with a faster clock may have started.
+//!
+//! One exchange with the row is: read it; [`Account::settle_departed`] for the holders that are no longer live; read the journals'
+//! sums if [`Chunk::needs_journals`]; [`Chunk::propose`]; compare-and-swap; [`Chunk::confirm`]. After a conflict or an unknown commit
+//! the node starts over. The row holds running totals, so a report that is sent twice counts once.
+//!
+//! The chunk of a departed node counts as spent, which makes the account an estimate that is too high. A call is never refused or
+//! lowered because of an estimate: it waits until no call is in flight, and the journals then give the exact sums.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use anthill_contracts::id::NodeId;
+use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::model::WorstCase;
+use anthill_contracts::ports::operations::PeriodLimits;
+use serde::{Deserialize, Serialize};
+
+use crate::periods::{COUNTED, Cause, Period, Shortage, Spending};
+
+/// A node draws one part in this many of the free budget beyond what its calls need, so that most calls need no exchange.
+const SPARE_PARTS: u64 = 16;
+
+/// The number of ticks after which a busy node reports its spending.
+const REPORT_TICKS: u32 = 4;
+
+/// The maximum number of waiting calls that one exchange draws for.
+const WANTS_MAX: usize = 256;
+
+/// The shared row of one budget.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Account {
+    /// Spending by the start of the period, in the order of [`Period::ALL`]. A missing period is read from the journals.
+    spent: [BTreeMap<Timestamp, Amount>; 3],
+    /// Whether `spent` may be too high.
+    is_estimate: bool,
+    shares: BTreeMap<NodeId, Share>,
+}
+
+/// A node's part of an account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+struct Share {
+    /// The total that the node has reported since it started.
+    reported: Amount,
+    /// The amount that it may spend and reserve beyond that.
+    chunk: Amount,
+}
+
+impl Account {
+    /// Returns the nodes that have a share.
+    pub fn holders(&self) -> Vec<NodeId> {
+        self.shares.keys().copied().collect()
+    }
+
+    /// Books the chunk of a node as spent. The node must have been found departed after the row was read.
+    pub fn settle_departed(&mut self, node_id: NodeId) {
+        let chunk = self.shares.remove(&node_id).unwrap_or_default().chunk;
+        self.is_estimate |= !chunk.is_zero();
+        for spent in self.spent.iter_mut().flat_map(BTreeMap::values_mut) {
+            *spent = spent.plus(chunk);
+        }
+    }
+
+    fn spent_at(&self, period: Period, at: Timestamp) -> Option<Amount> {
+        self.spent[period as usize].get(&period.start(at)).copied()
+    }
+
+    fn spending(&self, now: Timestamp) -> Spending {
+        let mut spending = Spending::default();
+        for period in Period::ALL {
+            spending.add((period, now), self.spent_at(period, now).unwrap_or_default());
+        }
+        spending
+    }
+
+    /// Returns the part of a limit that is neither spent nor in a chunk; `None` if the dimension is unlimited.
+    fn free(&self, budget: &PeriodLimits, now: Timestamp, dimension: Dimension) -> Option<u64> {
+        let held = self.shares.values().map(|share| share.chunk.get(dimension));
+        let held = held.fold(0, u64::saturating_add);
+        let free = Period::ALL.into_iter().filter_map(|period| {
+            let spent = |at| self.spent_at(period, at).unwrap_or_default().get(dimension);
+            let spent = spent(now).max(spent(period.end(now)));
+            let limit = period.limits(budget).get(dimension)?;
+            Some(limit.saturating_sub(spent).saturating_sub(held))
+        });
+        free.min()
+    }
+
+    /// Keeps the previous, the current and the next period.
+    fn prune(&mut self, now: Timestamp) {
+        for (period, spent) in Period::ALL.into_iter().zip(&mut self.spent) {
+            spent.retain(|start, _| period.end(*start) >= period.start(now) && *start <= period.end(now));
+        }
+    }
+}
+
+/// The reason why a call cannot start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lack {
+    /// It may fit after an exchange, or after another call has ended.
+    Wait,
+    /// It does not fit the budget, even at this lowered cost.
+    Refused(Shortage, Amount),
+}
+
+/// The account's spending as a node last read it, plus the node's own since.
+#[derive(Debug, Clone)]
+struct View {
+    hour: Timestamp,
+    spending: Spending,
+    is_estimate: bool,
+}
+
+impl View {
+    fn of(account: &Account, now: Timestamp) -> Self {
+        Self {
+            hour: now.start_of_hour(),
+            spending: account.spending(now),
+            is_estimate: account.is_estimate,
+        }
+    }
+
+    /// Lowers a call to what the budget has left, open reservations aside.
+    fn fit(&mut self, budget: &PeriodLimits, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
+        let spending = &mut self.spending;
+        let most = worst.amount.fit(worst.floor, |of| spending.left(budget, now, of));
+        match spending.shortage((budget, now), most) {
+            Some(shortage) if shortage.cause == Cause::Limit || !self.is_estimate => {
+                Err(Lack::Refused(shortage, most))
+            }
+            None if most == worst.amount || !self.is_estimate => Ok(most),
+            _ => Err(Lack::Wait),
+        }
+    }
+}
+
+/// One node's side of a shared budget.
+#[derive(Debug, Clone)]
+pub struct Chunk {
+    node_id: NodeId,
+    budget: PeriodLimits,
+    /// The total spent under a budget since the node started.
+    total: Amount,
+    /// The hours with spending that may be unreported, each with the value of `total` at its end.
+    log: Vec<(Timestamp, Amount)>,
+    reserved: Amount,
+    /// The bound on `total` plus `reserved`: the lowest of the stored one and all that were proposed since.
+    ceiling: Amount,
+    /// The share that was last confirmed.
+    stored: Share,
+    /// The share that was last proposed, until it is confirmed.
+    proposed: Option<Share>,
+    /// `None` until an exchange under the current budget is confirmed.
+    view: Option<View>,
+    /// The view that the proposed row gives.
+    next_view: Option<View>,
+    /// The calls that have found no room since the last exchange.
+    wants: Vec<WorstCase>,
+    /// The row as it was last proposed, if that left a call waiting.
+    blocked_at: Option<Account>,
+    /// Whether a call has asked since the last tick.
+    is_used: bool,
+    /// The number of ticks since the last exchange.
+    ticks: u32,
+}
+
+impl Chunk {
+    /// Returns an empty chunk.
+    pub fn new(node_id: NodeId, budget: PeriodLimits) -> Self {
+        Self {
+            node_id,
+            budget,
+            total: Amount::ZERO,
+            log: Vec::new(),
+            reserved: Amount::ZERO,
+            ceiling: Amount::ZERO,
+            stored: Share::default(),
+            proposed: None,
+            view: None,
+            next_view: None,
+            wants: Vec::new(),
+            blocked_at: None,
+            is_used: false,
+            ticks: 0,
+        }
+    }
+
+    /// Replaces the budget. After a change, no call starts before an exchange has read the journals.
+    pub fn set_budget(&mut self, budget: PeriodLimits) {
+        if mem::replace(&mut self.budget, budget) != budget {
+            (self.view, self.next_view, self.blocked_at) = (None, None, None);
+        }
+    }
+
+    /// Reserves the worst case of a call, lowered to what the budget has left, and returns the reserved amount.
+    pub fn reserve(&mut self, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
+        self.is_used = true;
+        let room = self.room(worst, now);
+        match room {
+            Ok(most) => self.reserved = self.reserved.plus(most),
+            Err(Lack::Wait) if self.wants.len() < WANTS_MAX => self.wants.push(worst),
+            Err(_) => {}
+        }
+        room
+    }
+
+    /// Books the cost of a call, and releases its reservation.
+    pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
+        self.reserved = self.reserved.minus(reserved);
+        if cost.is_zero() || !self.is_limited() {
+            return;
+        }
+        self.total = self.total.plus(cost);
+        self.log.pop_if(|(hour, _)| *hour == now.start_of_hour());
+        self.log.push((now.start_of_hour(), self.total));
+        if let Some(view) = self.view.as_mut().filter(|view| view.hour == now.start_of_hour()) {
+            view.spending.settle((Amount::ZERO, cost), now);
+        }
+    }
+
+    /// Whether a call waits for an exchange that should be made at once.
+    pub fn is_urgent(&self) -> bool {
+        !self.wants.is_empty() && self.blocked_at.is_none()
+    }
+
+    /// Whether the row needs no further exchange until a call starts or ends.
+    pub fn is_settled(&self) -> bool {
+        self.wants.is_empty() && self.proposed.is_none() && self.stored == self.needed()
+    }
+
+    /// Advances by one tick, a fraction of a second, and returns whether an exchange is due.
+    pub fn tick(&mut self) -> bool {
+        let is_idle = !mem::take(&mut self.is_used);
+        self.ticks = self.ticks.saturating_add(1);
+        if self.wants.is_empty() {
+            self.blocked_at = None;
+        }
+        !self.is_settled() && (is_idle || !self.wants.is_empty() || self.ticks >= REPORT_TICKS)
+    }
+
+    /// Whether [`Self::propose`] needs the journals' sums for this row.
+    pub fn needs_journals(&self, account: &Account, now: Timestamp) -> bool {
+        let is_missing = |period| account.spent_at(period, now).is_none();
+        self.is_limited()
+            && (self.is_new_to(account) || self.is_calm(account) || Period::ALL.into_iter().any(is_missing))
+    }
+
+    /// Reports the spending, returns what is unused and draws for the waiting calls. Returns the row to store, or `None` if the
+    /// exchange is over without a write.
+    ///
+    /// `journals` is the spending since the start of each period of `now`, in the order of [`Period::ALL`]. It must be read after the
+    /// row, and include every committed frame.
+    pub fn propose(
+        &mut self,
+        mut account: Account,
+        journals: Option<[Amount; 3]>,
+        now: Timestamp,
+    ) -> Option<Account> {
+        if journals.is_none() && self.needs_journals(&account, now) {
+            return None;
+        }
+        let before = account.clone();
+        account.prune(now);
+        if let Some(journals) = journals {
+            self.recount(&mut account, journals, now);
+        }
+        self.report(&mut account);
+        let mut view = View::of(&account, now);
+        let share = self.draw(&mut account, &mut view, now);
+        self.ceiling = lowest(self.ceiling, share.reported.plus(share.chunk));
+        (self.next_view, self.ticks) = (Some(view), 0);
+        // A row that an unconfirmed write has made visible may not be durable yet.
+        if self.proposed.replace(share).is_none() && account == before && share == self.stored {
+            self.confirm();
+            return None;
+        }
+        Some(account)
+    }
+
+    /// Notes that the row of the last [`Self::propose`] is stored.
+    pub fn confirm(&mut self) {
+        let Some(share) = self.proposed.take() else { return };
+        (self.stored, self.ceiling) = (share, share.reported.plus(share.chunk));
+        self.view = self.next_view.take();
+        self.log
+            .retain(|(_, total)| !total.minus(share.reported).is_zero());
+        self.wants.clear();
+    }
+
+    fn is_limited(&self) -> bool {
+        self.budget != PeriodLimits::default()
+    }
+
+    /// Whether the row may lack spending that was made without this budget.
+    fn is_new_to(&self, account: &Account) -> bool {
+        self.view.is_none() || !account.shares.contains_key(&self.node_id)
+    }
+
+    /// Whether a call waits because of an estimate, and no call has been in flight on any node since the previous exchange.
+    fn is_calm(&self, account: &Account) -> bool {
+        account.is_estimate
+            && self.blocked_at.as_ref() == Some(account)
+            && account.shares.values().all(|share| share.chunk.is_zero())
+    }
+
+    /// Returns the share that covers the calls in flight and no more.
+    fn needed(&self) -> Share {
+        Share {
+            reported: self.total,
+            chunk: if self.is_limited() {
+                self.reserved
+            } else {
+                Amount::ZERO
+            },
+        }
+    }
+
+    fn room(&mut self, worst: WorstCase, now: Timestamp) -> Result<Amount, Lack> {
+        if !self.is_limited() {
+            return Ok(worst.amount);
+        }
+        let view = self.view.as_mut().filter(|view| view.hour == now.start_of_hour());
+        let most = view.ok_or(Lack::Wait)?.fit(&self.budget, worst, now)?;
+        let left = self.ceiling.minus(self.total).minus(self.reserved);
+        let is_limited = |of| {
+            Period::ALL
+                .iter()
+                .any(|period| period.limits(&self.budget).get(of).is_some())
+        };
+        let fits = covers(most, |of| is_limited(of).then(|| left.get(of)));
+        fits.then_some(most).ok_or(Lack::Wait)
+    }
+
+    /// Takes in the journals' sums. They count calls in flight at their worst case, so they are exact only in a calm account.
+    fn recount(&self, account: &mut Account, journals: [Amount; 3], now: Timestamp) {
+        let (is_calm, is_new) = (self.is_calm(account), self.is_new_to(account));
+        if is_calm {
+            (account.spent, account.is_estimate) = Default::default();
+        }
+        for (period, sum) in Period::ALL.into_iter().zip(journals) {
+            let known = account.spent_at(period, now);
+            if known.is_none() || is_new {
+                let known = known.unwrap_or_default();
+                let more = sum.minus(known);
+                account.spent[period as usize].insert(period.start(now), known.plus(more));
+                account.is_estimate |= !is_calm && !more.is_zero();
+            }
+        }
+    }
+
+    fn report(&self, account: &mut Account) {
+        let share = account.shares.insert(self.node_id, self.needed());
+        let mut reported = share.unwrap_or(self.stored).reported;
+        for (hour, total) in &self.log {
+            let cost = total.minus(reported);
+            reported = reported.plus(cost);
+            for (period, spent) in Period::ALL.into_iter().zip(&mut account.spent) {
+                spent
+                    .entry(period.start(*hour))
+                    .and_modify(|spent| *spent = spent.plus(cost));
+            }
+        }
+    }
+
+    /// Draws for each waiting call that fits as a whole, so that two nodes never hold half a call each.
+    fn draw(&mut self, account: &mut Account, view: &mut View, now: Timestamp) -> Share {
+        let (mut share, mut is_blocked) = (self.needed(), false);
+        for worst in self.wants.iter().filter(|_| self.is_limited()) {
+            match view.fit(&self.budget, *worst, now) {
+                Ok(most) if covers(most, |of| account.free(&self.budget, now, of)) => {
+                    share.chunk = share.chunk.plus(most);
+                    account.shares.insert(self.node_id, share);
+                }
+                Ok(_) | Err(Lack::Wait) => is_blocked = true,
+                Err(Lack::Refused(..)) => {}
+            }
+        }
+        if !is_blocked && share != self.needed() {
+            let spare = |of| account.free(&self.budget, now, of).unwrap_or_default() / SPARE_PARTS;
+            share.chunk = share.chunk.plus(Amount {
+                usd_micro: spare(Dimension::Usd),
+                tokens_in: spare(Dimension::TokensIn),
+                tokens_out: spare(Dimension::TokensOut),
+                ..Amount::ZERO
+            });
+            account.shares.insert(self.node_id, share);
+        }
+        self.blocked_at = is_blocked.then(|| account.clone());
+        share
+    }
+}
+
+/// Whether an amount fits what is `left` in each limited dimension.
+fn covers(amount: Amount, left: impl Fn(Dimension) -> Option<u64>) -> bool {
+    COUNTED
+        .into_iter()
+        .all(|of| left(of).is_none_or(|left| amount.get(of) <= left))
+}
+
+/// Returns the lower count of each dimension.
+const fn lowest(one: Amount, other: Amount) -> Amount {
+    one.minus(one.minus(other))
+}
+
+#[cfg(test)]
+mod tests;
