@@ -1,6 +1,7 @@
 //! The operations that a daemon needs of its store beyond the ports that jobs use: health probes, and following journals.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Timestamp;
@@ -30,6 +31,11 @@ pub trait Engine: Store {
 
     /// Returns the jobs that have grown since the last call, with their new frames if these are still in memory.
     fn grown(&self) -> Grown;
+
+    /// Returns the numbers of those of these frames that a node with another name appended.
+    fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
+        Box::pin(async { Ok(BTreeSet::new()) })
+    }
 
     /// Returns the jobs that have a journal.
     fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>>;

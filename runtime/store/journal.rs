@@ -8,8 +8,15 @@ use std::sync::LazyLock;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{Append, Snapshot, StoreError};
+
+use crate::encoding::BODY_BYTES_MAX;
+
+mod link;
+
+pub use link::{Flaw, Link, RawFrame, WalkError};
 
 /// What stands before the first frame of every journal.
 pub const GENESIS: Digest = Digest::from_bytes([0; 32]);
@@ -113,6 +120,29 @@ pub struct FrameHeader {
     pub at: Timestamp,
 }
 
+impl FrameHeader {
+    /// Returns the header of an append, unless its time cannot be stored.
+    pub fn of(append: &Append) -> Result<Self, StoreError> {
+        let Append {
+            job_id,
+            seq,
+            epoch,
+            at,
+            ..
+        } = *append;
+        if i64::try_from(at.0).is_err() {
+            let detail = format!("invalid time {}", at.0);
+            return Err(StoreError::Invalid { detail });
+        }
+        Ok(Self {
+            job_id,
+            seq,
+            epoch,
+            at,
+        })
+    }
+}
+
 /// The hash of a frame: over the hash before it, its header and its encoded body.
 ///
 /// Every field but the last has a fixed length, so no two frames share the bytes that are hashed.
@@ -124,6 +154,40 @@ pub fn chain(prev: Digest, header: &FrameHeader, body: &[u8]) -> Digest {
     }
     hasher.update(body);
     Digest::from_bytes(*hasher.finalize().as_bytes())
+}
+
+/// The hash that guards a snapshot.
+pub fn snapshot_hash(job_id: JobId, seq: u64, state: &[u8]) -> Digest {
+    Digest::of_parts([
+        b"snapshot v1".as_slice(),
+        job_id.as_bytes(),
+        &seq.to_le_bytes(),
+        state,
+    ])
+}
+
+/// Rejects a snapshot that is too large to store.
+pub fn check_snapshot(snapshot: &Snapshot) -> Result<(), StoreError> {
+    let bytes = snapshot.state.len();
+    if bytes > BODY_BYTES_MAX {
+        let detail = format!("a snapshot of {bytes} bytes exceeds the limit of {BODY_BYTES_MAX}");
+        return Err(StoreError::Invalid { detail });
+    }
+    Ok(())
+}
+
+/// The outputs of earlier jobs that an append names and does not bring.
+pub fn taken_over(append: &Append) -> Vec<Digest> {
+    let is_brought = |digest: &Digest| append.blobs.iter().any(|blob| blob.digest() == *digest);
+    let named = append.events.iter().filter_map(|event| match event {
+        JobEvent::TaskSucceeded {
+            output,
+            reused: Some(_),
+            ..
+        } => *output,
+        _ => None,
+    });
+    named.filter(|digest| !is_brought(digest)).collect()
 }
 
 /// Holds answers back until what they acknowledge is durable. An engine that answers only through a gate cannot

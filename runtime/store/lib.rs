@@ -14,10 +14,15 @@ pub mod conformance;
 mod encoding;
 mod engine;
 pub mod fold;
+pub mod growth;
 pub mod journal;
+pub mod listing;
 mod memory;
 pub mod metrics;
+pub mod packing;
+pub mod recent;
 mod sqlite;
+pub mod tail;
 #[cfg(test)]
 mod testing;
 mod uploads;
@@ -26,9 +31,10 @@ pub use archive::{Archive, ArchiveEntry, ArchiveLimits};
 pub use bundles::BundleFolder;
 pub use encoding::{decode_events, encode_events};
 pub use engine::Engine;
+pub use growth::{Grown, NewFrame};
 pub use memory::MemoryKnowledge;
 pub use sqlite::{
-    CheckStage, ControlDb, Damage, Grown, KnowledgeDb, NewFrame, SqliteStore, StoreOptions, backup,
+    CheckStage, ControlDb, Damage, Exported, ExportedFrame, KnowledgeDb, SqliteStore, StoreOptions, backup,
     check_formats, check_integrity, verify_trail,
 };
 pub use uploads::UploadFolder;

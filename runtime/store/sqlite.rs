@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, TenantId};
-use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
@@ -27,16 +27,17 @@ use anthill_contracts::ports::store::{
 use futures::future::BoxFuture;
 use rusqlite::Connection;
 
-use crate::encoding::{BODY_BYTES_MAX, encode_events};
-use crate::journal::FrameHeader;
+use crate::encoding::encode_events;
+use crate::growth::Grown;
+use crate::journal::{FrameHeader, check_snapshot, taken_over};
 use crate::metrics;
+use crate::recent::Recent;
 use crate::sqlite::blobs::BlobFolder;
 use crate::sqlite::directory::{Claim, JOURNAL_FILE, VIEWS_FILE};
 use crate::sqlite::failure::{Health, read_failure, stopped};
 use crate::sqlite::integrity::Checker;
 use crate::sqlite::projector::{Inbox, Projector, Wanted};
 use crate::sqlite::readers::{Reader, Readers, Tables};
-use crate::sqlite::recent::Recent;
 use crate::sqlite::sweep::Sweep;
 use crate::sqlite::writer::{PreparedAppend, Work, Writer, WriterHandle, WriterPorts, Written};
 
@@ -46,26 +47,24 @@ mod blobs;
 mod control;
 mod creation;
 pub(crate) mod directory;
+mod export;
 pub(crate) mod failure;
 mod formats;
 mod frames;
-mod growth;
 mod integrity;
 mod knowledge;
 mod leases;
 mod options;
 mod projector;
 mod readers;
-mod recent;
 mod removed;
 mod schema;
 mod sweep;
-mod tail;
 mod views;
 mod writer;
 
 pub use control::{ControlDb, verify_trail};
-pub use growth::{Grown, NewFrame};
+pub use export::{Exported, ExportedFrame};
 pub use integrity::{CheckStage, Damage, check_integrity};
 pub use knowledge::KnowledgeDb;
 pub use options::StoreOptions;
@@ -280,11 +279,6 @@ impl SqliteStore {
 
     /// Encodes an append on the caller's side of the queue, so that the writer only writes.
     async fn prepare(&self, append: Append) -> Result<PreparedAppend, StoreError> {
-        if i64::try_from(append.at.0).is_err() {
-            return Err(StoreError::Invalid {
-                detail: format!("invalid time {}", append.at.0),
-            });
-        }
         let folder = Arc::clone(&self.folder);
         if is_prepared_inline(&append.blobs) {
             return prepare(&folder, &append);
@@ -424,11 +418,7 @@ impl JournalStore for SqliteStore {
 
     fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let bytes = snapshot.state.len();
-            if bytes > BODY_BYTES_MAX {
-                let detail = format!("a snapshot of {bytes} bytes exceeds the limit of {BODY_BYTES_MAX}");
-                return Err(StoreError::Invalid { detail });
-            }
+            check_snapshot(&snapshot)?;
             self.write(Work::PutSnapshot { job_id, snapshot }).await.map(drop)
         })
     }
@@ -630,12 +620,7 @@ fn is_prepared_inline(blobs: &[Blob]) -> bool {
 }
 
 fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, StoreError> {
-    let header = FrameHeader {
-        job_id: append.job_id,
-        seq: append.seq,
-        epoch: append.epoch,
-        at: append.at,
-    };
+    let header = FrameHeader::of(append)?;
     let body = encode_events(&append.events)?;
     // The first frame brings the bundle, which many jobs share.
     let is_shared = append.seq == 1;
@@ -657,20 +642,6 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
         blobs,
         taken_over: taken_over(append),
     })
-}
-
-/// The outputs of earlier jobs that an append names and does not bring.
-fn taken_over(append: &Append) -> Vec<Digest> {
-    let is_brought = |digest: &Digest| append.blobs.iter().any(|blob| blob.digest() == *digest);
-    let named = append.events.iter().filter_map(|event| match event {
-        JobEvent::TaskSucceeded {
-            output,
-            reused: Some(_),
-            ..
-        } => *output,
-        _ => None,
-    });
-    named.filter(|digest| !is_brought(digest)).collect()
 }
 
 /// Carries out what waits for the disk, on the blocking pool.

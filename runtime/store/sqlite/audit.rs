@@ -11,8 +11,9 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
 
+use crate::journal::WalkError;
 use crate::sqlite::failure::read_failure;
-use crate::sqlite::frames::{self, WalkError};
+use crate::sqlite::frames;
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::readers::{Reader, load_snapshot};
 use crate::sqlite::schema;

@@ -3,7 +3,6 @@
 //! Up to 256 KiB a body lies inside the database, where it is written and synced together with the frame that names
 //! it. Above, a file is faster; it is synced, and its name as well, before the frame is even handed to the writer.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -14,22 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::{Connection, OptionalExtension, params};
-use zstd::bulk::Compressor;
 
+use crate::packing::{BLOB_BYTES_MAX, Packing, check_length, damaged, pack, restore};
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, read_failure, stopped};
 
 /// Longest body inside the database, before compression.
 pub(crate) const INLINE_BYTES_MAX: usize = 256 * 1024;
-
-/// Longest body at all. It also bounds what a damaged length can make a reader allocate.
-pub(crate) const BLOB_BYTES_MAX: usize = 256 * 1024 * 1024;
-
-/// Below this length compression does not pay for its header.
-const COMPRESS_BYTES_MIN: usize = 128;
-
-/// The level at which the compressor still keeps up with the disk.
-const COMPRESS_LEVEL: i32 = 3;
 
 /// Maximum number of cached compressed bodies.
 const SHARED_MAX: usize = 64;
@@ -319,15 +309,6 @@ fn digest_of(path: &Path) -> Option<Digest> {
     format!("b3:{folder}{name}").parse().ok()
 }
 
-/// Refuses a body that is too long to be kept.
-fn check_length(bytes: usize) -> Result<(), StoreError> {
-    if bytes > BLOB_BYTES_MAX {
-        let detail = format!("a blob of {bytes} bytes exceeds the limit of {BLOB_BYTES_MAX}");
-        return Err(StoreError::Invalid { detail });
-    }
-    Ok(())
-}
-
 /// Writes a body's row, and answers whether it is new; one that is there already is left as it is.
 pub(crate) fn insert(conn: &Connection, blob: &PreparedBlob) -> rusqlite::Result<bool> {
     let sql = "INSERT OR IGNORE INTO blobs (digest, form, bytes, body) VALUES (?1, ?2, ?3, ?4)";
@@ -359,54 +340,16 @@ pub(crate) fn read(conn: &Connection, folder: &BlobFolder, digest: Digest) -> Re
     let (number, bytes, body): (i64, usize, Option<Vec<u8>>) =
         row.map_err(read_failure)?.ok_or(StoreError::NoBlob { digest })?;
     let form = Form::of(number).ok_or_else(|| damaged(digest, "unknown encoding"))?;
-    if bytes > BLOB_BYTES_MAX {
-        return Err(damaged(digest, "length exceeds the limit"));
-    }
     let stored = match body {
         Some(body) => body,
         None => folder.read_file(digest, form)?,
     };
-    let plain = if form.is_zstd() {
-        unpack(&stored, bytes).map_err(|error| damaged(digest, &error.to_string()))?
+    let packing = if form.is_zstd() {
+        Packing::Zstd
     } else {
-        stored
+        Packing::Plain
     };
-    let blob = Blob::new(plain);
-    if blob.digest() == digest && blob.bytes().len() == bytes {
-        return Ok(blob);
-    }
-    Err(damaged(digest, "content does not match the digest"))
-}
-
-thread_local! {
-    /// Its tables take longer to set up than most bodies to compress.
-    static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
-}
-
-/// The compressed form, where it is shorter.
-pub(crate) fn pack(bytes: &[u8]) -> Option<Vec<u8>> {
-    if bytes.len() < COMPRESS_BYTES_MIN {
-        return None;
-    }
-    let packed = COMPRESSOR.with_borrow_mut(|compressor| {
-        let compressor = match compressor {
-            Some(compressor) => compressor,
-            None => compressor.insert(Compressor::new(COMPRESS_LEVEL).ok()?),
-        };
-        compressor.compress(bytes).ok()
-    })?;
-    (packed.len() < bytes.len()).then_some(packed)
-}
-
-/// The plain form of `bytes` bytes; more than that is an error before it is allocated.
-pub(crate) fn unpack(packed: &[u8], bytes: usize) -> io::Result<Vec<u8>> {
-    zstd::bulk::decompress(packed, bytes)
-}
-
-fn damaged(digest: Digest, detail: &str) -> StoreError {
-    StoreError::Corrupt {
-        detail: format!("blob {digest}: {detail}"),
-    }
+    restore(digest, stored, packing, bytes)
 }
 
 #[cfg(test)]

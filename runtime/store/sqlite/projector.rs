@@ -22,12 +22,12 @@ use rusqlite::{Connection, ffi};
 use tokio::sync::oneshot;
 
 use crate::fold::{Delta, JobFold};
+use crate::growth::Growth;
 use crate::metrics;
 use crate::sqlite::directory::VIEWS_FILE;
-use crate::sqlite::growth::Growth;
 use crate::sqlite::leases::{self, LeaseRow, ListedLease};
-use crate::sqlite::tail::{Appended, Tails};
 use crate::sqlite::{frames, schema, views};
+use crate::tail::{Appended, Tails};
 
 /// Frames after which a transaction is committed, and most frames of one job in it.
 const ROUND_FRAMES_MAX: u64 = 20_000;

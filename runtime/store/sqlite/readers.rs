@@ -23,21 +23,16 @@ use rusqlite::{Connection, OptionalExtension};
 use tokio::sync::Semaphore;
 
 use crate::fold::{Delta, JobFold, MemoEntry, join_reviews};
+use crate::journal::snapshot_hash;
+use crate::listing::jobs_max;
 use crate::sqlite::blobs::{self, BlobFolder};
 use crate::sqlite::failure::{read_failure, stopped};
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::removed;
 use crate::sqlite::views::{HourlyCosts, Part};
-use crate::sqlite::writer::snapshot_hash;
 use crate::sqlite::{frames, schema, views};
 
 mod calls;
-
-/// Rows of a job list where the filter names no number.
-const JOBS_DEFAULT: usize = 100;
-
-/// Rows of a job list at most.
-const JOBS_MAX: usize = 10_000;
 
 /// Whether the tables are known to hold everything that the read must see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -262,11 +257,7 @@ impl Reader {
 
     /// Jobs, newest first.
     pub(crate) fn jobs(&self, filter: &JobFilter, tables: Tables) -> Result<Vec<JobRow>, StoreError> {
-        let rows_max = if filter.rows_max == 0 {
-            JOBS_DEFAULT
-        } else {
-            filter.rows_max.min(JOBS_MAX)
-        };
+        let rows_max = jobs_max(filter);
         if tables == Tables::CaughtUp
             && let Some(rows) = self.look(|views| views::jobs(views, filter, rows_max))
         {

@@ -47,5 +47,15 @@ pub(crate) fn spent(conn: &Connection, since: Timestamp) -> rusqlite::Result<Vec
     Ok(rows.filter_map(Result::ok).collect())
 }
 
+/// Returns all sums. Damaged rows are skipped, as in [`spent`].
+pub(crate) fn all(conn: &Connection) -> rusqlite::Result<Vec<HourlyCosts>> {
+    let mut statement = conn.prepare("SELECT tenant, costs, hour FROM removed_costs")?;
+    let rows = statement.query_map([], |row| {
+        let (tenant, costs) = views::tenant_costs(row)?;
+        Ok((Timestamp(row.get(2)?), tenant, costs))
+    })?;
+    Ok(rows.filter_map(Result::ok).collect())
+}
+
 #[cfg(test)]
 mod tests;

@@ -145,10 +145,7 @@ impl Sweep {
         let table = "CREATE TEMP TABLE unnamed (digest BLOB PRIMARY KEY) WITHOUT ROWID";
         conn.execute_batch(table).map_err(own_failure)?;
         let removed = numbers_of_removed(&conn).map_err(read_failure)?;
-        let reading = Reading {
-            folder,
-            bundles: BTreeMap::new(),
-        };
+        let reading = Reading::new(folder);
         Ok(Self {
             conn,
             reading,
@@ -324,15 +321,26 @@ impl Sweep {
 }
 
 /// Finds out what frames name.
-struct Reading {
+pub(crate) struct Reading {
     folder: Arc<BlobFolder>,
     /// The files of bundles by their addresses.
     bundles: BTreeMap<Digest, Vec<Digest>>,
 }
 
 impl Reading {
+    pub(crate) const fn new(folder: Arc<BlobFolder>) -> Self {
+        Self {
+            folder,
+            bundles: BTreeMap::new(),
+        }
+    }
+
     /// The bodies that a frame names: those of its events, the bundle of its job, and the files of that bundle.
-    fn named_by(&mut self, events: &[JobEvent], conn: &Connection) -> Result<Vec<Digest>, StoreError> {
+    pub(crate) fn named_by(
+        &mut self,
+        events: &[JobEvent],
+        conn: &Connection,
+    ) -> Result<Vec<Digest>, StoreError> {
         let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::bodies).collect();
         for event in events {
             if let JobEvent::JobSubmitted { spec } = event

@@ -32,8 +32,8 @@ use crate::sqlite::options::StoreOptions;
 use crate::sqlite::projector::Inbox;
 use crate::sqlite::schema;
 use crate::sqlite::sweep::{self, Piece};
-use crate::sqlite::tail::Appended;
 use crate::sqlite::views::HourlyCosts;
+use crate::tail::Appended;
 
 mod group;
 
@@ -509,16 +509,6 @@ impl Report {
         ::metrics::counter!(metrics::BYTES, "kind" => "frame").increment(self.frame_bytes);
         ::metrics::counter!(metrics::BYTES, "kind" => "blob").increment(self.blob_bytes);
     }
-}
-
-/// The hash that guards a snapshot.
-pub(crate) fn snapshot_hash(job_id: JobId, seq: u64, state: &[u8]) -> Digest {
-    Digest::of_parts([
-        b"snapshot v1".as_slice(),
-        job_id.as_bytes(),
-        &seq.to_le_bytes(),
-        state,
-    ])
 }
 
 #[cfg(test)]

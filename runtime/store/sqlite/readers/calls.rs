@@ -8,17 +8,13 @@ use anthill_contracts::ports::store::StoreError;
 use rusqlite::Connection;
 
 use super::{Folded, Reader, Tables};
+use crate::listing::{add_open, calls_max};
 use crate::sqlite::views::calls;
-
-/// Number of rows if the filter's limit is 0.
-const CALLS_DEFAULT: usize = 100;
 
 impl Reader {
     /// Returns the ledger entries that pass the filter, by job and position.
     pub(crate) fn calls(&self, mut filter: CallFilter, tables: Tables) -> Result<Vec<CallRow>, StoreError> {
-        if filter.rows_max == 0 {
-            filter.rows_max = CALLS_DEFAULT;
-        }
+        filter.rows_max = calls_max(&filter);
         let folded = |folded: Folded| {
             let passing = folded.fold.calls().filter(|row| passes(&filter, row));
             passing.take(filter.rows_max).collect::<Vec<_>>()
@@ -56,7 +52,7 @@ impl Reader {
                 continue;
             };
             for row in fold.calls().filter(|row| row.state.needs_person()) {
-                calls::add_open(open.entry(row.tenant).or_default(), row.state, 1, row.updated_at);
+                add_open(open.entry(row.tenant).or_default(), row.state, 1, row.updated_at);
             }
         }
         Ok(open)

@@ -6,6 +6,7 @@ use anthill_contracts::job::event::JobEvent;
 
 use super::*;
 use crate::conformance::samples;
+use crate::listing::{JOBS_MAX, ROWS_DEFAULT};
 
 /// Tables with this many jobs, which differ in nothing but their ids.
 fn tables(jobs: usize) -> Connection {
@@ -46,5 +47,5 @@ fn jobs_are_listed_up_to_the_bound() {
         let rows = reader.jobs(&filter, Tables::CaughtUp);
         rows.expect("the tables can be read").len()
     };
-    assert_eq!([0, JOBS_MAX + 1].map(listed), [JOBS_DEFAULT, JOBS_MAX]);
+    assert_eq!([0, JOBS_MAX + 1].map(listed), [ROWS_DEFAULT, JOBS_MAX]);
 }

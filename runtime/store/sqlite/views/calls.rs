@@ -9,6 +9,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use rusqlite::{Connection, params};
 
 use super::{BEHIND_ALL, json, parse, unreadable};
+use crate::listing::add_open;
 
 /// Inserts or replaces a row.
 pub(super) fn write(conn: &Connection, call: &CallRow) -> rusqlite::Result<()> {
@@ -112,14 +113,4 @@ pub(crate) fn open(
         }
     }
     Ok(open)
-}
-
-/// Adds `count` calls in a state that needs a person, the oldest of which entered it at `since`.
-pub(crate) fn add_open(open: &mut OpenCalls, state: CallState, count: u64, since: Timestamp) {
-    if state == CallState::Waiting {
-        open.waiting += count;
-        open.waiting_since = Some(open.waiting_since.map_or(since, |oldest| oldest.min(since)));
-    } else {
-        open.in_doubt += count;
-    }
 }

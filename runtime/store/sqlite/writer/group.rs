@@ -12,15 +12,15 @@ use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::ports::store::{Lease, Snapshot, StoreError};
 use rusqlite::{Connection, params};
 
-use super::{Answer, PreparedAppend, Report, Work, Written, snapshot_hash};
-use crate::journal::{JournalHead, Verdict, chain};
+use super::{Answer, PreparedAppend, Report, Work, Written};
+use crate::journal::{JournalHead, Verdict, chain, snapshot_hash};
 use crate::sqlite::blobs::{self, PreparedBlob};
 use crate::sqlite::failure::write_failure;
 use crate::sqlite::leases::{self, LeaseRow};
 use crate::sqlite::removed;
 use crate::sqlite::sweep::{self, Piece};
-use crate::sqlite::tail::Appended;
 use crate::sqlite::views::HourlyCosts;
+use crate::tail::Appended;
 
 /// About what a row takes beside its body, with its part of the indexes.
 const ROW_BYTES: u64 = 100;

@@ -16,7 +16,7 @@ const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// The bodies.
 #[derive(Debug, Default)]
-pub(crate) struct Recent(Mutex<Kept>);
+pub struct Recent(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
@@ -28,7 +28,7 @@ struct Kept {
 
 impl Recent {
     /// Keeps bodies that are durable now.
-    pub(crate) fn keep(&self, blobs: Vec<Blob>) {
+    pub fn keep(&self, blobs: Vec<Blob>) {
         let mut kept = self.lock();
         for blob in blobs {
             let (digest, bytes) = (blob.digest(), blob.bytes().len());
@@ -49,12 +49,12 @@ impl Recent {
     }
 
     /// A body, if it is still here.
-    pub(crate) fn find(&self, digest: Digest) -> Option<Blob> {
+    pub fn find(&self, digest: Digest) -> Option<Blob> {
         self.lock().bodies.get(&digest).cloned()
     }
 
     /// Lets go of everything.
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         *self.lock() = Kept::default();
     }
 

@@ -13,7 +13,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::clock::Timestamp;
 use tokio::sync::Notify;
 
-use crate::sqlite::tail::Appended;
+use crate::tail::Appended;
 
 /// Most bytes of all frames that wait for the follower, as they are encoded.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -34,7 +34,7 @@ pub struct NewFrame {
 
 /// What has grown since it was last taken.
 #[derive(Debug, Default)]
-pub(crate) struct Growth {
+pub struct Growth {
     /// `None` as long as it is not followed.
     noted: Mutex<Option<Noted>>,
     grown: Notify,
@@ -68,12 +68,12 @@ impl Noted {
 
 impl Growth {
     /// Notes from now on which jobs grow.
-    pub(crate) fn begin(&self) {
+    pub fn begin(&self) {
         self.lock().get_or_insert_default();
     }
 
     /// Frames of these jobs are durable. Those that are at hand come along.
-    pub(crate) fn note(&self, jobs: impl IntoIterator<Item = JobId>, frames: &[Appended]) {
+    pub fn note(&self, jobs: impl IntoIterator<Item = JobId>, frames: &[Appended]) {
         if let Some(noted) = &mut *self.lock() {
             for frame in frames {
                 noted.keep(frame);
@@ -86,14 +86,14 @@ impl Growth {
     }
 
     /// Waits until there is a job to take.
-    pub(crate) async fn wait(&self) {
+    pub async fn wait(&self) {
         while self.lock().as_ref().is_none_or(|noted| noted.jobs.is_empty()) {
             self.grown.notified().await;
         }
     }
 
     /// What has grown since this was called before.
-    pub(crate) fn take(&self) -> Grown {
+    pub fn take(&self) -> Grown {
         let noted = self.lock().as_mut().map(std::mem::take);
         noted.unwrap_or_default().jobs
     }

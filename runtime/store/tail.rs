@@ -21,22 +21,25 @@ const JOBS_MAX: usize = 4096;
 
 /// A frame that has just become durable.
 #[derive(Debug, Clone)]
-pub(crate) struct Appended {
-    pub(crate) header: FrameHeader,
-    pub(crate) hash: Digest,
-    pub(crate) events: Arc<[JobEvent]>,
+pub struct Appended {
+    /// Its header.
+    pub header: FrameHeader,
+    /// Its chain hash.
+    pub hash: Digest,
+    /// Its events.
+    pub events: Arc<[JobEvent]>,
     /// Its encoded length.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
 }
 
 impl Appended {
     /// Estimates the memory that its events hold.
-    pub(crate) fn weight(&self) -> usize {
+    pub fn weight(&self) -> usize {
         self.bytes + size_of_val(&*self.events)
     }
 
     /// Returns the frame as a reader would decode it.
-    pub(crate) fn frame(&self) -> Frame {
+    pub fn frame(&self) -> Frame {
         Frame {
             job_id: self.header.job_id,
             seq: self.header.seq,
@@ -50,7 +53,7 @@ impl Appended {
 
 /// Cache of the newest frames of followed jobs.
 #[derive(Debug, Default)]
-pub(crate) struct Tails(Mutex<Kept>);
+pub struct Tails(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
@@ -61,7 +64,7 @@ struct Kept {
 
 impl Tails {
     /// Keeps the frames of this job from now on.
-    pub(crate) fn follow(&self, job_id: JobId) {
+    pub fn follow(&self, job_id: JobId) {
         let mut kept = self.lock();
         if kept.jobs.len() >= JOBS_MAX {
             *kept = Kept::default();
@@ -70,7 +73,7 @@ impl Tails {
     }
 
     /// Keeps those of these durable frames whose jobs are followed.
-    pub(crate) fn keep(&self, frames: &[Appended]) {
+    pub fn keep(&self, frames: &[Appended]) {
         let kept = &mut *self.lock();
         for frame in frames {
             if let Some(tail) = kept.jobs.get_mut(&frame.header.job_id) {
@@ -84,7 +87,7 @@ impl Tails {
     }
 
     /// Takes frames from a number on, if that frame is here. Earlier ones are dropped.
-    pub(crate) fn take(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Option<Vec<Frame>> {
+    pub fn take(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Option<Vec<Frame>> {
         let mut guard = self.lock();
         let kept = &mut *guard;
         let tail = kept.jobs.get_mut(&job_id)?;
@@ -97,7 +100,7 @@ impl Tails {
     }
 
     /// Drops all frames.
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         *self.lock() = Kept::default();
     }
 

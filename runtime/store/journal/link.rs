@@ -1,0 +1,114 @@
+//! The check of a stored frame against the one before it.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::store::StoreError;
+
+use super::{FrameHeader, JournalHead, chain};
+use crate::encoding::decode_events;
+
+/// A frame as it is stored.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RawFrame {
+    /// Its header.
+    pub header: FrameHeader,
+    /// Its encoded events.
+    pub body: Vec<u8>,
+    /// Its chain hash.
+    pub hash: Digest,
+}
+
+/// The first thing that is wrong with a chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Flaw {
+    /// The frame.
+    pub seq: u64,
+    /// What is wrong with it.
+    pub detail: String,
+}
+
+impl Flaw {
+    /// Describes a flaw of this frame.
+    pub fn new(seq: u64, detail: &str) -> Self {
+        Self {
+            seq,
+            detail: detail.to_owned(),
+        }
+    }
+
+    /// The flaw as an error of a read.
+    pub fn of(self, job_id: JobId) -> StoreError {
+        StoreError::Corrupt {
+            detail: format!("frame {} of job {job_id}: {}", self.seq, self.detail),
+        }
+    }
+}
+
+/// Why a walk ended early.
+#[derive(Debug)]
+pub enum WalkError {
+    /// The chain is broken.
+    Flaw(Flaw),
+    /// It could not be read, or by this program.
+    Store(StoreError),
+}
+
+impl WalkError {
+    /// The same as an error of the port.
+    pub fn of(self, job_id: JobId) -> StoreError {
+        match self {
+            Self::Flaw(flaw) => flaw.of(job_id),
+            Self::Store(error) => error,
+        }
+    }
+}
+
+/// The position of a reader in a chain.
+#[derive(Debug, Clone, Copy)]
+pub struct Link {
+    /// Number of the next frame.
+    pub seq: u64,
+    prev: Digest,
+    epoch: u64,
+}
+
+impl Link {
+    /// Starts at frame `seq`, whose predecessor has the hash `prev`.
+    pub const fn new(seq: u64, prev: Digest) -> Self {
+        Self { seq, prev, epoch: 0 }
+    }
+
+    /// Checks and decodes the next frame of a journal that ends at `head`.
+    pub fn check(&mut self, raw: &RawFrame, head: &JournalHead) -> Result<Frame, WalkError> {
+        let FrameHeader {
+            job_id,
+            seq,
+            epoch,
+            at,
+        } = raw.header;
+        let flaw = |detail: &str| Err(WalkError::Flaw(Flaw::new(self.seq, detail)));
+        if seq != self.seq {
+            return flaw("the frame is missing");
+        }
+        if chain(self.prev, &raw.header, &raw.body) != raw.hash {
+            return flaw("the hash does not match the content and the previous frame");
+        }
+        if epoch < self.epoch || epoch > head.epoch {
+            return flaw("the epoch is out of order");
+        }
+        if seq == head.last_seq && raw.hash != head.head {
+            return flaw("the frame differs from the last acknowledged frame");
+        }
+        let events = decode_events(&raw.body).map_err(WalkError::Store)?;
+        (self.seq, self.prev, self.epoch) = (seq + 1, raw.hash, epoch);
+        Ok(Frame {
+            job_id,
+            seq,
+            epoch,
+            at,
+            events,
+            hash: raw.hash,
+        })
+    }
+}

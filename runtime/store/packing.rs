@@ -1,0 +1,78 @@
+//! The stored form of a blob: compressed where that helps, and checked against its digest when it is read.
+
+use std::cell::RefCell;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::ports::store::StoreError;
+use zstd::bulk::Compressor;
+
+/// Longest body at all. It also bounds what a damaged length can make a reader allocate.
+pub(crate) const BLOB_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Below this length compression does not pay for its header.
+const COMPRESS_BYTES_MIN: usize = 128;
+
+/// The level at which the compressor still keeps up with the disk.
+const COMPRESS_LEVEL: i32 = 3;
+
+/// The encoding of a stored blob.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Packing {
+    /// Its own bytes.
+    Plain,
+    /// The output of [`pack`].
+    Zstd,
+}
+
+/// Refuses a body that is too long to be kept.
+pub fn check_length(bytes: usize) -> Result<(), StoreError> {
+    if bytes > BLOB_BYTES_MAX {
+        let detail = format!("a blob of {bytes} bytes exceeds the limit of {BLOB_BYTES_MAX}");
+        return Err(StoreError::Invalid { detail });
+    }
+    Ok(())
+}
+
+/// Decodes a stored blob whose plain form has `bytes` bytes, and checks it against its digest.
+pub fn restore(digest: Digest, stored: Vec<u8>, packing: Packing, bytes: usize) -> Result<Blob, StoreError> {
+    if bytes > BLOB_BYTES_MAX {
+        return Err(damaged(digest, "length exceeds the limit"));
+    }
+    let plain = match packing {
+        Packing::Plain => stored,
+        Packing::Zstd => {
+            zstd::bulk::decompress(&stored, bytes).map_err(|error| damaged(digest, &error.to_string()))?
+        }
+    };
+    let blob = Blob::new(plain);
+    if blob.digest() == digest && blob.bytes().len() == bytes {
+        return Ok(blob);
+    }
+    Err(damaged(digest, "content does not match the digest"))
+}
+
+thread_local! {
+    /// Its tables take longer to set up than most bodies to compress.
+    static COMPRESSOR: RefCell<Option<Compressor<'static>>> = const { RefCell::new(None) };
+}
+
+/// The compressed form, where it is shorter.
+pub fn pack(bytes: &[u8]) -> Option<Vec<u8>> {
+    if bytes.len() < COMPRESS_BYTES_MIN {
+        return None;
+    }
+    let packed = COMPRESSOR.with_borrow_mut(|compressor| {
+        let compressor = match compressor {
+            Some(compressor) => compressor,
+            None => compressor.insert(Compressor::new(COMPRESS_LEVEL).ok()?),
+        };
+        compressor.compress(bytes).ok()
+    })?;
+    (packed.len() < bytes.len()).then_some(packed)
+}
+
+pub(crate) fn damaged(digest: Digest, detail: &str) -> StoreError {
+    StoreError::Corrupt {
+        detail: format!("blob {digest}: {detail}"),
+    }
+}

@@ -1,0 +1,90 @@
+//! Journals in their stored form, for a move to another engine.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::{Costs, StoreError};
+
+use super::SqliteStore;
+use super::failure::read_failure;
+use super::readers::Reader;
+use super::sweep::Reading;
+use super::{frames, leases, removed};
+use crate::journal::{JournalHead, RawFrame};
+
+/// Bytes of frames and blobs after which a page ends.
+const PAGE_BYTES: usize = 4 * 1024 * 1024;
+
+/// A page of a journal.
+#[derive(Debug)]
+pub struct Exported {
+    /// The end of the whole journal.
+    pub head: JournalHead,
+    /// Consecutive frames, checked against the chain; none after the end.
+    pub frames: Vec<ExportedFrame>,
+}
+
+/// A frame with the blobs that it needs.
+#[derive(Debug)]
+pub struct ExportedFrame {
+    /// The frame as it is stored.
+    pub raw: RawFrame,
+    /// Its events.
+    pub events: Vec<JobEvent>,
+    /// The blobs that it references, including the files of a bundle.
+    pub blobs: Vec<Blob>,
+}
+
+impl SqliteStore {
+    /// Returns the page of a journal that starts at frame `from_seq`.
+    pub async fn export(&self, job_id: JobId, from_seq: u64) -> Result<Exported, StoreError> {
+        self.readers
+            .run(move |reader| page(reader, job_id, from_seq.max(1)))
+            .await
+    }
+
+    /// Returns the spending of removed jobs by hour and tenant.
+    pub async fn removed_costs(&self) -> Result<Vec<(Timestamp, TenantId, Costs)>, StoreError> {
+        self.readers
+            .run(|reader| removed::all(&reader.journal).map_err(read_failure))
+            .await
+    }
+}
+
+fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, StoreError> {
+    let tx = reader.begin()?;
+    let lease = leases::load(&tx, job_id)?.ok_or(StoreError::NoJob { job_id })?;
+    let mut reading = Reading::new(Arc::clone(&reader.folder));
+    let (mut frames, mut bytes) = (Vec::new(), 0);
+    let walked = frames::walk_raw(&tx, &lease, from_seq, |frame, raw| {
+        let mut blobs = Vec::new();
+        for digest in reading.named_by(&frame.events, &tx)? {
+            match reader.blob(digest) {
+                Ok(blob) => blobs.push(blob),
+                // The copy has the same flaw as the original, and an audit reports it in both.
+                Err(StoreError::NoBlob { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        bytes += raw.body.len() + blobs.iter().map(|blob| blob.bytes().len()).sum::<usize>();
+        frames.push(ExportedFrame {
+            raw,
+            events: frame.events,
+            blobs,
+        });
+        Ok(if bytes < PAGE_BYTES {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    });
+    walked.map_err(|error| error.of(job_id))?;
+    Ok(Exported {
+        head: lease.head,
+        frames,
+    })
+}
