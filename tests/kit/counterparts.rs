@@ -23,7 +23,7 @@ pub fn environment() -> PathBuf {
 }
 
 /// The target folder, where a test program lies in `PROFILE/deps`.
-fn target() -> PathBuf {
+pub(crate) fn target() -> PathBuf {
     let own = env::current_exe().expect("a test knows its own program");
     let target = own.ancestors().nth(3);
     target.expect("it lies in the target folder").to_owned()

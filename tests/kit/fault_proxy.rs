@@ -3,21 +3,17 @@
 //! It forwards one request per connection and spoils the answers in the order in which faults were planned; without a
 //! plan it forwards faithfully. Why not a mock: the server behind it stays a real one, so what is left of its answer is
 //! exactly what such a server sends.
-//!
-//! It lives on a thread with a small runtime of its own, so it serves plain tests and asynchronous ones alike, and
-//! works while the clock of the test's runtime is paused. Dropping it ends the thread and every connection.
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
+
+use crate::acceptor::Acceptor;
 
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -92,10 +88,8 @@ pub struct SeenRequest {
 
 /// A running proxy.
 pub struct FaultProxy {
-    address: SocketAddr,
+    acceptor: Acceptor,
     shared: Arc<Shared>,
-    stop: Option<oneshot::Sender<()>>,
-    thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
@@ -115,34 +109,21 @@ struct Request {
 impl FaultProxy {
     /// Starts a proxy on a free port of the loopback interface.
     pub fn start(upstream: SocketAddr) -> io::Result<Self> {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        listener.set_nonblocking(true)?;
-        let address = listener.local_addr()?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
         let shared = Arc::new(Shared::default());
-        let (stop, stopped) = oneshot::channel();
         let of_thread = Arc::clone(&shared);
-        let thread = std::thread::Builder::new()
-            .name("fault-proxy".to_owned())
-            .spawn(move || runtime.block_on(serve(listener, upstream, of_thread, stopped)))?;
-        Ok(Self {
-            address,
-            shared,
-            stop: Some(stop),
-            thread: Some(thread),
-        })
+        let serve = move |client| connection(client, upstream, Arc::clone(&of_thread));
+        let acceptor = Acceptor::start("fault-proxy", serve)?;
+        Ok(Self { acceptor, shared })
     }
 
     /// Where it listens.
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.acceptor.address()
     }
 
     /// Its address as the base of a URL, without a slash at the end.
     pub fn url(&self) -> String {
-        format!("http://{}", self.address)
+        format!("http://{}", self.address())
     }
 
     /// Adds faults for the next requests, one each.
@@ -153,40 +134,6 @@ impl FaultProxy {
     /// The requests so far, oldest first.
     pub fn seen(&self) -> Vec<SeenRequest> {
         lock(&self.shared.seen).clone()
-    }
-}
-
-impl Drop for FaultProxy {
-    fn drop(&mut self) {
-        if let Some(stop) = self.stop.take() {
-            // An error means that the thread has ended already.
-            let _ = stop.send(());
-        }
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-async fn serve(
-    listener: std::net::TcpListener,
-    upstream: SocketAddr,
-    shared: Arc<Shared>,
-    mut stopped: oneshot::Receiver<()>,
-) {
-    let listener = TcpListener::from_std(listener).expect("the listener is not blocking");
-    // Dropped at the end, which ends every connection.
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            _ = &mut stopped => return,
-            accepted = listener.accept() => {
-                if let Ok((client, _)) = accepted {
-                    connections.spawn(connection(client, upstream, Arc::clone(&shared)));
-                }
-            }
-            Some(_) = connections.join_next() => {}
-        }
     }
 }
 

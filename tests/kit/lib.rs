@@ -1,5 +1,6 @@
 //! What the tests share.
 
+mod acceptor;
 mod captured;
 pub mod certificates;
 pub mod cli;
@@ -11,10 +12,12 @@ pub mod jobs;
 pub mod loopback;
 pub mod model_server;
 pub mod node_key;
+pub mod postgres;
 pub mod prometheus;
 pub mod recorded;
 pub mod running;
 pub mod stretched;
+pub mod tcp_proxy;
 pub mod terminal;
 pub mod tripwire;
 pub mod vendor;
