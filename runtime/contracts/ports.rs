@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod colony;
 pub mod control;
 pub mod extractor;
+pub mod files;
 pub mod fleet;
 pub mod guards;
 pub mod identity;

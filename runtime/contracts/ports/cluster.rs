@@ -23,6 +23,12 @@ pub type Stored<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 /// Resources that a job needs and a node offers, such as `folder:docs`, `bundle:triage` or `provider:openai`.
 pub type Resources = BTreeSet<String>;
 
+/// Whether a card's offers include a need. A need such as `folder:docs@web` names a tenant; an offer without one is for all tenants.
+pub fn is_offered(need: &str, offers: &Resources) -> bool {
+    let for_all = need.rsplit_once('@').map(|(resource, _)| resource);
+    offers.contains(need) || for_all.is_some_and(|resource| offers.contains(resource))
+}
+
 /// Format numbers by the name of the format, such as `event`.
 pub type Formats = BTreeMap<String, u32>;
 
@@ -227,6 +233,9 @@ pub trait Coordinator: Send + Sync {
 
     /// Makes a node the owner of a job, unless another live node owns it.
     fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired>;
+
+    /// Returns the number of jobs that are due at this time and have no owner, by their needs.
+    fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>>;
 
     /// Makes a node the owner of due jobs, and returns them. Two nodes never get the same job.
     fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>>;

@@ -33,6 +33,7 @@ use crate::knowledge::report::{
 };
 use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
+use crate::ports::cluster::Resources;
 use crate::ports::fleet::FleetControl;
 use crate::ports::identity::{Caller, KeyControl};
 use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
@@ -334,6 +335,23 @@ pub trait Admission: Send + Sync {
     fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
         let _ = spec;
         Ok(())
+    }
+
+    /// Returns the resources that this node lists in its card. Blocks on the disk.
+    fn offers(&self) -> Resources {
+        Resources::new()
+    }
+
+    /// Returns the resources that a node needs to run a job, either as submitted or as journaled. The spec's tenant must be the
+    /// job's. Blocks on the disk and the store.
+    fn needs(&self, spec: &JobSpec) -> Resources {
+        let _ = spec;
+        Resources::new()
+    }
+
+    /// Returns those of these needs that this node meets, including needs that no card can list, such as paths. Blocks on the disk.
+    fn met(&self, needs: Resources) -> Resources {
+        needs
     }
 
     /// Most jobs that a tenant may run at once, where that is limited.

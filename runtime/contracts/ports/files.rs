@@ -1,0 +1,77 @@
+//! The storage of uploads and pushed bundles. Each is named by a hash of its content, and is stored separately for each tenant.
+//!
+//! Jobs read files, so a store returns paths on this machine. A store that several nodes share fills a local cache for that.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use crate::digest::{Blob, Digest};
+use crate::id::TenantId;
+use crate::ports::clock::Timestamp;
+use crate::ports::cluster::Stored;
+use crate::ports::colony::Upload;
+
+/// The kind of a stored item.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FileKind {
+    /// A directory of documents.
+    Upload,
+    /// The body of a version of a pushed bundle, which is one file.
+    Bundle,
+}
+
+/// The name of a stored item.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileKey {
+    /// The tenant that sent it.
+    pub tenant: TenantId,
+    /// Its kind.
+    pub kind: FileKind,
+    /// The hash of its content.
+    pub digest: Digest,
+}
+
+/// An entry in a listing of stored items.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredFile {
+    /// Its name.
+    pub key: FileKey,
+    /// The total size of its files.
+    pub bytes: u64,
+    /// The time at which it was last stored or fetched. A fetch within a minute of that time need not change it.
+    pub used_at: Timestamp,
+}
+
+/// Selects the items of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileFilter {
+    /// Only items of this kind.
+    pub kind: FileKind,
+    /// Only items of this tenant.
+    pub tenant: Option<TenantId>,
+    /// Only items that were last used before this time.
+    pub used_before: Option<Timestamp>,
+}
+
+/// Stores uploads and bundles. An item is either complete and durable, or invisible.
+///
+/// A new item with which its tenant's uploads and bundles would exceed `bytes_max` is rejected with `StoreError::TenantFull`.
+pub trait FileStore: Send + Sync {
+    /// Stores the visible files of an archive. An archive that cannot be unpacked is `StoreError::Invalid`.
+    fn put_upload(&self, tenant: TenantId, archive: File, bytes_max: Option<u64>) -> Stored<'_, Upload>;
+
+    /// Stores the body of a bundle under its digest.
+    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()>;
+
+    /// Returns the path of an item on this machine, if the item exists, and marks it as used.
+    fn fetch(&self, key: FileKey) -> Stored<'_, Option<PathBuf>>;
+
+    /// Lists items in the order of their keys.
+    fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>>;
+
+    /// Removes an item unless it was used after it was listed, and returns whether it did.
+    fn remove(&self, file: StoredFile) -> Stored<'_, bool>;
+
+    /// Deletes the remains of interrupted writes, and this machine's copies of removed items, if they are from before this time.
+    fn trim(&self, before: Timestamp) -> Stored<'_, ()>;
+}
