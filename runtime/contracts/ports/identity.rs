@@ -60,7 +60,7 @@ impl Role {
 }
 
 /// On whose behalf something is read or done.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// For people and for the record, such as `key k3Jx90aQ`, `user 1000` or `corp:8412 (alice@example.com)`. Compare
     /// names by [`caller_id`].

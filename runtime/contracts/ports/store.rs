@@ -763,6 +763,7 @@ impl StoreError {
             Self::Busy { .. } | Self::Unavailable { .. } => Fault::Transient,
             Self::InUse { .. }
             | Self::Unusable { .. }
+            | Self::Fenced { .. }
             | Self::Owned { .. }
             | Self::LeaseLost
             | Self::NotWritable { .. }
@@ -772,12 +773,17 @@ impl StoreError {
             | Self::TenantFull { .. }
             | Self::NoJob { .. }
             | Self::NoBlob { .. } => Fault::Refused,
-            Self::Fenced { .. } | Self::OutOfOrder { .. } | Self::Invalid { .. } => Fault::Defect,
+            Self::OutOfOrder { .. } | Self::Invalid { .. } => Fault::Defect,
             Self::JournalGone { .. }
             | Self::DiskFull { .. }
             | Self::Corrupt { .. }
             | Self::Stopped { .. } => Fault::Fatal,
         }
+    }
+
+    /// Whether the job has passed to another writer, which is a normal end for this one.
+    pub const fn is_ownership_lost(&self) -> bool {
+        matches!(self, Self::Fenced { .. } | Self::Owned { .. } | Self::LeaseLost)
     }
 
     /// The stable code.
