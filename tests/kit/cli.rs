@@ -1,7 +1,6 @@
 //! The real binary in a folder of its own.
 //!
-//! The path of the binary comes from the test, because only an integration test of the root package knows it. Nothing
-//! of the caller's environment reaches the program but its path for shared libraries, so a key or a setting on the
+//! Nothing of the caller's environment reaches the program but its path for shared libraries, so a key or a setting on the
 //! developer's machine changes no test. Providers are on loopback by default: see [`loopback`].
 
 use std::ffi::OsStr;
@@ -22,6 +21,15 @@ pub struct Workplace {
     variables: Vec<(String, String)>,
     /// How many files the program may open, where that is limited.
     open_files_max: Option<u64>,
+}
+
+impl Default for Workplace {
+    /// An empty folder for the `anthill` program that Cargo builds beside an integration test of the root package.
+    fn default() -> Self {
+        let test = std::env::current_exe().expect("a test knows its own program");
+        let profile = test.ancestors().nth(2).expect("a test is in `PROFILE/deps`");
+        Self::new(profile.join("anthill"))
+    }
 }
 
 impl Workplace {

@@ -1,4 +1,4 @@
-//! A throw-away PostgreSQL server on loopback, with a synchronous replica and a pooler on request.
+//! A throw-away `PostgreSQL` server on loopback, with a synchronous replica and a pooler on request.
 //!
 //! The data directory is a copy of one `initdb` result, which is cached in the target folder. `fsync` is off, because no test
 //! cuts the power of the server.
@@ -46,7 +46,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server. Returns `None` if PostgreSQL is not installed and the test may be skipped.
+    /// Starts a server. Returns `None` if `PostgreSQL` is not installed and the test may be skipped.
     #[track_caller]
     pub fn start() -> Option<Self> {
         static TEMPLATE: OnceLock<PathBuf> = OnceLock::new();
@@ -210,7 +210,7 @@ pub fn with_hosts(url: &str, hosts: &[SocketAddr]) -> String {
     format!("{credentials}@{}/{database}", hosts.join(","))
 }
 
-/// Returns the folder of PostgreSQL's programs: Debian's newest, or the one on the `PATH`. Reports it as missing otherwise.
+/// Returns the folder of `PostgreSQL`'s programs: Debian's newest, or the one on the `PATH`. Reports it as missing otherwise.
 #[track_caller]
 pub fn programs() -> Option<&'static Path> {
     static FOUND: OnceLock<Option<PathBuf>> = OnceLock::new();

@@ -79,7 +79,7 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// The same as `nobody` if the test runs as root, which PostgreSQL rejects.
+/// The same as `nobody` if the test runs as root, which `PostgreSQL` rejects.
 pub(super) fn unprivileged(program: impl AsRef<OsStr>) -> Command {
     let mut command = command(program);
     if geteuid().is_root() {
