@@ -1,6 +1,8 @@
 //! Routes of the fleet: which nodes there are, who may join, and who has to leave.
 
-use anthill_contracts::ports::fleet::{FleetNode, JoinToken, JoinTokenRequest, RevokedNode};
+use anthill_contracts::ports::fleet::{
+    DrainedNode, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
+};
 use anthill_contracts::ports::identity::Role;
 use axum::{Extension, Json};
 
@@ -9,7 +11,7 @@ use crate::pages::part_of;
 use crate::problem::Problem;
 use crate::repeats::ToldOnce;
 use crate::route::Route;
-use crate::wire::{ListQuery, NodeChoice, Page};
+use crate::wire::{DrainChoice, ListQuery, NodeChoice, Page};
 
 type Answer<T> = Result<Json<T>, Problem>;
 
@@ -40,6 +42,21 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .takes::<NodeChoice>()
         .answers::<RevokedNode>(),
+        Route::post(
+            "/v1/nodes/drain",
+            Role::Admin,
+            "Hand a cluster node's jobs over to the other nodes; requires access to all tenants",
+            drain,
+        )
+        .takes::<DrainChoice>()
+        .answers::<DrainedNode>(),
+        Route::post(
+            "/v1/authority/rotate",
+            Role::Admin,
+            "Replace a cluster's certificate authority; requires access to all tenants",
+            rotate_authority,
+        )
+        .answers::<RotatedAuthority>(),
     ]
 }
 
@@ -60,4 +77,12 @@ async fn create_token(
 
 async fn revoke(session: Session, InBody(choice): InBody<NodeChoice>) -> Answer<RevokedNode> {
     Ok(Json(session.colony.fleet.revoke(choice.node).await?))
+}
+
+async fn drain(session: Session, InBody(choice): InBody<DrainChoice>) -> Answer<DrainedNode> {
+    Ok(Json(session.colony.fleet.drain(choice.node).await?))
+}
+
+async fn rotate_authority(session: Session) -> Answer<RotatedAuthority> {
+    Ok(Json(session.colony.fleet.rotate_authority().await?))
 }

@@ -32,7 +32,9 @@ use anthill_contracts::ports::colony::{
     Answer, BundleControl, BundleRow, Colony, ColonyGate, JobControl, JobReads, JobUpdates, JobView,
     KnowledgeControl, KnowledgeReads, Resumption, Submission, Upload, Uploads,
 };
-use anthill_contracts::ports::fleet::{FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode};
+use anthill_contracts::ports::fleet::{
+    DrainedNode, FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
+};
 use anthill_contracts::ports::identity::{
     Caller, Credential, Identities, KeyControl, KeyRequest, KeyRow, NewKey, Role,
 };
@@ -426,6 +428,14 @@ impl FleetControl for Nothing {
     }
 
     fn revoke(&self, _: String) -> Answer<'_, RevokedNode> {
+        nothing()
+    }
+
+    fn drain(&self, _: Option<String>) -> Answer<'_, DrainedNode> {
+        nothing()
+    }
+
+    fn rotate_authority(&self) -> Answer<'_, RotatedAuthority> {
         nothing()
     }
 }

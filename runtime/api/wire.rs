@@ -231,6 +231,15 @@ pub(crate) struct NodeChoice {
     pub(crate) node: String,
 }
 
+/// Selects the node to drain.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DrainChoice {
+    /// The node's name, or a prefix of its ID. Defaults to the node that receives the request.
+    #[serde(default)]
+    pub(crate) node: Option<String>,
+}
+
 /// A bundle.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct BundlePath {

@@ -245,6 +245,7 @@ impl Credentials {
                 commit: member.and_then(Member::commit),
                 problem: None,
                 tenants: one.tenants,
+                cluster: None,
             }
         };
         in_order(records.nodes().into_iter().map(row).collect())

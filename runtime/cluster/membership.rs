@@ -484,6 +484,7 @@ impl Membership {
                 commit: member.commit(),
                 problem: None,
                 tenants: None,
+                cluster: None,
             }
         };
         let mut me = row(&self.me, self.ends, (LinkState::Here, self.began));

@@ -2,7 +2,9 @@
 
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::{Answer, PAGE_ROWS_MAX};
-use anthill_contracts::ports::fleet::{FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode};
+use anthill_contracts::ports::fleet::{
+    DrainedNode, FleetControl, FleetNode, JoinToken, JoinTokenRequest, RevokedNode, RotatedAuthority,
+};
 use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Degradation, DegradeRequest, Health, Hold, HoldControl,
     HoldRequest, Reloaded, Scope, TenantReads, TenantRow, Upkeep,
@@ -10,7 +12,7 @@ use anthill_contracts::ports::operations::{
 use reqwest::Method;
 
 use super::exchange::Exchange;
-use crate::wire::{AuditQuery, Keeping, NodeChoice, Page, ScopeQuery};
+use crate::wire::{AuditQuery, DrainChoice, Keeping, NodeChoice, Page, ScopeQuery};
 
 /// The daemon as its operators may use it.
 pub(super) struct Operations(pub(super) Exchange);
@@ -71,6 +73,18 @@ impl FleetControl for Operations {
             let request = self.0.post("/v1/nodes/revoke", &NodeChoice { node })?;
             self.0.answer::<RevokedNode>(request).await
         })
+    }
+
+    fn drain(&self, node: Option<String>) -> Answer<'_, DrainedNode> {
+        Box::pin(async move {
+            let request = self.0.post("/v1/nodes/drain", &DrainChoice { node })?;
+            self.0.answer::<DrainedNode>(request).await
+        })
+    }
+
+    fn rotate_authority(&self) -> Answer<'_, RotatedAuthority> {
+        let request = self.0.request(Method::POST, "/v1/authority/rotate");
+        Box::pin(self.0.answer::<RotatedAuthority>(request))
     }
 }
 

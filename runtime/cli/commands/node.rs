@@ -259,7 +259,9 @@ async fn make_token(
 }
 
 async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Result<u8, Failure> {
-    let RevokedNode { node: number, name } = if setting.server.is_some() {
+    let RevokedNode {
+        node: number, name, ..
+    } = if setting.server.is_some() {
         connect::daemon(setting, None).await?.fleet.revoke(node).await?
     } else {
         let owner = Caller::owner();

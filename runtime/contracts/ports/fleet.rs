@@ -190,6 +190,24 @@ pub struct FleetNode {
     pub problem: Option<String>,
     /// The tenants that its certificate allows it to serve; null for all tenants.
     pub tenants: Option<BTreeSet<TenantId>>,
+    /// Its state in the cluster; absent unless it is a live node of a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterNode>,
+}
+
+/// The state of a live node in a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterNode {
+    /// Number of jobs that it ran at its last lease renewal.
+    pub jobs: u64,
+    /// Maximum number of jobs that it runs at once.
+    pub jobs_max: u64,
+    /// Whether it accepts no jobs because it was drained.
+    pub is_draining: bool,
+    /// Whether it does the work that only one node may do, such as garbage collection.
+    pub is_leader: bool,
+    /// Configuration keys that should be equal on all nodes and differ on this one.
+    pub differing_settings: Vec<String>,
 }
 
 /// A request for a token that lets one node join the fleet.
@@ -225,10 +243,31 @@ pub struct RevokedNode {
     pub node: String,
     /// Name given by the operator.
     pub name: String,
+    /// Further steps that are needed to lock the node out; present in a cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
 }
 
-/// The fleet, as its operators look at it and change it. Changes are for callers of all tenants, on the node that keeps the fleet's
-/// authority, and are answered when they are durable.
+/// A node that has handed its jobs over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DrainedNode {
+    /// Node number in hexadecimal.
+    pub node: String,
+    /// Name given by the operator.
+    pub name: String,
+    /// Number of jobs that it handed over.
+    pub jobs: u64,
+}
+
+/// The new certificate authority of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RotatedAuthority {
+    /// Fingerprint of its certificate.
+    pub fingerprint: String,
+}
+
+/// Lists and manages the nodes of a fleet. Changes require access to all tenants and return when they are durable. Without a cluster,
+/// only the node with the fleet's authority accepts them.
 pub trait FleetControl: Send + Sync {
     /// Every node that is known, by name. [`codes::FLEET_NONE`](crate::codes::FLEET_NONE) where this node has no fleet.
     fn nodes(&self) -> BoxFuture<'_, Result<Vec<FleetNode>, UserError>>;
@@ -238,4 +277,10 @@ pub trait FleetControl: Send + Sync {
 
     /// Revokes for good the node that has this name, or else a number that begins so.
     fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>>;
+
+    /// Has a node of a cluster hand its jobs over and accept no more. The default is the node that answers.
+    fn drain(&self, node: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>>;
+
+    /// Replaces the certificate authority of a cluster. Returns when every node has a new certificate.
+    fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>>;
 }

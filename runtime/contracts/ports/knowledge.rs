@@ -9,6 +9,7 @@ use crate::id::{JobId, ReceiptId};
 use crate::knowledge::recall::{Cut, RecallRequest, RunReport};
 use crate::knowledge::signal::Receipt;
 use crate::ports::clock::Timestamp;
+use crate::ports::cluster::Stored;
 
 /// What agents and leads need of the knowledge.
 pub trait Knowledge: Send + Sync {
@@ -101,6 +102,46 @@ pub trait KnowledgeStore: Send + Sync {
     /// Writes what is queued and gives everything free; a second call does nothing more. Blocks: in an actor, call it on the
     /// blocking pool. Answers the failure that stopped it, if one did.
     fn close(&self) -> Result<(), KnowledgeError>;
+}
+
+/// One fact in a [`FactArchive`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ArchivedFact {
+    /// The key of its row.
+    pub key: Vec<u8>,
+    /// Its version. Of two facts with one key, the one whose version sorts last is the newer.
+    pub version: Vec<u8>,
+    /// The value of its row; `None` removes this version and all older ones.
+    pub value: Option<Vec<u8>>,
+    /// The signature of the node that wrote it; `None` for a fact that was imported from a file.
+    pub proof: Option<Vec<u8>>,
+}
+
+/// Changes of a [`FactArchive`] that are stored together or not at all.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ArchiveBatch {
+    /// A random number, by which a batch that is sent again is told from another one with the same outcomes.
+    pub id: i64,
+    /// The facts, each key at most once.
+    pub facts: Vec<ArchivedFact>,
+    /// The runs whose outcomes these facts count.
+    pub outcomes: Vec<(JobId, ReceiptId)>,
+    /// Whether the nodes have to read the archive, because gossip does not carry these facts. Raises the control version.
+    pub is_announced: bool,
+}
+
+/// The facts of all nodes of a cluster, and the runs whose outcomes they count.
+pub trait FactArchive: Send + Sync {
+    /// Returns from one snapshot the facts that changed since a cursor, and the next cursor. 0 selects all facts. A fact may be
+    /// returned again.
+    fn read(&self, cursor: u64) -> Stored<'_, (Vec<ArchivedFact>, u64)>;
+
+    /// Stores a batch, but never an older version over a newer one. Stores nothing and returns false if another batch has counted
+    /// one of its outcomes.
+    fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool>;
+
+    /// Returns whether the outcome of a run is counted.
+    fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool>;
 }
 
 /// Failed to ask or to tell the knowledge.

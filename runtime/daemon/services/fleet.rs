@@ -22,8 +22,8 @@ use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::fleet::{
-    FleetControl, FleetNode, FleetQuestions, JoinToken, JoinTokenRequest, LinkState, PeerAnswer, PeerCard,
-    PeerEvents, PeerQuestion, ProviderNews, RevokedNode,
+    DrainedNode, FleetControl, FleetNode, FleetQuestions, JoinToken, JoinTokenRequest, LinkState, PeerAnswer,
+    PeerCard, PeerEvents, PeerQuestion, ProviderNews, RevokedNode, RotatedAuthority,
 };
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::transport::Transport;
@@ -570,6 +570,14 @@ impl FleetControl for CallersFleet {
         let trail = &*self.fleet.0.parts.trail;
         Box::pin(async move { self.members().await?.revoke(&node, trail).await })
     }
+
+    fn drain(&self, _: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>> {
+        Box::pin(async { Err(no_cluster()) })
+    }
+
+    fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>> {
+        Box::pin(async { Err(no_cluster()) })
+    }
 }
 
 /// Leaves names and states. Where nodes are and what is wrong with them is for operators to know, and how much is written there
@@ -609,6 +617,10 @@ fn unfinished_join(folder: &Path) -> UserError {
         folder.display()
     );
     UserError::new(&codes::FLEET_INVALID, message)
+}
+
+fn no_cluster() -> UserError {
+    UserError::new(&codes::USAGE, "this node does not belong to a cluster")
 }
 
 /// Says that there is no fleet.

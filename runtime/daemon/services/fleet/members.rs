@@ -80,7 +80,11 @@ impl<'a> Members<'a> {
             .await?;
         let credentials = self.credentials;
         on_disk(move || credentials.revoke_node(number)).await?;
-        Ok(RevokedNode { node, name })
+        Ok(RevokedNode {
+            node,
+            name,
+            notice: None,
+        })
     }
 
     async fn record(&self, trail: &dyn ControlStore, command: &str, object: &str) -> Result<(), UserError> {

@@ -147,6 +147,7 @@ fn metrics_tell_of_a_node_until_it_is_gone() {
         commit: None,
         problem: None,
         tenants: None,
+        cluster: None,
     };
     let check = |lag: &str, round_trip: &str| {
         recorded.check(&format!(

@@ -90,6 +90,7 @@ fn a_node_that_is_away_or_behind_is_told_of() {
         commit: None,
         problem: None,
         tenants: None,
+        cluster: None,
     };
     let check = |node: &FleetNode, expected: Option<&str>| {
         let told = in_fleet(node, now).map(|check| check.detail);
@@ -154,6 +155,7 @@ fn a_fleet_is_told_of_once() {
         commit: None,
         problem: None,
         tenants: None,
+        cluster: None,
     };
     let (here, up, revoked) = (LinkState::Here, LinkState::Up, LinkState::Revoked);
     for (states, expected) in [
