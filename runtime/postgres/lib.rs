@@ -2,6 +2,16 @@
 
 pub mod control;
 pub mod coordinator;
+mod database;
 pub mod facts;
+mod failure;
 pub mod files;
+pub mod metrics;
+mod parameter;
+mod schema;
 pub mod store;
+mod tls;
+mod url;
+
+pub use database::Database;
+pub use url::DatabaseUrl;

@@ -1,0 +1,281 @@
+//! The pool of connections, and the retries that bridge an outage.
+//!
+//! Connections keep no session state and prepare no named statements, so they work through a pooler in transaction mode.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
+use anthill_contracts::ports::store::StoreError;
+use deadpool_postgres::{Manager, Object, Pool, PoolError, Runtime};
+use metrics::{counter, gauge, histogram};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, Row};
+use tokio_postgres_rustls::MakeRustlsConnect;
+use tracing::{info, warn};
+
+use crate::failure::{self, unavailable, unusable};
+use crate::metrics::{DURATION, QUERIES, RETRIES, UP};
+use crate::parameter::Parameter;
+use crate::url::DatabaseUrl;
+
+/// Connections of a node's main pool.
+const CONNECTIONS: usize = 8;
+
+/// Connections of a [reserved](Database::reserved) pool.
+const RESERVED_CONNECTIONS: usize = 2;
+
+/// The timeout of a statement, and of the wait for a connection. TCP detects a dead peer sooner; this covers a proxy that hangs.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The timeout of opening a connection, over all hosts of the URL.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How long a prompt handle retries.
+const PROMPT: Duration = Duration::from_secs(2);
+
+/// The first and the longest wait between two attempts.
+const WAITS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
+
+/// The server ends the transaction of a frozen node, whose locks would otherwise block the takeover of its jobs.
+const BEGIN: &str =
+    "BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = 3000";
+
+/// A handle on the database. A *prompt* handle reports an outage after two seconds; a *patient* one waits until it ends.
+#[derive(Clone)]
+pub struct Database {
+    server: Arc<Server>,
+    pool: Pool,
+    is_patient: Arc<AtomicBool>,
+}
+
+/// The state that all handles share.
+struct Server {
+    url: DatabaseUrl,
+    tls: MakeRustlsConnect,
+    clock: SystemClock,
+    /// Whether any connection has succeeded.
+    was_reached: AtomicBool,
+    is_down: AtomicBool,
+}
+
+impl Server {
+    fn pool(&self, connections: usize) -> Pool {
+        Pool::builder(Manager::new(self.url.config.clone(), self.tls.clone()))
+            .max_size(connections)
+            .runtime(Runtime::Tokio1)
+            .wait_timeout(Some(TIMEOUT))
+            .create_timeout(Some(CONNECT_TIMEOUT))
+            .build()
+            .expect("the pool has a runtime for its timeouts")
+    }
+
+    /// Records whether the server responds, and logs a change.
+    fn note(&self, outage: Option<&StoreError>) {
+        gauge!(UP).set(u8::from(outage.is_none()));
+        let was_down = self.is_down.swap(outage.is_some(), Ordering::Relaxed);
+        match outage {
+            Some(error) if !was_down => warn!(database = %self.url, %error, "cannot reach the database"),
+            None if was_down => info!(database = %self.url, "the database is available"),
+            _ => {}
+        }
+    }
+}
+
+impl Database {
+    /// Returns a prompt handle without connecting.
+    pub fn new(url: &DatabaseUrl) -> Result<Self, StoreError> {
+        let server = Server {
+            url: url.clone(),
+            tls: url.verification.connector()?,
+            clock: SystemClock::new(),
+            was_reached: AtomicBool::default(),
+            is_down: AtomicBool::default(),
+        };
+        counter!(RETRIES).increment(0);
+        Ok(Self {
+            pool: server.pool(CONNECTIONS),
+            server: Arc::new(server),
+            is_patient: Arc::default(),
+        })
+    }
+
+    /// Returns a patient handle on the same pool.
+    #[must_use]
+    pub fn patient(&self) -> Self {
+        Self {
+            is_patient: Arc::new(AtomicBool::new(true)),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle with a small pool of its own, for statements that must not queue behind others, such as lease renewals.
+    #[must_use]
+    pub fn reserved(&self) -> Self {
+        Self {
+            pool: self.server.pool(RESERVED_CONNECTIONS),
+            ..self.clone()
+        }
+    }
+
+    /// Makes this handle and its clones prompt, which ends their wait for the database.
+    pub fn close(&self) {
+        self.is_patient.store(false, Ordering::Relaxed);
+    }
+
+    /// Repeats work while it fails with [`StoreError::Unavailable`]. A failed attempt may have committed.
+    pub(crate) async fn retry<T, F>(&self, mut work: impl FnMut() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let (clock, mut wait) = (&self.server.clock, WAITS.0);
+        let deadline = clock.mono() + PROMPT;
+        let mut is_first = true;
+        loop {
+            let outcome = work().await;
+            // A process that was frozen finds its deadline passed and its connection closed, although the database is well.
+            let may_retry = is_first || self.is_patient.load(Ordering::Relaxed) || clock.mono() < deadline;
+            if !may_retry || !matches!(outcome, Err(StoreError::Unavailable { .. })) {
+                return outcome;
+            }
+            counter!(RETRIES).increment(1);
+            sleep(wait).await;
+            (wait, is_first) = ((wait * 2).min(WAITS.1), false);
+        }
+    }
+
+    /// Takes a connection from the pool.
+    pub(crate) async fn connection(&self) -> Result<Connection, StoreError> {
+        let server = &self.server;
+        let error = match self.pool.get().await {
+            Ok(client) => {
+                server.was_reached.store(true, Ordering::Relaxed);
+                return Ok(Connection {
+                    client: Some(client),
+                    database: self.clone(),
+                    is_busy: false,
+                    is_in_transaction: false,
+                });
+            }
+            Err(PoolError::Backend(error)) => failure::of_connecting(&error),
+            Err(error) => unavailable(error),
+        };
+        let error = match error {
+            StoreError::Unusable { detail } if !server.was_reached.load(Ordering::Relaxed) => {
+                return Err(unusable(format!("{}: {detail}", server.url)));
+            }
+            // Credentials that worked before are being rotated, or the server is being replaced: jobs wait for that.
+            StoreError::Unusable { detail } => unavailable(detail),
+            error => error,
+        };
+        server.note(Some(&error));
+        Err(error)
+    }
+
+    /// Runs one statement with retries, and returns its rows.
+    pub(crate) async fn query(
+        &self,
+        sql: &str,
+        parameters: &[&dyn Parameter],
+    ) -> Result<Vec<Row>, StoreError> {
+        self.retry(|| async { self.connection().await?.query(sql, parameters).await })
+            .await
+    }
+
+    /// Runs one statement with retries, and returns the number of rows that it changed.
+    pub(crate) async fn execute(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<u64, StoreError> {
+        self.retry(|| async { self.connection().await?.execute(sql, parameters).await })
+            .await
+    }
+}
+
+/// One connection. It is closed instead of reused if it is dropped within a statement or a transaction.
+pub(crate) struct Connection {
+    client: Option<Object>,
+    database: Database,
+    is_busy: bool,
+    is_in_transaction: bool,
+}
+
+impl Connection {
+    /// Runs a statement and returns its rows.
+    pub(crate) async fn query(
+        &mut self,
+        sql: &str,
+        parameters: &[&dyn Parameter],
+    ) -> Result<Vec<Row>, StoreError> {
+        let typed: Vec<_> = parameters.iter().map(|parameter| parameter.typed()).collect();
+        self.send(|client| client.query_typed(sql, &typed)).await
+    }
+
+    /// Runs a statement and returns the number of rows that it changed.
+    pub(crate) async fn execute(
+        &mut self,
+        sql: &str,
+        parameters: &[&dyn Parameter],
+    ) -> Result<u64, StoreError> {
+        let typed: Vec<_> = parameters.iter().map(|parameter| parameter.typed()).collect();
+        self.send(|client| client.execute_typed(sql, &typed)).await
+    }
+
+    /// Runs several statements without parameters.
+    pub(crate) async fn script(&mut self, sql: &str) -> Result<(), StoreError> {
+        self.send(|client| client.batch_execute(sql)).await
+    }
+
+    /// Starts a transaction.
+    pub(crate) async fn begin(&mut self) -> Result<(), StoreError> {
+        self.is_in_transaction = true;
+        self.script(BEGIN).await
+    }
+
+    /// Commits the transaction.
+    pub(crate) async fn commit(&mut self) -> Result<(), StoreError> {
+        self.end("COMMIT").await
+    }
+
+    /// Rolls the transaction back.
+    pub(crate) async fn rollback(&mut self) -> Result<(), StoreError> {
+        self.end("ROLLBACK").await
+    }
+
+    async fn end(&mut self, sql: &str) -> Result<(), StoreError> {
+        self.script(sql).await?;
+        self.is_in_transaction = false;
+        Ok(())
+    }
+
+    async fn send<'a, T, F>(&'a mut self, statement: impl FnOnce(&'a Client) -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, tokio_postgres::Error>>,
+    {
+        let (client, server) = (self.client.as_ref(), &self.database.server);
+        let client = client.expect("a connection has its client until it is dropped");
+        self.is_busy = true;
+        let started = server.clock.mono();
+        let outcome = match timeout(TIMEOUT, statement(client)).await {
+            Ok(outcome) => outcome.map_err(|error| failure::of_statement(&error)),
+            Err(_) => Err(unavailable(format!("no response for {} s", TIMEOUT.as_secs()))),
+        };
+        counter!(QUERIES).increment(1);
+        histogram!(DURATION).record(server.clock.mono().saturating_sub(started));
+        if !matches!(outcome, Err(StoreError::Unavailable { .. })) {
+            self.is_busy = false;
+            server.note(None);
+        }
+        outcome
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(client) = self.client.take_if(|_| self.is_busy || self.is_in_transaction) {
+            drop(Object::take(client));
+        }
+        if self.is_busy {
+            // Whatever broke this connection has probably broken the idle ones too.
+            self.database.pool.retain(|_, _| false);
+        }
+    }
+}
