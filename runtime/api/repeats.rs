@@ -10,6 +10,8 @@
 //!
 //! The daemon may die between a request's effect and the record of its answer. Most requests can be carried out again then. For the
 //! [others](AT_MOST_ONCE) it is on record beforehand that they have begun, and they are refused when they are sent again.
+//!
+//! A key is claimed twice: in memory against the requests of this node, and in the store against those of other nodes.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, RequestKey};
+use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::extract::{FromRequest as _, Request};
 use axum::middleware::Next;
@@ -58,6 +60,9 @@ const AT_MOST_ONCE: [&str; 5] = ["/v1/keys", "/v1/join-tokens", "/rollback", "/r
 /// What is said of such a request whose end is not on record.
 const END_UNKNOWN: &str = "the outcome of the first request with this idempotency key is unknown: check whether it \
                            took effect, and if not, resend it with a new key";
+
+/// The reason for rejecting a retry that arrives too early.
+const IN_FLIGHT: &str = "the first request with this idempotency key is still in flight";
 
 /// Comes with an answer that holds a secret, in the extensions of the response: what is said where its request is sent once more.
 #[derive(Clone)]
@@ -103,8 +108,7 @@ impl Repeats {
         let mut under_way = self.shared.under_way();
         let of_tenant = under_way.iter().filter(|other| other.tenant == key.tenant);
         if under_way.contains(&key) {
-            let reason = "the first request under this idempotency key is under way";
-            return Err((StatusCode::CONFLICT, reason));
+            return Err((StatusCode::CONFLICT, IN_FLIGHT));
         }
         if of_tenant.count() >= UNDER_WAY_MAX {
             let reason = "as many requests with an idempotency key are under way as there may be at once";
@@ -152,67 +156,68 @@ impl Drop for Claim {
 }
 
 impl Claim {
-    /// Carries a request out, and sees to what is said when it is sent again.
-    async fn carry_out(self, (request, asked): (Request, Digest), next: Next) -> Response {
+    /// Claims the key in the store and runs the request, or returns the answer to an earlier one.
+    async fn run(self, (request, asked): (Request, Digest), next: Next) -> Response {
         let path = request.uri().path();
-        let is_marked = AT_MOST_ONCE.iter().any(|end| path.ends_with(end));
-        if is_marked && let (_, Err(problem)) = self.record(asked, conflict(END_UNKNOWN)).await {
-            return Problem(problem).into_response();
+        let mut interrupted = None;
+        if AT_MOST_ONCE.iter().any(|end| path.ends_with(end)) {
+            interrupted = copied(asked, conflict(END_UNKNOWN)).await.1;
         }
-        let response = next.run(request).await;
+        let claiming = self.shared.given.claim(self.key.clone(), interrupted.clone());
+        match claiming.await {
+            Ok(KeyClaim::Granted) => {}
+            Ok(KeyClaim::InFlight) => return busy((StatusCode::CONFLICT, IN_FLIGHT)),
+            Ok(KeyClaim::Answered(given)) if given.asked == asked => return told_again(given),
+            Ok(KeyClaim::Answered(_)) => {
+                let message = "this idempotency key was already used for a different request";
+                return Problem(UserError::new(&codes::SUBMISSION_DIFFERS, message)).into_response();
+            }
+            Err(problem) => return Problem(problem).into_response(),
+        }
+        let mut response = next.run(request).await;
+        let mut given = None;
         if response.status().is_success() {
-            return self.keep(asked, response).await;
+            match response.extensions_mut().remove() {
+                Some(ToldOnce(again)) => given = copied(asked, conflict(&again)).await.1,
+                None => (response, given) = copied(asked, response).await,
+            }
+            given = given.or(interrupted);
         }
-        if is_marked && let Err(problem) = self.shared.given.forget(self.key.clone()).await {
-            warn!(%problem, "failed to release the idempotency key of a rejected request");
-        }
-        response
-    }
-
-    /// Writes an answer down that tells of success, or what is said in place of a secret, and hands it on.
-    async fn keep(self, asked: Digest, mut response: Response) -> Response {
-        let Some(ToldOnce(again)) = response.extensions_mut().remove() else {
-            return self.write(asked, response).await;
+        let ending = match given {
+            Some(given) => self.shared.given.keep(self.key.clone(), given),
+            None => self.shared.given.forget(self.key.clone()),
         };
-        self.write(asked, conflict(&again)).await;
-        response
-    }
-
-    /// Writes an answer down, unless it is long, and hands it on.
-    async fn write(&self, asked: Digest, response: Response) -> Response {
-        let (response, recorded) = self.record(asked, response).await;
-        if let Err(problem) = recorded {
-            // The request was carried out, and that is what its caller has to hear.
-            warn!(%problem, "failed to store an idempotent response; a retry would run the request again");
+        if let Err(problem) = ending.await {
+            // The request has run, so its caller gets its response.
+            warn!(%problem, "failed to store the outcome of a request with an idempotency key");
         }
         response
     }
+}
 
-    /// The same, and what has come of writing it.
-    async fn record(&self, asked: Digest, response: Response) -> (Response, Result<(), UserError>) {
-        let length = response.body().size_hint().exact();
-        if length.is_none_or(|bytes| bytes > GivenAnswer::BODY_BYTES_MAX as u64) {
-            return (response, Ok(()));
-        }
-        let (parts, body) = response.into_parts();
-        // A body of a known length is in memory already.
-        let body = to_bytes(body, GivenAnswer::BODY_BYTES_MAX)
-            .await
-            .unwrap_or_default();
-        let kind = parts
-            .headers
-            .get(CONTENT_TYPE)
-            .and_then(|kind| kind.to_str().ok());
-        let given = GivenAnswer {
-            asked,
-            status: parts.status.as_u16(),
-            content_type: kind.map(str::to_owned),
-            // Everything but exports is JSON.
-            body: String::from_utf8_lossy(&body).into_owned(),
-        };
-        let recorded = self.shared.given.keep(self.key.clone(), given).await;
-        (Response::from_parts(parts, Body::from(body)), recorded)
+/// Returns a response with the copy to store, unless it is too long.
+async fn copied(asked: Digest, response: Response) -> (Response, Option<GivenAnswer>) {
+    let length = response.body().size_hint().exact();
+    if length.is_none_or(|bytes| bytes > GivenAnswer::BODY_BYTES_MAX as u64) {
+        return (response, None);
     }
+    let (parts, body) = response.into_parts();
+    // A body of a known length is in memory already.
+    let body = to_bytes(body, GivenAnswer::BODY_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    let kind = parts
+        .headers
+        .get(CONTENT_TYPE)
+        .and_then(|kind| kind.to_str().ok());
+    let given = GivenAnswer {
+        asked,
+        status: parts.status.as_u16(),
+        content_type: kind.map(str::to_owned),
+        // Everything but exports is JSON.
+        body: String::from_utf8_lossy(&body).into_owned(),
+    };
+    (Response::from_parts(parts, Body::from(body)), Some(given))
 }
 
 /// Carries a request out once, where it has a key.
@@ -225,20 +230,15 @@ pub(crate) async fn once(session: Session, mut request: Request, next: Next) -> 
     };
     let claim = match repeats.claim(RequestKey::of(&session.caller, &key)?) {
         Ok(claim) => claim,
-        Err((status, reason)) => {
-            return Ok(Problem(UserError::new(&codes::SERVER_BUSY, reason)).with_status(status));
-        }
+        Err(refusal) => return Ok(busy(refusal)),
     };
-    let (request, asked) = hashed(request).await?;
-    let given = claim.shared.given.find(claim.key.clone()).await?;
-    match given {
-        Some(given) if given.asked == asked => Ok(told_again(given)),
-        Some(_) => {
-            let message = "this idempotency key was already used for a different request";
-            Err(UserError::new(&codes::SUBMISSION_DIFFERS, message).into())
-        }
-        None => Ok(repeats.carry_out(claim.carry_out((request, asked), next)).await?),
-    }
+    let running = claim.run(hashed(request).await?, next);
+    Ok(repeats.carry_out(running).await?)
+}
+
+/// The response to a request that may be retried soon.
+fn busy((status, reason): (StatusCode, &str)) -> Response {
+    Problem(UserError::new(&codes::SERVER_BUSY, reason)).with_status(status)
 }
 
 /// The refusal of a request that was sent before.

@@ -25,7 +25,7 @@ use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
-use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, RequestKey};
+use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{
@@ -565,9 +565,13 @@ impl Identities for Roles {
 pub(crate) struct Kept(pub(crate) Mutex<BTreeMap<RequestKey, GivenAnswer>>);
 
 impl GivenAnswers for Kept {
-    fn find(&self, key: RequestKey) -> Answer<'_, Option<GivenAnswer>> {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        Box::pin(ready(Ok(kept.get(&key).cloned())))
+    fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let given = kept.get(&key).cloned();
+        if given.is_none() {
+            kept.extend(interrupted.map(|interrupted| (key, interrupted)));
+        }
+        Box::pin(ready(Ok(given.map_or(KeyClaim::Granted, KeyClaim::Answered))))
     }
 
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()> {

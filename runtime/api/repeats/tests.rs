@@ -69,29 +69,36 @@ impl Bed {
     }
 }
 
-/// A record on a disk that is full.
-struct Full;
+/// A store that grants no claim.
+struct Ungranted(Result<KeyClaim, UserError>);
 
-impl GivenAnswers for Full {
-    fn find(&self, _: RequestKey) -> Answer<'_, Option<GivenAnswer>> {
-        Box::pin(async { Ok(None) })
+impl GivenAnswers for Ungranted {
+    fn claim(&self, _: RequestKey, _: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
+        Box::pin(async { self.0.clone() })
     }
 
     fn keep(&self, _: RequestKey, _: GivenAnswer) -> Answer<'_, ()> {
-        Box::pin(async { Err(UserError::new(&codes::DATA_NOT_WRITABLE, "the disk is full")) })
+        panic!("only the holder of a claim stores an answer")
     }
 
     fn forget(&self, _: RequestKey) -> Answer<'_, ()> {
-        Box::pin(async { Ok(()) })
+        panic!("only the holder of a claim releases it")
     }
 }
 
 #[tokio::test]
-async fn a_request_that_must_not_repeat_does_not_begin_unless_that_is_on_record() {
-    let mut bed = bed(StatusCode::OK, 3);
-    bed.repeats = Repeats::new(Arc::new(Full));
-    let refused = bed.send(("ci", "k"), "red").await;
-    assert_eq!((refused.status.is_success(), bed.count()), (false, 0));
+async fn a_request_does_not_start_without_its_claim() {
+    let full = UserError::new(&codes::DATA_NOT_WRITABLE, "the disk is full");
+    for (outcome, code) in [
+        (Err(full), &codes::DATA_NOT_WRITABLE),
+        (Ok(KeyClaim::InFlight), &codes::SERVER_BUSY),
+    ] {
+        let mut bed = bed(StatusCode::OK, 3);
+        bed.repeats = Repeats::new(Arc::new(Ungranted(outcome)));
+        let refused = bed.send(("ci", "k"), "red").await;
+        assert_eq!(refused.json()["code"], code.id);
+        assert_eq!(bed.count(), 0);
+    }
 }
 
 #[tokio::test]

@@ -63,15 +63,27 @@ impl GivenAnswer {
     pub const BODY_BYTES_MAX: usize = 60 * 1024;
 }
 
+/// The outcome of claiming a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KeyClaim {
+    /// The caller runs the request, and then calls `keep` or `forget`.
+    Granted,
+    /// Another node is running a request with this key.
+    InFlight,
+    /// An earlier request got this answer.
+    Answered(GivenAnswer),
+}
+
 /// Keeps answers for a day.
 pub trait GivenAnswers: Send + Sync {
-    /// The answer that was given under a key.
-    fn find(&self, key: RequestKey) -> Answer<'_, Option<GivenAnswer>>;
+    /// Claims a key against other nodes; the caller excludes its own node's requests. If the daemon dies before the request ends,
+    /// retries get the answer `interrupted`, or run again if there is none.
+    fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim>;
 
     /// Keeps the answer that is about to be given under a key. Answers when that is durable.
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()>;
 
-    /// Forgets what was kept under a key.
+    /// Releases a claim without an answer.
     fn forget(&self, key: RequestKey) -> Answer<'_, ()>;
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, RequestKey};
+use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
@@ -126,13 +126,18 @@ impl KeptAnswers {
 }
 
 impl GivenAnswers for KeptAnswers {
-    fn find(&self, key: RequestKey) -> Answer<'_, Option<GivenAnswer>> {
+    fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
         Box::pin(async move {
             let row = self.control.get(ControlSpace::Answers, name_of(&key)).await?;
             let record = row.as_ref().map(Record::read).transpose()?;
             let now = self.clock.now();
-            let current = record.filter(|record| !is_over(record.at, now));
-            Ok(current.map(|record| record.given))
+            if let Some(record) = record.filter(|record| !is_over(record.at, now)) {
+                return Ok(KeyClaim::Answered(record.given));
+            }
+            if let Some(interrupted) = interrupted {
+                self.keep(key, interrupted).await?;
+            }
+            Ok(KeyClaim::Granted)
         })
     }
 

@@ -56,12 +56,15 @@ async fn an_answer_is_found_for_a_day() {
     drop(first);
     let web = || key(Some("web"), "k");
     let last = opened(folder.path(), KEPT_FOR - 1);
-    assert_eq!(last.find(web()).await, Ok(Some(longest)));
-    assert_eq!(last.find(key(Some("shop"), "k")).await, Ok(None));
+    assert_eq!(last.claim(web(), None).await, Ok(KeyClaim::Answered(longest)));
+    assert_eq!(
+        last.claim(key(Some("shop"), "k"), None).await,
+        Ok(KeyClaim::Granted)
+    );
     let late = opened(folder.path(), KEPT_FOR);
-    assert_eq!(late.find(web()).await, Ok(None));
+    assert_eq!(late.claim(web(), None).await, Ok(KeyClaim::Granted));
     late.keep(web(), other.clone()).await.expect("it takes its place");
-    assert_eq!(late.find(web()).await, Ok(Some(other)));
+    assert_eq!(late.claim(web(), None).await, Ok(KeyClaim::Answered(other)));
     // What is over goes with the next answer of its tenant.
     late.keep(key(None, "l"), answer(1)).await.expect("it is kept");
     let rows = late.control.list(ControlSpace::Answers, String::new(), 9).await;
