@@ -244,6 +244,56 @@ groups:
           summary: "the node certificate of {{ $labels.instance }} has not been renewed"
           runbook: anthill explain AnthillNodeCertificateEnds
 
+  - name: anthill-cluster
+    rules:
+      # A restart of the database or a promotion of its replica is usually over sooner.
+      - alert: AnthillDatabaseDown
+        expr: anthill_database_up == 0
+        for: 1m
+        labels:
+          severity: page
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the database"
+          runbook: anthill explain AnthillDatabaseDown
+
+      - alert: AnthillLeaseLost
+        expr: increase(anthill_cluster_leases_lost_total[15m]) > 0
+        for: 0m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} lost its lease while it was running"
+          runbook: anthill explain AnthillLeaseLost
+
+      # Jobs that a node hands over when it stops are not counted.
+      - alert: AnthillJobsFailedOver
+        expr: increase(anthill_cluster_failovers_total[15m]) > 0
+        for: 0m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} took over jobs from a dead node"
+          runbook: anthill explain AnthillJobsFailedOver
+
+      - alert: AnthillJobsUnclaimed
+        expr: anthill_cluster_jobs_unclaimed > 0
+        for: 5m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} sees {{ $value }} jobs that no node can run"
+          runbook: anthill explain AnthillJobsUnclaimed
+
+      # Settings differ for a while during every rolling change.
+      - alert: AnthillSettingsDiffer
+        expr: anthill_cluster_settings_differing > 0
+        for: 15m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $value }} settings of {{ $labels.instance }} differ from those of other nodes"
+          runbook: anthill explain AnthillSettingsDiffer
+
   - name: anthill-knowledge
     rules:
       # The threshold matches KNOWLEDGE_NOVELTY_RATIO_MIN in the code. Idle nodes are excluded, because they

@@ -71,6 +71,18 @@ tests:
       - {series: 'anthill_actors_knowledge_missing_facts{instance="a", peer="two"}', values: '0x59 1001x179 0x359'}
       - {series: 'anthill_actors_knowledge_missing_facts{instance="b", peer="two"}', values: '1000x599'}
 
+      # Cluster. `b` sees a quick promotion, a short lack of room and a rolling change of its settings.
+      - {series: 'anthill_database_up{instance="a"}', values: '1x59 0x179 1x359'}
+      - {series: 'anthill_database_up{instance="b"}', values: '1x59 0 1x538'}
+      - {series: 'anthill_cluster_leases_lost_total{instance="a"}', values: '0x59 1+1x179 180x359'}
+      - {series: 'anthill_cluster_leases_lost_total{instance="b"}', values: '0x599'}
+      - {series: 'anthill_cluster_failovers_total{instance="a"}', values: '0x59 1+1x179 180x359'}
+      - {series: 'anthill_cluster_failovers_total{instance="b"}', values: '4x599'}
+      - {series: 'anthill_cluster_jobs_unclaimed{instance="a"}', values: '0x59 2x179 0x359'}
+      - {series: 'anthill_cluster_jobs_unclaimed{instance="b"}', values: '0x59 9x3 0x535'}
+      - {series: 'anthill_cluster_settings_differing{instance="a"}', values: '0x59 1x179 0x359'}
+      - {series: 'anthill_cluster_settings_differing{instance="b"}', values: '0x59 1x9 0x529'}
+
       # Knowledge. `b` is new: its gain is not known yet, and it has few lookups and few timeouts. `idle`
       # serves no lookups.
       - {series: 'anthill_actors_knowledge_recalls_total{instance="a", arm="treated"}', values: '0+5x599'}
@@ -117,6 +129,11 @@ tests:
           - {labels: '{alertname="AnthillNodesAway"}', value: 1}
           - {labels: '{alertname="AnthillNodeBehind"}', value: 1}
           - {labels: '{alertname="AnthillNodeCertificateEnds"}', value: 1}
+          - {labels: '{alertname="AnthillDatabaseDown"}', value: 1}
+          - {labels: '{alertname="AnthillLeaseLost"}', value: 1}
+          - {labels: '{alertname="AnthillJobsFailedOver"}', value: 1}
+          - {labels: '{alertname="AnthillJobsUnclaimed"}', value: 1}
+          - {labels: '{alertname="AnthillSettingsDiffer"}', value: 1}
           - {labels: '{alertname="AnthillKnowledgeNoveltyCollapsed"}', value: 1}
           - {labels: '{alertname="AnthillKnowledgeHarms"}', value: 1}
           - {labels: '{alertname="AnthillKnowledgeSignalsQuarantined"}', value: 1}
