@@ -180,7 +180,11 @@ pub enum Command {
     /// The first start creates an admin API key and prints the path of its file. To supply your own, set
     /// `ANTHILL_ADMIN_KEY_FILE` to a file that contains a key printed by `anthill key create`; the file must not be
     /// readable by other users.
-    Serve,
+    ///
+    /// With `--store`, the daemon is a node of a cluster: all daemons on that PostgreSQL database share their jobs,
+    /// keys, budgets and knowledge.
+    #[expect(clippy::doc_markdown, reason = "this is help text")]
+    Serve(ServeArguments),
     /// Reload the daemon's configuration without a restart
     ///
     /// Prints which keys were applied and which require a restart. An invalid configuration changes nothing.
@@ -447,6 +451,18 @@ pub struct KnowledgeBenchArguments {
     /// TOML file of overrides for the simulated worlds, such as `nodes = 16` or `liars = 0.2`
     #[arg(long, value_name = "FILE")]
     pub world: Option<PathBuf>,
+}
+
+/// `anthill serve`.
+#[derive(Debug, Args)]
+pub struct ServeArguments {
+    /// Database of the cluster to join, as `postgres://USER:PASSWORD@HOST/DATABASE`; `ANTHILL_STORE` or
+    /// `ANTHILL_STORE_FILE` keeps the password out of the process list
+    #[arg(long, value_name = "URL")]
+    pub store: Option<String>,
+    /// Address at which other nodes reach this one; overrides `fleet.address`, and is the default of `fleet.listen`
+    #[arg(long, value_name = "HOST:PORT", env = "ANTHILL_NODE_ADDRESS", value_parser = config::reachable)]
+    pub node_address: Option<String>,
 }
 
 /// `anthill bench serve`.
@@ -985,7 +1001,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Bundle(command) => bundle::perform(&common, command, console),
         Command::Role(command) => role::perform(&common, command, console),
         Command::Eval(command) => eval::perform(&common, command, console),
-        Command::Serve => serve::serve(&common, console),
+        Command::Serve(arguments) => serve::serve(&common, &arguments, console),
         Command::Reload => reload::reload(&common, console),
         Command::Job(command) => job::perform(&common, command, console),
         Command::Approval(command) => approval::perform(&common, command, console),
@@ -1018,12 +1034,20 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
 impl Common {
     /// The configuration with the flags above it, and the log that it asks for.
     pub(crate) fn begin(&self, metrics_addr: Option<String>) -> Result<Setting, Failure> {
+        self.begin_with(Overrides {
+            metrics_addr,
+            ..Overrides::default()
+        })
+    }
+
+    /// The same, with the overrides of one command.
+    pub(crate) fn begin_with(&self, own: Overrides) -> Result<Setting, Failure> {
         let overrides = Overrides {
             data_dir: self.data_dir.clone(),
             log: self.log.clone(),
             log_format: self.log_format,
-            metrics_addr,
             policy: self.policy.clone(),
+            ..own
         };
         let config = Config::load(self.config.as_deref(), overrides.clone())?;
         let bars = MultiProgress::new();

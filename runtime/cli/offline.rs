@@ -15,7 +15,7 @@ use anthill_contracts::ports::model::{ModelError, Models, Provider};
 use anthill_contracts::ports::store::Store;
 use anthill_daemon::services::knowledge::{KnowledgeService, KnowledgeServiceArguments};
 use anthill_knowledge::{KnowledgeArguments, KnowledgeHandle, claim_node_number, node_number};
-use anthill_store::{ControlDb, KnowledgeDb};
+use anthill_store::KnowledgeDb;
 use tokio::task::JoinHandle;
 
 use crate::config::Config;
@@ -40,7 +40,7 @@ pub(crate) async fn control(
         Err(problem) if problem.code == &codes::DATA_MISSING => None,
         store => Some(store?),
     };
-    let control: Arc<dyn ControlStore> = Arc::new(ControlDb::open(&config.data.dir)?);
+    let control: Arc<dyn ControlStore> = Arc::new(boot::open_control(&config.data.dir)?);
     let alone = OfflineKnowledge::start(config).await?;
     let service = service(
         config,

@@ -20,7 +20,7 @@ use anthill_formats::ChildExtractor;
 use anthill_knowledge::node_number;
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_rules::LivePolicy;
-use anthill_store::{KnowledgeDb, SqliteStore, StoreOptions, UploadFolder};
+use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments};
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
@@ -37,11 +37,31 @@ pub fn clock() -> Arc<dyn Clock> {
 
 /// The store, for this process alone.
 pub fn open_store(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<SqliteStore>, UserError> {
+    reject_node_directory(&config.data.dir)?;
     let options = StoreOptions {
         database_bytes_max: config.data.journal_bytes_max,
         ..StoreOptions::default()
     };
     Ok(Arc::new(SqliteStore::open(&config.data.dir, clock, options)?))
+}
+
+/// Opens the control rows and the audit log of a data directory.
+pub fn open_control(dir: &Path) -> Result<ControlDb, UserError> {
+    reject_node_directory(dir)?;
+    Ok(ControlDb::open(dir)?)
+}
+
+/// Fails on the data directory of a cluster's node, whose jobs, keys and holds only a running node can reach.
+pub fn reject_node_directory(dir: &Path) -> Result<(), UserError> {
+    if !NodeDirectory::is_marked(dir) {
+        return Ok(());
+    }
+    let message = format!(
+        "the data directory `{}` belongs to a cluster, and no node is running on it: start one with `anthill serve \
+         --store URL`, or use `--server` to reach another node",
+        dir.display()
+    );
+    Err(UserError::new(&codes::SERVER_AWAY, message))
 }
 
 /// Fails if a newer version wrote any database of the data directory.
@@ -71,6 +91,7 @@ pub fn open_knowledge_read_only(config: &Config) -> Result<Option<KnowledgeDb>, 
 /// The store to look at, also beside a process that owns it. A data directory may hold knowledge and no job yet.
 pub fn open_read_only(config: &Config) -> Result<Arc<dyn Store>, UserError> {
     let dir = &config.data.dir;
+    reject_node_directory(dir)?;
     match SqliteStore::open_read_only(dir) {
         Err(StoreError::NoData { .. }) if dir.is_dir() => {
             let message = format!(
@@ -149,10 +170,14 @@ pub struct NodeDependencies {
 pub async fn node(
     config: &Config,
     ground: NodeDependencies,
-    policy: Arc<dyn Policy>,
+    (policy, node_id): (Arc<dyn Policy>, NodeId),
 ) -> Result<Node, UserError> {
     let knowledge = Arc::clone(&ground.knowledge);
-    let started = Node::start(arguments(config, ground, policy)).await;
+    let started = Node::start(NodeArguments {
+        node_id,
+        ..arguments(config, ground, policy)
+    })
+    .await;
     if started.is_err() {
         check_knowledge(&*knowledge).await?;
     }
@@ -186,7 +211,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         vault: Arc::new(crate::bundles::host(&config.data.dir)),
     };
     NodeArguments {
-        node_id: NodeId::new(clock.now().0, random()),
+        node_id: new_node_id(&*clock),
         clock,
         random: Arc::new(random),
         store,
@@ -243,6 +268,11 @@ pub fn open_inputs(
 /// Returns the extractor of PDF, Office and mail files.
 pub(crate) fn extractor() -> Arc<dyn Extractor> {
     Arc::new(ChildExtractor::new())
+}
+
+/// Draws the id of a node that is about to start.
+pub fn new_node_id(clock: &dyn Clock) -> NodeId {
+    NodeId::new(clock.now().0, random())
 }
 
 /// Sixteen random bytes.

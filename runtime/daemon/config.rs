@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::document;
 
+mod cluster;
 mod degrade;
 mod fleet;
 mod knowledge;
@@ -30,6 +31,8 @@ mod serve;
 mod tenants;
 mod traces;
 
+pub use anthill_postgres::DatabaseUrl;
+pub use cluster::ClusterConfig;
 pub use degrade::DegradeConfig;
 pub use fleet::{FleetConfig, reachable};
 pub use knowledge::KnowledgeConfig;
@@ -62,6 +65,8 @@ pub struct Config {
     pub serve: ServeConfig,
     /// Addresses for connections between the nodes of a fleet.
     pub fleet: FleetConfig,
+    /// Name and lease of a node in a cluster.
+    pub cluster: ClusterConfig,
 }
 
 /// Location and size limit of the stored data.
@@ -122,6 +127,10 @@ pub struct Overrides {
     pub metrics_addr: Option<String>,
     /// The policy's rules file.
     pub policy: Option<PathBuf>,
+    /// The database of a cluster.
+    pub store: Option<DatabaseUrl>,
+    /// The address of the node's fleet links.
+    pub node_address: Option<String>,
 }
 
 impl Config {
@@ -175,6 +184,11 @@ impl Config {
         if overrides.policy.is_some() {
             self.policy.file = overrides.policy;
         }
+        self.cluster.store = overrides.store;
+        if let Some(address) = overrides.node_address {
+            self.fleet.listen.get_or_insert_with(|| address.clone());
+            self.fleet.address = Some(address);
+        }
         self.telemetry.traces.apply_environment();
     }
 
@@ -191,6 +205,7 @@ impl Config {
         self.knowledge.check()?;
         self.policy.check()?;
         self.fleet.check()?;
+        self.cluster.check()?;
         self.serve.check()
     }
 

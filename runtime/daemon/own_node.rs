@@ -7,13 +7,14 @@ use std::thread;
 use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
 use anthill_contracts::ports::policy::Policy;
-use anthill_contracts::ports::store::Close as _;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
-use anthill_store::{KnowledgeDb, SqliteStore};
+use anthill_store::{Engine, KnowledgeDb, SqliteStore};
 use anthill_supervisors::node::{BundlePorts, Node};
 
 use crate::boot::{self, NodeDependencies};
@@ -27,7 +28,9 @@ pub struct OwnNode {
     /// The node.
     pub node: Node,
     /// The journal and its read models.
-    pub store: Arc<SqliteStore>,
+    pub store: Arc<dyn Engine>,
+    /// The same store, unless the node is part of a cluster.
+    pub(crate) local: Option<Arc<SqliteStore>>,
     /// The knowledge store.
     pub knowledge: Arc<KnowledgeDb>,
     /// The model providers.
@@ -42,42 +45,65 @@ pub struct OwnNode {
     traces: Option<Traces>,
 }
 
+/// The stores of a node in a cluster.
+pub(crate) struct SharedStores {
+    /// The journals for requests, which fail during an outage.
+    pub(crate) prompt: Arc<dyn Engine>,
+    /// The journals for jobs, which wait for the end of an outage.
+    pub(crate) patient: Arc<dyn Engine>,
+    /// The control rows.
+    pub(crate) control: Arc<dyn ControlStore>,
+}
+
 impl OwnNode {
     /// Opens the data directory for this process alone, and starts the node behind a gate that may ask the store.
     pub async fn start(
         config: &Config,
         clock: Arc<dyn Clock>,
-        gate: impl FnOnce(&Arc<SqliteStore>) -> Gate + Send,
+        gate: impl FnOnce(&Arc<dyn Engine>) -> Gate + Send,
     ) -> Result<Self, UserError> {
-        Self::start_under(boot::policy(config)?, config, clock, gate).await
+        let identity = (boot::policy(config)? as _, boot::new_node_id(&*clock));
+        Self::start_under(identity, None, config, clock, gate).await
     }
 
-    /// Starts the node like [`Self::start`], under a policy that is already loaded.
+    /// Starts the node like [`Self::start`], with a loaded policy and a given id, on shared stores if there are any. `gate` receives
+    /// the store that jobs use.
     pub(crate) async fn start_under(
-        policy: Arc<dyn Policy>,
+        (policy, node_id): (Arc<dyn Policy>, NodeId),
+        shared: Option<SharedStores>,
         config: &Config,
         clock: Arc<dyn Clock>,
-        gate: impl FnOnce(&Arc<SqliteStore>) -> Gate + Send,
+        gate: impl FnOnce(&Arc<dyn Engine>) -> Gate + Send,
     ) -> Result<Self, UserError> {
         // Before any database is migrated.
         boot::check_formats(config)?;
         let models = boot::models(config, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(config, Arc::clone(&clock))?;
         // Both wait for the disk where their files are new.
-        let (store, knowledge) = thread::scope(|scope| {
+        let (stores, knowledge) = thread::scope(|scope| {
             let knowledge = scope.spawn(|| boot::open_knowledge(config));
-            let store = boot::open_store(config, Arc::clone(&clock));
-            (store, knowledge.join())
+            let stores = match shared {
+                Some(shared) => Ok((shared.prompt, shared.patient, Some(shared.control), None)),
+                None => boot::open_store(config, Arc::clone(&clock)).map(|local| {
+                    (
+                        Arc::clone(&local) as _,
+                        Arc::clone(&local) as _,
+                        None,
+                        Some(local),
+                    )
+                }),
+            };
+            (stores, knowledge.join())
         });
-        let store = store?;
-        let traces = Traces::start(config, &store, &clock)?;
+        let (store, of_jobs, control, local) = stores?;
+        let traces = Traces::start(config, Arc::clone(&of_jobs), control, &clock)?;
         let knowledge = match knowledge {
             Ok(knowledge) => knowledge?,
             Err(panic) => resume_unwind(panic),
         };
         let programs = Arc::new(bundles::host(&config.data.dir));
         let ground = NodeDependencies {
-            store: Arc::clone(&store) as _,
+            store: Arc::clone(&of_jobs) as _,
             knowledge: Arc::clone(&knowledge) as _,
             models: Arc::clone(&models),
             embeddings: embeddings.clone(),
@@ -86,12 +112,13 @@ impl OwnNode {
                 programs: Arc::clone(&programs) as _,
                 ..bundles::ports(&config.data.dir)
             },
-            gate: gate(&store),
+            gate: gate(&of_jobs),
         };
-        let node = boot::node(config, ground, policy).await?;
+        let node = boot::node(config, ground, (policy, node_id)).await?;
         Ok(Self {
             node,
             store,
+            local,
             knowledge,
             models,
             embeddings,
@@ -109,7 +136,10 @@ impl OwnNode {
 
     /// Bytes of the longer one of the two databases, each of which has the same limit; 0 where they cannot be read.
     pub async fn database_bytes(&self) -> u64 {
-        let of_jobs = self.store.database_bytes().await.unwrap_or_default();
+        let of_jobs = match &self.local {
+            Some(local) => local.database_bytes().await.unwrap_or_default(),
+            None => 0,
+        };
         of_jobs.max(self.knowledge.database_bytes().await.unwrap_or_default())
     }
 

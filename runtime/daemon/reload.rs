@@ -12,11 +12,10 @@ use crate::services::jobs::JobService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::control::ControlStore as _;
+use anthill_contracts::ports::control::AuditedControl;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{AuditEntry, Reloaded};
 use anthill_models::{ModelsConfig, PriceTable};
-use anthill_store::ControlDb;
 use tokio::sync::{Mutex, MutexGuard};
 use tracing::{info, warn};
 
@@ -63,7 +62,7 @@ pub(crate) struct Reloader {
     live: LiveConfig,
     manager: Manager,
     /// Where it is put on record who has had it read.
-    control: Arc<ControlDb>,
+    control: Arc<dyn AuditedControl>,
     clock: Arc<dyn Clock>,
     /// None where callers are answered without TLS.
     certificate: Option<DaemonCertificate>,
@@ -100,7 +99,7 @@ impl Reloader {
     pub(crate) fn new(
         startup: &Startup,
         (live, certificate): (LiveConfig, Option<DaemonCertificate>),
-        (manager, control, clock): (Manager, Arc<ControlDb>, Arc<dyn Clock>),
+        (manager, control, clock): (Manager, Arc<dyn AuditedControl>, Arc<dyn Clock>),
     ) -> Self {
         let config = startup.config.clone();
         Self {
@@ -263,6 +262,7 @@ fn taking_effect(running: &Config, read: &Config) -> Config {
             ..read.serve.clone()
         },
         fleet: running.fleet.clone(),
+        cluster: running.cluster.clone(),
     }
 }
 

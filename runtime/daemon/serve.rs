@@ -18,7 +18,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::identity::Caller;
-use anthill_store::SqliteStore;
+use anthill_store::{NodeDirectory, SqliteStore};
 use incarnation::{Ground, Incarnation};
 use serde::Serialize;
 use sockets::SocketFile;
@@ -36,6 +36,7 @@ use crate::signals::{Request, Signals};
 use crate::telemetry::{self, MetricsServer};
 use crate::{boot, bundles, metrics, notices, open_files};
 
+mod database;
 mod incarnation;
 mod recovery;
 mod sockets;
@@ -82,7 +83,10 @@ impl Daemon {
         let config = &startup.config;
         if boot::is_held(&config.data.dir) {
             // The holder may have the same ports as well; who it is says more than that they are taken.
-            drop(boot::open_store(config, Arc::clone(&clock))?);
+            match config.cluster.store {
+                Some(_) => drop(NodeDirectory::claim(&config.data.dir)?),
+                None => drop(boot::open_store(config, Arc::clone(&clock))?),
+            }
         }
         let vitals = Vitals::new(Arc::clone(&clock));
         let address = config.health_socket()?;
@@ -245,7 +249,7 @@ async fn listen(
     let (listener, socket) = sockets::listen_for_owner(&config.data.dir)?;
     // Where the key lies is told once: by a start that nothing else can keep from its end.
     let given = keys::given_key_file();
-    let admin_key = ground.keys.bootstrap(&ground.control, given.as_deref()).await?;
+    let admin_key = ground.keys.bootstrap(&ground.data_dir, given.as_deref()).await?;
     let mut listeners = vec![Listener::Unix(listener)];
     let mut http = None;
     if let Some((listener, address)) = port {

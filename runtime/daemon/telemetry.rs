@@ -106,6 +106,7 @@ pub fn describe() {
     anthill_api::metrics::describe();
     anthill_cluster::metrics::describe();
     anthill_store::metrics::describe();
+    anthill_postgres::metrics::describe();
     anthill_models::metrics::describe();
     anthill_tools::metrics::describe();
     anthill_otp::metrics::describe();

@@ -51,7 +51,7 @@ pub(crate) fn of_connecting(error: &tokio_postgres::Error) -> StoreError {
     let cause = error.source().and_then(<dyn Error>::downcast_ref::<io::Error>);
     let is_tls = cause
         .and_then(io::Error::get_ref)
-        .is_some_and(|cause| cause.is::<rustls::Error>());
+        .is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>);
     match of_statement(error) {
         // pgbouncer reports a wrong password or database as a protocol violation.
         StoreError::Unavailable { detail }

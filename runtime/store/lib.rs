@@ -11,6 +11,7 @@
 mod archive;
 mod bundles;
 pub mod conformance;
+pub mod control;
 mod encoding;
 mod engine;
 pub mod fold;
@@ -19,6 +20,7 @@ pub mod journal;
 pub mod listing;
 mod memory;
 pub mod metrics;
+mod node_directory;
 pub mod packing;
 pub mod recent;
 mod sqlite;
@@ -33,6 +35,7 @@ pub use encoding::{decode_events, encode_events};
 pub use engine::Engine;
 pub use growth::{Grown, NewFrame};
 pub use memory::MemoryKnowledge;
+pub use node_directory::NodeDirectory;
 pub use sqlite::{
     CheckStage, ControlDb, Damage, Exported, ExportedFrame, KnowledgeDb, SqliteStore, StoreOptions, backup,
     check_formats, check_integrity, verify_trail,

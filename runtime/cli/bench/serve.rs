@@ -13,7 +13,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::Colony;
-use anthill_contracts::ports::store::{JobFilter, ReadModels as _};
+use anthill_contracts::ports::store::JobFilter;
 use anthill_supervisors::node::Node;
 use futures::future::BoxFuture;
 use serde::Serialize;

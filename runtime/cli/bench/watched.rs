@@ -196,7 +196,7 @@ impl Telemetry {
     /// Has everything told that the node does from now on.
     fn begin(&self, rig: &Rig) -> Result<Option<Traces>, UserError> {
         self.is_on.store(true, Ordering::Relaxed);
-        Traces::start(&self.config, &rig.store, &rig.clock)
+        Traces::start(&self.config, Arc::clone(&rig.store) as _, None, &rig.clock)
     }
 
     /// Returns when all of it was told.

@@ -6,7 +6,6 @@ pub(super) mod calls;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::ControlDb;
 use serde_json::json;
 
 use crate::commands::{Common, prefix};
@@ -26,7 +25,7 @@ pub(super) fn list(
     let entries = blocking::block_on(async {
         match connect::server(&setting, None).await? {
             Some(colony) => Ok(colony.upkeep.audit(before, limit).await?),
-            None if dir.is_dir() => Ok(ControlDb::open(dir)?.trail(None, before, limit).await?),
+            None if dir.is_dir() => Ok(boot::open_control(dir)?.trail(None, before, limit).await?),
             // To look makes no data directory.
             None => {
                 let path = dir.display().to_string();

@@ -7,14 +7,23 @@ use anthill_daemon::signals::{Signals, kill_process};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::commands::Common;
+use crate::commands::{Common, ServeArguments};
+use crate::config::{ClusterConfig, Overrides};
 use crate::console::{Console, Failure};
 use crate::setting::Setting;
 use crate::{blocking, boot, telemetry, words};
 
 /// Serves callers until a signal stops it.
-pub(super) fn serve(common: &Common, console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
+pub(super) fn serve(
+    common: &Common,
+    arguments: &ServeArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = common.begin_with(Overrides {
+        store: ClusterConfig::store_of(arguments.store.as_deref())?,
+        node_address: arguments.node_address.clone(),
+        ..Overrides::default()
+    })?;
     let log = telemetry::filter_of(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
     blocking::block_on_all_cores(async { Box::pin(run(&setting, console)).await })

@@ -28,10 +28,11 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::control::ControlStore;
+use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::store::Store;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
-use anthill_store::{ControlDb, UploadFolder};
+use anthill_postgres::Database;
+use anthill_store::{NodeDirectory, UploadFolder};
 use rustix::process::geteuid;
 
 use crate::certificate::DaemonCertificate;
@@ -79,7 +80,10 @@ pub(super) struct Ground {
     /// By which callers are known.
     pub(super) identities: KeysAndTokens,
     /// Where keys and other small facts are.
-    pub(super) control: Arc<ControlDb>,
+    pub(super) control: Arc<dyn AuditedControl>,
+    /// The database, if the daemon is a node of a cluster. The handle is prompt.
+    pub(super) database: Option<Database>,
+    _directory: Option<NodeDirectory>,
     uploads: Arc<UploadFolder>,
     /// Bundles that callers push.
     bundles: PushedBundles,
@@ -96,7 +100,8 @@ impl Ground {
         // Before any database is migrated.
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
-        let control = Arc::new(ControlDb::open(data_dir)?);
+        let (database, directory) = super::database::open(&startup.config, &vitals).await?.unzip();
+        let control: Arc<dyn AuditedControl> = Arc::new(crate::boot::open_control(data_dir)?);
         let uploads = Arc::new(UploadFolder::open(data_dir)?);
         crate::policy::mark(&startup.config)?;
         let owner = geteuid().as_raw();
@@ -132,6 +137,8 @@ impl Ground {
             keys,
             identities,
             control,
+            database,
+            _directory: directory,
             uploads,
             bundles,
         })
@@ -155,8 +162,11 @@ impl Incarnation {
         let mut ruled = ground.reloader.hold().await;
         let config = &ruled.config;
         let mut shares = None;
-        let policy = Arc::clone(&ground.policy);
-        let starting = OwnNode::start_under(policy, config, Arc::clone(&ground.clock), |store| {
+        let identity = (
+            Arc::clone(&ground.policy) as _,
+            crate::boot::new_node_id(&*ground.clock),
+        );
+        let starting = OwnNode::start_under(identity, None, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
             shares.insert(Arc::new(made)).gate()
         });
@@ -259,9 +269,9 @@ impl Incarnation {
     /// Returns the reason why the stores have to be reopened, if any.
     pub(super) fn failure(&self) -> Option<UserError> {
         let rebuilding = || UserError::new(&codes::DATA_CORRUPT, REBUILDING);
-        self.own
-            .failure()
-            .or_else(|| self.own.store.has_damaged_views().then(rebuilding))
+        let local = self.own.local.as_ref();
+        let is_damaged = local.is_some_and(|local| local.has_damaged_views());
+        self.own.failure().or_else(|| is_damaged.then(rebuilding))
     }
 
     /// Whether the supervisor of its node or of its services has given up, after too many failures of their parts.
@@ -296,6 +306,7 @@ fn services(
     let probed = Probed {
         node: own.node.clone(),
         store: Arc::clone(&own.store),
+        local: own.local.clone(),
         control: Arc::clone(&ground.control) as _,
         turns: Arc::clone(&shares.turns),
     };

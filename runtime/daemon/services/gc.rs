@@ -21,16 +21,16 @@ use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::control::{
+    AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
+};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
-use anthill_contracts::ports::store::{
-    BlobStore as _, JobFilter, JobStatus, JournalStore as _, ReadModels as _, StoreError,
-};
+use anthill_contracts::ports::store::{JobFilter, JobStatus, StoreError};
 use anthill_knowledge::{ReceiptExpiry, collect_receipts};
 use anthill_programs::Host;
-use anthill_store::{ControlDb, SqliteStore, UploadFolder};
+use anthill_store::{Engine, UploadFolder};
 use anthill_supervisors::metrics;
 use rounds::Rounds;
 use tokio::sync::Mutex;
@@ -65,13 +65,13 @@ const WRITTEN: u64 = 1;
 /// What a collector stands on.
 pub(crate) struct CollectorArguments {
     /// Journals and bodies.
-    pub(crate) store: Arc<SqliteStore>,
+    pub(crate) store: Arc<dyn Engine>,
     /// Where the receipts of their runs are.
     pub(crate) knowledge: Arc<dyn KnowledgeStore>,
     /// Retention period of receipts.
     pub(crate) keep_receipts: Millis,
     /// Where is written down what a person keeps, and who has changed what.
-    pub(crate) control: Arc<ControlDb>,
+    pub(crate) control: Arc<dyn AuditedControl>,
     /// Documents that callers have sent.
     pub(crate) uploads: Arc<UploadFolder>,
     /// Bundles that they have pushed.
@@ -550,7 +550,7 @@ pub async fn offline<T>(
     }
     let own = OwnNode::start(config, boot::clock(), |_| Gate::open()).await?;
     let worked = async {
-        let control = Arc::new(ControlDb::open(dir)?);
+        let control = Arc::new(boot::open_control(dir)?);
         let serve = LiveConfig::new(config.serve.clone());
         let uploads = Arc::new(UploadFolder::open(dir)?);
         let bundles = PushedBundles::open(

@@ -17,10 +17,10 @@ use anthill_contracts::job::budget::Millis;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::Health;
-use anthill_contracts::ports::store::{JobFilter, ReadModels as _};
+use anthill_contracts::ports::store::JobFilter;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_otp::tasks::Tasks;
-use anthill_store::SqliteStore;
+use anthill_store::{Engine, SqliteStore};
 use anthill_supervisors::node::Node;
 use tokio::task::JoinSet;
 use tokio::time::{self, MissedTickBehavior};
@@ -103,7 +103,9 @@ pub(crate) struct Probed {
     /// Who leads jobs, and has learned.
     pub(crate) node: Node,
     /// Where jobs are kept.
-    pub(crate) store: Arc<SqliteStore>,
+    pub(crate) store: Arc<dyn Engine>,
+    /// The same store, unless the node is part of a cluster.
+    pub(crate) local: Option<Arc<SqliteStore>>,
     /// Where small facts are.
     pub(crate) control: Arc<dyn ControlStore>,
     /// Who lets agents begin.
@@ -118,8 +120,8 @@ impl Probed {
                 self.store.writes().await?;
                 write(&*self.control, clock).await
             }
-            Part::Journal => read(&self.store).await,
-            Part::Projector => project(&self.store).await,
+            Part::Journal => read(&*self.store).await,
+            Part::Projector => project(&*self.store).await,
             Part::Scheduler => schedule(&self.turns),
             Part::Knowledge => recall(self.node.knowledge()).await,
         }
@@ -251,23 +253,24 @@ impl Vitals {
 
     /// Adds a task for each part of a node that has it work, instead of those of an earlier node.
     pub(crate) fn probe(&self, probed: Probed, mut tasks: Tasks) -> Tasks {
-        self.begin(&Part::ALL);
+        // In a cluster the lease shows that the database can be read and written.
+        let parts = match probed.local {
+            Some(_) => &Part::ALL[..],
+            None => &[Part::Scheduler, Part::Knowledge],
+        };
+        self.begin(parts);
         self.signs().node = Some(probed.node.clone());
-        self.report(
-            Concern::Store,
-            Some("the store is being checked for damage".to_owned()),
-        );
         self.report(
             Concern::Fleet,
             Some("the fleet credentials are being checked".to_owned()),
         );
-        tasks = tasks.with(
-            "integrity",
-            (self.clone(), Arc::clone(&probed.store)),
-            integrity::watch,
-        );
+        if let Some(local) = probed.local.clone() {
+            let checking = "the store is being checked for damage".to_owned();
+            self.report(Concern::Store, Some(checking));
+            tasks = tasks.with("integrity", (self.clone(), local), integrity::watch);
+        }
         let probed = Arc::new(probed);
-        for part in Part::ALL {
+        for &part in parts {
             let with = (self.clone(), Arc::clone(&probed));
             tasks = tasks.with(
                 &format!("probe of {part:?}"),
@@ -401,7 +404,7 @@ async fn write(control: &dyn ControlStore, clock: &dyn Clock) -> Result<(), User
 }
 
 /// Has the tables of jobs brought up to date.
-async fn project(store: &SqliteStore) -> Result<(), UserError> {
+async fn project(store: &dyn Engine) -> Result<(), UserError> {
     if store.projects().await {
         return Ok(());
     }
@@ -423,7 +426,7 @@ fn schedule(turns: &Turns) -> Result<(), UserError> {
 }
 
 /// Reads a row of the journal's tables.
-async fn read(store: &SqliteStore) -> Result<(), UserError> {
+async fn read(store: &dyn Engine) -> Result<(), UserError> {
     let newest = JobFilter {
         rows_max: 1,
         ..JobFilter::default()

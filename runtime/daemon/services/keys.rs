@@ -188,7 +188,7 @@ impl Keys {
     /// has given, or a new one: then it is answered in which file that lies.
     pub async fn bootstrap(
         &self,
-        control: &ControlDb,
+        data_dir: &Path,
         given: Option<&Path>,
     ) -> Result<Option<PathBuf>, UserError> {
         if self.0.has_admin() {
@@ -211,7 +211,7 @@ impl Keys {
         }
         let (text, id, record) = self.0.draw(request);
         // The file comes first: a process that is killed in between makes another key at its next start.
-        let file = control.keep_admin_key(&text)?;
+        let file = ControlDb::keep_admin_key(data_dir, &text)?;
         self.0.add(&id, record, &Caller::owner()).await?;
         Ok(Some(file))
     }
@@ -663,14 +663,19 @@ pub async fn offline(config: &Config) -> Result<Arc<dyn KeyControl>, UserError> 
             return Err(UserError::new(&codes::SERVER_BUSY, message));
         }
     }
-    let control = Arc::new(ControlDb::open(dir)?);
+    let control = Arc::new(boot::open_control(dir)?);
     let keys = Keys::open(control, boot::clock(), geteuid().as_raw()).await?;
     Ok(keys.control(&Caller::owner()))
 }
 
 /// Returns the tenants that have keys in a data directory. It only reads, so it works beside a daemon.
 pub async fn tenants_in(dir: &Path) -> Result<BTreeSet<TenantId>, UserError> {
-    let keys = Keys::open(Arc::new(ControlDb::open(dir)?), boot::clock(), geteuid().as_raw()).await?;
+    let keys = Keys::open(
+        Arc::new(boot::open_control(dir)?),
+        boot::clock(),
+        geteuid().as_raw(),
+    )
+    .await?;
     Ok(keys.tenants().borrow().clone())
 }
 

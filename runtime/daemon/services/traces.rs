@@ -17,9 +17,9 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
-use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore as _};
-use anthill_contracts::ports::store::{JournalStore as _, StoreError};
-use anthill_store::{ControlDb, Grown, NewFrame, SqliteStore};
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::store::StoreError;
+use anthill_store::{ControlDb, Engine, Grown, NewFrame};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::resource::v1::Resource;
@@ -81,10 +81,11 @@ pub struct Traces {
 
 impl Traces {
     /// Begins to follow the journals of a store, before any job is worked on there; nothing where the configuration names no
-    /// collector.
+    /// collector. The cursor is stored in `control`, by default in the data directory.
     pub fn start(
         config: &Config,
-        store: &Arc<SqliteStore>,
+        store: Arc<dyn Engine>,
+        control: Option<Arc<dyn ControlStore>>,
         clock: &Arc<dyn Clock>,
     ) -> Result<Option<Self>, UserError> {
         let traces = &config.telemetry.traces;
@@ -101,8 +102,11 @@ impl Traces {
         let address = collector.address();
         let exporter = Exporter {
             collector,
-            store: Arc::clone(store),
-            control: ControlDb::open(&config.data.dir)?,
+            store,
+            control: match control {
+                Some(control) => control,
+                None => Arc::new(ControlDb::open(&config.data.dir)?),
+            },
             clock: Arc::clone(clock),
             content: traces.content,
             resource: resource(&traces.options),
@@ -156,8 +160,8 @@ impl Followed {
 /// Follows the journals.
 struct Exporter {
     collector: Collector,
-    store: Arc<SqliteStore>,
-    control: ControlDb,
+    store: Arc<dyn Engine>,
+    control: Arc<dyn ControlStore>,
     clock: Arc<dyn Clock>,
     content: bool,
     resource: Resource,

@@ -8,13 +8,13 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::ports::control::AuditedControl;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Health, Reloaded, Upkeep,
 };
 use anthill_models::Registry;
 use anthill_policy::periods::nearly_spent;
-use anthill_store::ControlDb;
 
 use crate::certificate::DaemonCertificate;
 use crate::config::LiveConfig;
@@ -38,7 +38,7 @@ pub(crate) struct UpkeepService {
     /// Removes what need not be kept.
     pub(crate) collector: Arc<Collector>,
     /// Where it stands who has changed what.
-    pub(crate) control: Arc<ControlDb>,
+    pub(crate) control: Arc<dyn AuditedControl>,
     /// What callers over TLS are shown.
     pub(crate) certificate: Option<DaemonCertificate>,
     /// The keys of callers.

@@ -11,15 +11,18 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::control::{AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::control::{
+    AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
+};
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{StoreError, TrailReport};
 use futures::future::BoxFuture;
 use rusqlite::{Connection, ErrorCode, OptionalExtension as _, Row, TransactionBehavior, params};
 
+use crate::control::trail::{Sealed, StoredEntry};
+use crate::control::{StoredRow, hash_of, is_version, successor};
 use crate::sqlite::directory::{self, CONTROL_FILE, OpenFile, open_failure};
 use crate::sqlite::failure::{Health, io_failure, read_failure, stopped, write_failure};
 use crate::sqlite::{creation, formats, schema};
@@ -73,9 +76,6 @@ struct Open {
     log_bytes: u64,
 }
 
-/// A row as it was read, with its hash.
-type Stored = (ControlRow, Vec<u8>);
-
 impl ControlDb {
     /// Opens the facts of a data directory, and makes both where there are none. Blocks on the disk.
     pub fn open(dir: &Path) -> Result<Self, StoreError> {
@@ -103,11 +103,12 @@ impl ControlDb {
 
     /// Keeps the text of the first admin's key in a file that only the owner of the data directory may read, and answers
     /// which one. Replaces an older one; blocks on the disk.
-    pub fn keep_admin_key(&self, text: &str) -> Result<PathBuf, StoreError> {
-        let file = self.dir.join(ADMIN_KEY_FILE);
-        let kept = write_key(&self.dir.join(ADMIN_KEY_DRAFT), &file, text);
+    pub fn keep_admin_key(dir: &Path, text: &str) -> Result<PathBuf, StoreError> {
+        let dir = dir.canonicalize().map_err(|error| io_failure(dir, &error))?;
+        let file = dir.join(ADMIN_KEY_FILE);
+        let kept = write_key(&dir.join(ADMIN_KEY_DRAFT), &file, text);
         kept.map_err(|error| io_failure(&file, &error))?;
-        directory::sync(&self.dir)?;
+        directory::sync(&dir)?;
         Ok(file)
     }
 
@@ -130,6 +131,18 @@ impl ControlDb {
     pub async fn forget_trail(&self, before: Timestamp) -> Result<(), StoreError> {
         let forgetting = self.run(move |open| open.write(0, None, |conn| trail::forget(conn, before)));
         forgetting.await.map(drop)
+    }
+
+    /// Returns the stored states of the audit log's chains, for a copy in another store.
+    pub async fn export_chains(&self) -> Result<Vec<Sealed>, StoreError> {
+        self.run(|open| trail::sealed(&open.conn).map_err(read_failure))
+            .await
+    }
+
+    /// Returns at most `rows_max` audit entries as they are stored, in order, with numbers above `after`.
+    pub async fn export_entries(&self, after: i64, rows_max: u32) -> Result<Vec<StoredEntry>, StoreError> {
+        let reading = self.run(move |open| trail::page(&open.conn, after, rows_max).map_err(read_failure));
+        reading.await
     }
 
     /// Works on the facts on the blocking pool, one at a time.
@@ -271,7 +284,7 @@ impl Open {
         let mut query = self.conn.prepare_cached(sql).map_err(read_failure)?;
         let found = query.query_row(params![space.as_str(), name], stored).optional();
         let found = found.map_err(read_failure)?;
-        found.map(|found| checked(space, found)).transpose()
+        found.map(|found| found.checked(space, CONTROL_FILE)).transpose()
     }
 
     fn list(&self, space: ControlSpace, after: &str, rows_max: usize) -> Result<Vec<ControlRow>, StoreError> {
@@ -280,12 +293,7 @@ impl Open {
         let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
         let rows = query.query_map(params![space.as_str(), after, rows_max], stored);
         rows.map_err(read_failure)?
-            .map(|row| {
-                let (row, hash) = row.map_err(read_failure)?;
-                let is_whole = hash == hash_of(space, &row);
-                let value = if is_whole { row.value } else { Vec::new() };
-                Ok(ControlRow { value, ..row })
-            })
+            .map(|row| Ok(row.map_err(read_failure)?.listed(space)))
             .collect()
     }
 
@@ -295,17 +303,15 @@ impl Open {
         row: ControlRow,
         entry: Option<&AuditEntry>,
     ) -> Result<bool, StoreError> {
-        check_size(&row)?;
-        let Some(version) = row.version.checked_add(1).filter(|next| is_version(*next)) else {
+        let Some(row) = successor(row)? else {
             return Ok(false);
         };
         // Both write the same values; without a row there is no version before.
-        let sql = if row.version == 0 {
+        let sql = if row.version == 1 {
             "INSERT OR IGNORE INTO facts (space, name, version, value, hash) VALUES (?1, ?2, ?3, ?4, ?5)"
         } else {
             "UPDATE facts SET version = ?3, value = ?4, hash = ?5 WHERE space = ?1 AND name = ?2 AND version = ?3 - 1"
         };
-        let row = ControlRow { version, ..row };
         self.write(row.value.len(), entry, |conn| {
             let hash = hash_of(space, &row);
             conn.prepare_cached(sql)?
@@ -369,55 +375,15 @@ fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     tx.commit()
 }
 
-/// Whether a row can have this version: the engine's numbers have a sign.
-fn is_version(version: u64) -> bool {
-    i64::try_from(version).is_ok()
-}
-
-fn check_size(row: &ControlRow) -> Result<(), StoreError> {
-    let (name, value) = (row.name.len(), row.value.len());
-    if (1..=ControlRow::NAME_BYTES_MAX).contains(&name) && value <= ControlRow::VALUE_BYTES_MAX {
-        return Ok(());
-    }
-    let detail = format!(
-        "invalid record size: the name has {name} bytes and the value {value}; the limits are {} and {}",
-        ControlRow::NAME_BYTES_MAX,
-        ControlRow::VALUE_BYTES_MAX
-    );
-    Err(StoreError::Invalid { detail })
-}
-
-fn stored(row: &Row<'_>) -> rusqlite::Result<Stored> {
-    let found = ControlRow {
-        name: row.get(0)?,
-        version: row.get(1)?,
-        value: row.get(2)?,
-    };
-    Ok((found, row.get(3)?))
-}
-
-/// The row, if it is as it was written.
-fn checked(space: ControlSpace, (row, hash): Stored) -> Result<ControlRow, StoreError> {
-    if hash == hash_of(space, &row) {
-        return Ok(row);
-    }
-    let detail = format!(
-        "`{CONTROL_FILE}`: checksum mismatch in row `{}/{}`",
-        space.as_str(),
-        row.name
-    );
-    Err(StoreError::Corrupt { detail })
-}
-
-fn hash_of(space: ControlSpace, row: &ControlRow) -> [u8; 32] {
-    let version = row.version.to_le_bytes();
-    let parts: [&[u8]; 4] = [
-        space.as_str().as_bytes(),
-        row.name.as_bytes(),
-        &version,
-        &row.value,
-    ];
-    *Digest::of_parts(parts).as_bytes()
+fn stored(row: &Row<'_>) -> rusqlite::Result<StoredRow> {
+    Ok(StoredRow {
+        row: ControlRow {
+            name: row.get(0)?,
+            version: row.get(1)?,
+            value: row.get(2)?,
+        },
+        hash: row.get(3)?,
+    })
 }
 
 /// Writes a key to a new file that takes the place of another one when it is whole.

@@ -33,6 +33,9 @@ pub(crate) const RESTORE_MARKER: &str = "restoring";
 /// Most bytes that are read of what a holder says of itself.
 const HOLDER_BYTES_MAX: u64 = 200;
 
+/// The file that marks the directory of a cluster's node, which needs no journal.
+pub(crate) const NODE_MARKER: &str = "cluster";
+
 /// A data directory that this process owns until the value is dropped.
 #[derive(Debug)]
 pub(crate) struct Claim {
@@ -209,6 +212,9 @@ pub(crate) fn find(dir: &Path) -> Result<PathBuf, StoreError> {
 /// Refuses where the journal is gone that processes have had here.
 pub(crate) fn check_journal(dir: &Path) -> Result<(), StoreError> {
     check_restored(dir)?;
+    if dir.join(NODE_MARKER).is_file() {
+        return Ok(());
+    }
     let journal = dir.join(JOURNAL_FILE);
     if is_signed(dir, LOCK_FILE) && is_missing(&fs::metadata(&journal)) {
         return Err(gone(&journal));

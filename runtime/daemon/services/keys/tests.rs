@@ -363,7 +363,11 @@ async fn the_first_admin_finds_a_key_in_a_file() {
     let bed = bed().await;
     // A key of one tenant does not open the rest.
     bed.make(Role::Admin, Some("web")).await;
-    let file = bed.keys.bootstrap(&bed.control, None).await.expect("it is made");
+    let file = bed
+        .keys
+        .bootstrap(bed.folder.path(), None)
+        .await
+        .expect("it is made");
     let text = std::fs::read_to_string(file.expect("there was none")).expect("it can be read");
     let found = holder(&bed.keys, text.trim()).await.expect("it holds");
     assert_eq!(
@@ -372,7 +376,7 @@ async fn the_first_admin_finds_a_key_in_a_file() {
     );
     let later = opened(&bed.control, &bed.clock).await;
     assert_eq!(
-        later.bootstrap(&bed.control, None).await,
+        later.bootstrap(bed.folder.path(), None).await,
         Ok(None),
         "once is enough"
     );
@@ -384,7 +388,7 @@ async fn a_given_key_is_the_first_admin_s_until_it_is_revoked() {
     let file = bed.folder.path().join("given");
     let (text, parts) = KeyText::make(true, [1, 2]);
     let (of_developer, _) = KeyText::make(false, [3, 4]);
-    let start = async || bed.keys.bootstrap(&bed.control, Some(&file)).await;
+    let start = async || bed.keys.bootstrap(bed.folder.path(), Some(&file)).await;
     let long = " ".repeat(usize::try_from(GIVEN_KEY_BYTES_MAX).expect("it is small") + 1);
     for (content, mode, part) in [
         (&*text, 0o644, "invalid mode 644"),
@@ -430,7 +434,7 @@ async fn a_key_that_has_ended_is_not_the_first_admin_s_again() {
     std::fs::write(&file, made.expect("the owner may").key).expect("a file");
     std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("it is one's own");
     bed.pass(1);
-    let started = bed.keys.bootstrap(&bed.control, Some(&file)).await;
+    let started = bed.keys.bootstrap(bed.folder.path(), Some(&file)).await;
     assert!(started.expect("it starts").is_some(), "another one is made");
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use super::scratch;
-use crate::sqlite::directory::{LOCK_FILES, RESTORE_MARKER, VIEWS_FILE};
+use crate::sqlite::directory::{LOCK_FILES, NODE_MARKER, RESTORE_MARKER, VIEWS_FILE};
 use crate::sqlite::integrity::DATABASES;
 
 /// Blobs that are too large for the journal.
@@ -56,7 +56,7 @@ pub(super) fn has_data(dir: &Path) -> bool {
 
 /// Whether anthill uses an entry of this name.
 pub(super) fn is_own(name: &OsStr) -> bool {
-    let mut fixed = LOCK_FILES.into_iter().chain([RESTORE_MARKER]);
+    let mut fixed = LOCK_FILES.into_iter().chain([RESTORE_MARKER, NODE_MARKER]);
     fixed.any(|own| name == own) || replaced().any(|own| name == own.as_str())
 }
 

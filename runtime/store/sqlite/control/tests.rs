@@ -6,6 +6,7 @@ use anthill_contracts::ports::identity::Caller;
 
 use super::*;
 use crate::conformance;
+use crate::control::trail::{COUNTED_EVERY, ENTRIES_MAX};
 use crate::testing::{acknowledge, start_writer, told_dir};
 
 fn open(dir: &Path) -> ControlDb {
@@ -27,7 +28,7 @@ async fn it_passes_the_suite() {
     conformance::control::run(|| {
         count.set(count.get() + 1);
         let dir = folders.path().join(count.get().to_string());
-        Box::new(move || -> Arc<dyn ControlStore> { Arc::new(open(&dir)) })
+        Box::new(move || -> Arc<dyn AuditedControl> { Arc::new(open(&dir)) })
     })
     .await;
 }
@@ -37,8 +38,8 @@ async fn it_passes_the_suite() {
 fn its_bounds_hold_the_names_of_submissions_and_little_more() {
     assert_eq!(ControlRow::NAME_BYTES_MAX, 512);
     assert_eq!(ControlRow::VALUE_BYTES_MAX, 65_536);
-    check_size(&row(&"n".repeat(ControlRow::NAME_BYTES_MAX), 0)).expect("it fits");
-    check_size(&row(&"n".repeat(ControlRow::NAME_BYTES_MAX + 1), 0)).expect_err("it does not");
+    successor(row(&"n".repeat(ControlRow::NAME_BYTES_MAX), 0)).expect("it fits");
+    successor(row(&"n".repeat(ControlRow::NAME_BYTES_MAX + 1), 0)).expect_err("it does not");
 }
 
 #[tokio::test]
@@ -48,7 +49,7 @@ async fn only_its_owner_may_look_into_it() {
     let db = open(&dir);
     assert_eq!(db.swap(ControlSpace::Keys, row("a", 0)).await, Ok(true));
     for text in ["first", "second"] {
-        let file = db.keep_admin_key(text).expect("it is written");
+        let file = ControlDb::keep_admin_key(&dir, text).expect("it is written");
         assert_eq!(
             fs::read_to_string(file).expect("it is there"),
             format!("{text}\n")
@@ -159,23 +160,10 @@ fn entry(tenant: Option<&str>, at: u64) -> AuditEntry {
 
 /// Else a key could be there that no caller has made, or one be on record that never was.
 #[tokio::test]
-async fn a_change_and_its_entry_are_both_kept_or_neither() {
+async fn a_change_fails_with_its_entry() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     let swap = |version| Some(ControlChange::Swap(ControlSpace::Keys, row("a", version)));
-    let remove = |version| Some(ControlChange::Remove(ControlSpace::Keys, "a".to_owned(), version));
-    let changes = [
-        (swap(0), true),
-        (swap(0), false),
-        (remove(7), false),
-        (remove(1), true),
-        (None, true),
-    ];
-    for (at, (change, is_made)) in (1..).zip(changes) {
-        assert_eq!(db.record(entry(None, at), change).await, Ok(is_made), "{at}");
-    }
-    let times = |entries: Vec<AuditEntry>| entries.iter().map(|entry| entry.at.0).collect::<Vec<_>>();
-    assert_eq!(db.trail(None, None, 9).await.map(times), Ok(vec![5, 4, 1]));
     {
         let open = db.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.conn.execute("DROP TABLE audit", []).expect("it is gone");
@@ -187,7 +175,7 @@ async fn a_change_and_its_entry_are_both_kept_or_neither() {
 }
 
 #[tokio::test]
-async fn entries_are_told_by_tenant_and_go_when_they_are_old_or_too_many() {
+async fn entries_go_when_they_are_old_or_too_many() {
     let folder = tempfile::tempdir().expect("a folder");
     let db = open(folder.path());
     for (at, tenant) in (1..).zip([Some("web"), Some("shop"), None, Some("web")]) {
@@ -198,17 +186,13 @@ async fn entries_are_told_by_tenant_and_go_when_they_are_old_or_too_many() {
         let entries = db.trail(tenant, before, 2).await.expect("it is read");
         entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
     };
-    assert_eq!(told(None, None).await, [4, 3]);
-    assert_eq!(told(None, Some(3)).await, [2, 1]);
-    assert_eq!(told(Some("web"), None).await, [4, 1]);
-    assert_eq!(told(Some("web"), Some(4)).await, [1]);
     {
         let open = db.open.lock().unwrap_or_else(PoisonError::into_inner);
         let fill = "WITH RECURSIVE known(place) AS (VALUES (3) UNION ALL SELECT place + 1 FROM known WHERE place < ?1) \
                     INSERT INTO audit (number, at, tenant, principal, command, object, outcome, hash) \
                     SELECT place + ?2, 9, 'web', '', '', '', '', x'' FROM known";
         // The next entry is one that has them counted.
-        let numbers = [i64::from(trail::ENTRIES_MAX), trail::COUNTED_EVERY - 1];
+        let numbers = [i64::from(ENTRIES_MAX), COUNTED_EVERY - 1];
         open.conn.execute(fill, numbers).expect("it is full");
     }
     assert_eq!(db.record(entry(Some("web"), 9), None).await, Ok(true));

@@ -1,0 +1,87 @@
+//! `[cluster]`: a node's name and lease. The URL of the database is a secret, so it comes from a flag or the environment.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::budget::Millis;
+use anthill_postgres::DatabaseUrl;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The shortest and the longest lease, in milliseconds.
+const LEASES_MS: std::ops::RangeInclusive<u64> = 2_000..=600_000;
+
+/// The longest name, in bytes.
+const NAME_BYTES_MAX: usize = 100;
+
+/// Settings of a node in a cluster. They apply when the daemon is started with `--store`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ClusterConfig {
+    /// The node's name in lists and logs. Defaults to the host name with a suffix derived from the data directory. Since 0.1.
+    pub name: Option<String>,
+    /// Time after which other nodes take over the jobs of a silent node, from 2 s to 10 min. Since 0.1.
+    pub lease: Millis,
+    /// The database, if the daemon is a node of a cluster.
+    #[serde(skip)]
+    pub store: Option<DatabaseUrl>,
+}
+
+impl Default for ClusterConfig {
+    fn default() -> Self {
+        Self {
+            name: None,
+            lease: Millis(15_000),
+            store: None,
+        }
+    }
+}
+
+impl ClusterConfig {
+    /// The variable that holds the URL of the database. `ANTHILL_STORE_FILE` may name a file that holds it.
+    pub const STORE_VARIABLE: &'static str = "ANTHILL_STORE";
+
+    /// Parses the URL of a flag, or else that of the environment, if there is one.
+    pub fn store_of(flag: Option<&str>) -> Result<Option<DatabaseUrl>, UserError> {
+        let text = flag.map(str::to_owned);
+        let text = text.or_else(|| super::key_from_environment(Self::STORE_VARIABLE));
+        if text.is_none()
+            && super::environment()
+                .get("ANTHILL_STORE_FILE")
+                .is_some_and(|file| !file.is_empty())
+        {
+            let message = "cannot read the store URL: the file that ANTHILL_STORE_FILE names is missing, unreadable or empty";
+            return Err(UserError::new(&codes::DATABASE_UNUSABLE, message));
+        }
+        Ok(text.as_deref().map(DatabaseUrl::parse).transpose()?)
+    }
+
+    /// Returns the name of the node that has this data directory.
+    pub fn node_name(&self, data_dir: &Path) -> String {
+        self.name.clone().unwrap_or_else(|| {
+            let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "node".to_owned());
+            let dir = std::path::absolute(data_dir).unwrap_or_default();
+            let hash = anthill_contracts::digest::Digest::of(dir.as_os_str().as_bytes());
+            let [first, second, ..] = *hash.as_bytes();
+            format!("{}-{first:02x}{second:02x}", host.trim())
+        })
+    }
+
+    pub(super) fn check(&self) -> Result<(), UserError> {
+        let is_name = |name: &str| {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+            (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_plain)
+        };
+        let message = if !LEASES_MS.contains(&self.lease.0) {
+            "invalid `cluster.lease`: expected a duration from \"2s\" to \"10m\"".to_owned()
+        } else if !self.name.as_deref().is_none_or(is_name) {
+            format!("invalid `cluster.name`: expected 1 to {NAME_BYTES_MAX} letters, digits, `.`, `-` or `_`")
+        } else {
+            return Ok(());
+        };
+        Err(UserError::new(&codes::SPEC_VALUE, message))
+    }
+}

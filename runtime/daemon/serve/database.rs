@@ -1,0 +1,40 @@
+//! The start of a daemon that is a node of a cluster: its directory and its database.
+
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::store::StoreError;
+use anthill_postgres::Database;
+use anthill_store::NodeDirectory;
+
+use crate::config::Config;
+use crate::notices;
+use crate::services::health::Vitals;
+
+/// The wait between two attempts to start.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+/// Connects to the configured database, if there is one, and locks the data directory. Waits while the database is unavailable,
+/// because nodes and their database often start together.
+pub(super) async fn open(
+    config: &Config,
+    vitals: &Vitals,
+) -> Result<Option<(Database, NodeDirectory)>, UserError> {
+    let Some(url) = &config.cluster.store else {
+        return Ok(None);
+    };
+    let database = Database::new(url)?;
+    let mut is_reported = false;
+    loop {
+        match database.migrate().await {
+            Err(StoreError::Unavailable { detail }) if !is_reported => {
+                notices::notice(&format!("waiting for the database {url}: {detail}"));
+                vitals.hindered("the daemon is waiting for its database".to_owned());
+                is_reported = true;
+            }
+            Err(StoreError::Unavailable { .. }) => tokio::time::sleep(RETRY_AFTER).await,
+            migrated => break migrated?,
+        }
+    }
+    Ok(Some((database, NodeDirectory::claim(&config.data.dir)?)))
+}
