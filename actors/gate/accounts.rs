@@ -8,9 +8,11 @@
 //! spent. So do those of calls that are cut off while their provider has them.
 //!
 //! A call for which there is no room only because of what others may cost waits for their ends, since most of that comes back.
+//!
+//! In a cluster, calls are counted in [chunks](shared) of the budgets instead, and statements are read from the journals.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use anthill_contracts::codes;
 use anthill_contracts::id::{ModelName, TenantId};
@@ -24,6 +26,10 @@ use anthill_policy::periods::{Cause, Period, Shortage, Spending};
 use tokio::sync::{Notify, OnceCell};
 
 use crate::metrics;
+use shared::Chunks;
+pub use shared::SharedStore;
+
+mod shared;
 
 /// What may be spent.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +79,8 @@ pub struct Accounts {
     sums: OnceCell<Mutex<Sums>>,
     /// Told whenever there may be more room than before.
     freed: Notify,
+    /// Set in a cluster, where it replaces `sums`.
+    chunks: OnceLock<Chunks>,
 }
 
 /// What was spent, and what is set aside.
@@ -115,16 +123,38 @@ impl Accounts {
             budgets: Mutex::new(budgets),
             sums: OnceCell::new(),
             freed: Notify::new(),
+            chunks: OnceLock::new(),
+        }
+    }
+
+    /// Shares the budgets with the other nodes of a cluster. Call this before [`Self::open`], and run [`Self::keep_chunks`].
+    pub fn share(&self, store: SharedStore) {
+        let budgets = lock(&self.budgets).clone();
+        self.chunks
+            .get_or_init(|| Chunks::new(store, budgets, Arc::clone(&self.clock)));
+    }
+
+    /// Draws and returns this node's chunks of shared budgets. It never ends.
+    pub async fn keep_chunks(&self) {
+        match self.chunks.get() {
+            Some(chunks) => chunks.keep().await,
+            None => std::future::pending().await,
         }
     }
 
     /// Reads what was spent before. From then on all is counted here, so no job may have gone on yet.
     pub async fn open(&self) -> Result<(), StoreError> {
-        self.sums().await.map(|_| ())
+        if self.chunks.get().is_none() {
+            self.sums().await?;
+        }
+        Ok(())
     }
 
     /// Lets other budgets hold.
     pub fn set_budgets(&self, budgets: Budgets) {
+        if let Some(chunks) = self.chunks.get() {
+            chunks.set_budgets(budgets.clone());
+        }
         *lock(&self.budgets) = budgets;
         self.freed.notify_waiters();
     }
@@ -136,32 +166,21 @@ impl Accounts {
         tenant: &'a TenantId,
         (model, worst): (&ModelName, WorstCase),
     ) -> Result<Draw<'a>, Box<Obstacle>> {
-        let sums = self
-            .sums()
-            .await
-            .map_err(|error| Box::new(held(format!("cannot read tenant spending: {error}"))))?;
         let price = priced(model, worst, &self.budgets_of(tenant));
-        let full = price.inspect_err(|_| metrics::refused_action(tenant, "quota"))?;
-        let reserved = loop {
-            // Before there is a look for room: what is given back after it is heard of.
-            let freed = self.freed.notified();
-            let most = self.fit(
-                sums,
-                tenant,
-                WorstCase {
-                    amount: full,
-                    ..worst
-                },
-            );
-            match self.reserve(sums, (tenant, most)) {
-                Ok(()) => break most,
-                Err((shortage, _)) if shortage.cause == Cause::Reserved => freed.await,
-                Err(refusal) => {
-                    metrics::refused_action(tenant, "quota");
-                    return Err(Box::new(refused(refusal, most)));
-                }
-            }
+        let amount = price.inspect_err(|_| metrics::refused_action(tenant, "quota"))?;
+        let worst = WorstCase { amount, ..worst };
+        let reserved = if let Some(chunks) = self.chunks.get() {
+            chunks.reserve(tenant, worst).await
+        } else {
+            let sums = self.sums().await;
+            let sums =
+                sums.map_err(|error| Box::new(held(format!("cannot read tenant spending: {error}"))))?;
+            self.wait_for_room(sums, tenant, worst).await
         };
+        let reserved = reserved.map_err(|(refusal, most)| {
+            metrics::refused_action(tenant, "quota");
+            Box::new(refused(refusal, most))
+        })?;
         Ok(Draw {
             accounts: self,
             tenant,
@@ -184,6 +203,9 @@ impl Accounts {
 
     /// Gives back what was set aside for a call, and books what it has cost.
     fn settle(&self, tenant: &TenantId, reserved: Amount, costs: Costs) {
+        if let Some(chunks) = self.chunks.get() {
+            return chunks.settle(tenant, reserved, costs.known.plus(costs.unknown));
+        }
         // Without sums no call was made.
         let Some(sums) = self.sums.get() else { return };
         let now = self.clock.now();
@@ -198,37 +220,70 @@ impl Accounts {
 
     /// The tenants that have a budget or have spent something this month.
     pub async fn statements(&self) -> Result<BTreeMap<TenantId, Statement>, StoreError> {
-        let sums = self.sums().await?;
-        let now = self.clock.now();
+        Ok(self.all_statements().await?.1)
+    }
+
+    /// What all tenants have spent together, and what they may spend.
+    pub async fn common_statement(&self) -> Result<Statement, StoreError> {
+        Ok(self.all_statements().await?.0)
+    }
+
+    /// Returns the common statement and those of the tenants. In a cluster they include calls in flight at their upper bounds.
+    pub async fn all_statements(&self) -> Result<(Statement, BTreeMap<TenantId, Statement>), StoreError> {
+        let sums = match self.chunks.get() {
+            Some(chunks) => &self.read(&*chunks.store.journals).await?,
+            None => self.sums().await?,
+        };
+        let (budgets, now) = (lock(&self.budgets).clone(), self.clock.now());
         let mut found: BTreeMap<TenantId, Statement> = BTreeMap::new();
-        for (tenant, budget) in &lock(&self.budgets).tenants {
-            found.entry(tenant.clone()).or_default().budget = *budget;
+        for (tenant, budget) in budgets.tenants {
+            found.entry(tenant).or_default().budget = budget;
         }
-        for (tenant, account) in &mut lock(sums).tenants {
+        let mut sums = lock(sums);
+        for (tenant, account) in &mut sums.tenants {
             if !account.spending.spent(Period::Month, now).is_zero() {
                 let statement = found.entry(tenant.clone()).or_default();
                 *statement = Statement::of(account, (statement.budget, now));
             }
         }
-        Ok(found)
+        Ok((Statement::of(&mut sums.all, (budgets.all, now)), found))
     }
 
-    /// What all tenants have spent together, and what they may spend.
-    pub async fn common_statement(&self) -> Result<Statement, StoreError> {
-        let sums = self.sums().await?;
-        let (budget, now) = (lock(&self.budgets).all, self.clock.now());
-        Ok(Statement::of(&mut lock(sums).all, (budget, now)))
+    /// Whether any budget has a limit.
+    pub fn has_budgets(&self) -> bool {
+        let budgets = lock(&self.budgets);
+        let mut all = budgets.tenants.values().chain([&budgets.all]);
+        all.any(|budget| *budget != PeriodLimits::default())
+    }
+
+    /// Reserves a call, or returns its refusal and its lowered cost.
+    async fn wait_for_room<'a>(
+        &self,
+        sums: &Mutex<Sums>,
+        tenant: &'a TenantId,
+        worst: WorstCase,
+    ) -> Result<Amount, (Refusal<'a>, Amount)> {
+        loop {
+            // Before there is a look for room: what is given back after it is heard of.
+            let freed = self.freed.notified();
+            let most = self.fit(sums, tenant, worst);
+            match self.reserve(sums, (tenant, most)) {
+                Ok(()) => return Ok(most),
+                Err((shortage, _)) if shortage.cause == Cause::Reserved => freed.await,
+                Err(refusal) => return Err((refusal, most)),
+            }
+        }
     }
 
     /// The sums. Until they are read no call is made, so each is counted once: by the journals or here.
     async fn sums(&self) -> Result<&Mutex<Sums>, StoreError> {
-        self.sums.get_or_try_init(|| self.read()).await
+        self.sums.get_or_try_init(|| self.read(&*self.store)).await
     }
 
-    async fn read(&self) -> Result<Mutex<Sums>, StoreError> {
+    async fn read(&self, store: &dyn Store) -> Result<Mutex<Sums>, StoreError> {
         let (mut sums, now) = (Sums::default(), self.clock.now());
         for period in Period::ALL {
-            for (tenant, costs) in self.store.spent(period.start(now)).await? {
+            for (tenant, costs) in store.spent(period.start(now)).await? {
                 sums.all.add((period, now), costs);
                 sums.tenants.entry(tenant).or_default().add((period, now), costs);
             }

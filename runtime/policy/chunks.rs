@@ -382,11 +382,11 @@ impl Chunk {
             }
         }
         if !is_blocked && share != self.needed() {
-            let spare = |of| account.free(&self.budget, now, of).unwrap_or_default() / SPARE_PARTS;
+            let part = |of| account.free(&self.budget, now, of).unwrap_or_default() / SPARE_PARTS;
             share.chunk = share.chunk.plus(Amount {
-                usd_micro: spare(Dimension::Usd),
-                tokens_in: spare(Dimension::TokensIn),
-                tokens_out: spare(Dimension::TokensOut),
+                usd_micro: part(Dimension::Usd),
+                tokens_in: part(Dimension::TokensIn),
+                tokens_out: part(Dimension::TokensOut),
                 ..Amount::ZERO
             });
             account.shares.insert(self.node_id, share);

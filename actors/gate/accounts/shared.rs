@@ -1,0 +1,283 @@
+//! Budgets in a cluster: this node's [chunks](anthill_policy::chunks), and the task that exchanges them with the account rows.
+//!
+//! Calls never query the store. One that finds no room waits for the task, so an outage delays calls and refuses none.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anthill_contracts::id::{NodeId, TenantId};
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::cluster::{Coordinator, Poll};
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::model::WorstCase;
+use anthill_contracts::ports::operations::PeriodLimits;
+use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_policy::chunks::{Account, Chunk, Lack};
+use anthill_policy::periods::{Period, Shortage};
+use futures::{StreamExt as _, stream};
+use tokio::sync::Notify;
+use tokio::time::{self, MissedTickBehavior};
+use tracing::{debug, warn};
+
+use super::{Budgets, lock};
+
+/// The interval at which unused chunks are returned and waiting calls look for room.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The maximum number of accounts that are exchanged at once.
+const EXCHANGES_MAX: usize = 4;
+
+/// The number of conflicts after which an exchange waits for the next tick.
+const TRIES_MAX: usize = 4;
+
+/// The name of the common budget's row, which is not a valid tenant name.
+const COMMON_ROW: &str = "*";
+
+/// The tenant of an account; `None` for the common one.
+type Whose = Option<TenantId>;
+
+/// The store that the nodes of a cluster share. Its handles should fail during an outage, and not wait.
+pub struct SharedStore {
+    /// This node.
+    pub node_id: NodeId,
+    /// The account rows.
+    pub control: Arc<dyn ControlStore>,
+    /// The list of live nodes.
+    pub coordinator: Arc<dyn Coordinator>,
+    /// The journals of all nodes.
+    pub journals: Arc<dyn Store>,
+}
+
+/// This node's chunks.
+pub(super) struct Chunks {
+    pub(super) store: SharedStore,
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+    /// Wakes the task.
+    changed: Notify,
+    /// Wakes the waiting calls.
+    freed: Notify,
+}
+
+struct State {
+    budgets: Budgets,
+    chunks: BTreeMap<Whose, Chunk>,
+}
+
+/// A reservation in one chunk, which is released if its call is dropped while it waits for the other.
+struct Held<'a> {
+    chunks: &'a Chunks,
+    whose: Whose,
+    amount: Amount,
+}
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        if !self.amount.is_zero() {
+            self.chunks
+                .settle_in(self.whose.clone(), self.amount, Amount::ZERO);
+        }
+    }
+}
+
+impl Chunks {
+    pub(super) fn new(store: SharedStore, budgets: Budgets, clock: Arc<dyn Clock>) -> Self {
+        let chunks = BTreeMap::new();
+        Self {
+            store,
+            clock,
+            state: Mutex::new(State { budgets, chunks }),
+            changed: Notify::new(),
+            freed: Notify::new(),
+        }
+    }
+
+    pub(super) fn set_budgets(&self, budgets: Budgets) {
+        let mut state = lock(&self.state);
+        for (whose, chunk) in &mut state.chunks {
+            chunk.set_budget(budget_of(&budgets, whose.as_ref()));
+        }
+        state.budgets = budgets;
+        drop(state);
+        self.changed.notify_one();
+        self.freed.notify_waiters();
+    }
+
+    /// Reserves a call in the tenant's chunk and then in the common one. With this order, no two nodes wait for each other.
+    pub(super) async fn reserve<'a>(
+        &self,
+        tenant: &'a TenantId,
+        worst: WorstCase,
+    ) -> Result<Amount, (super::Refusal<'a>, Amount)> {
+        let own = self.reserve_in(Some(tenant), worst).await;
+        let amount = own.map_err(|(shortage, most)| ((shortage, Some(tenant)), most))?;
+        let mut held = Held {
+            chunks: self,
+            whose: Some(tenant.clone()),
+            amount,
+        };
+        let common = self.reserve_in(None, WorstCase { amount, ..worst }).await;
+        let most = common.map_err(|(shortage, most)| ((shortage, None), most))?;
+        held.amount = amount.minus(most);
+        Ok(most)
+    }
+
+    pub(super) fn settle(&self, tenant: &TenantId, reserved: Amount, cost: Amount) {
+        self.settle_in(Some(tenant.clone()), reserved, cost);
+        self.settle_in(None, reserved, cost);
+    }
+
+    /// Exchanges the chunks that are due, for as long as the node runs. It sleeps while all are settled.
+    pub(super) async fn keep(&self) {
+        let mut ticks = time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let is_settled = lock(&self.state).chunks.values().all(Chunk::is_settled);
+            let due = tokio::select! {
+                () = self.changed.notified() => self.select(|chunk| chunk.is_urgent()),
+                _ = ticks.tick(), if !is_settled => self.select(Chunk::tick),
+            };
+            if is_settled {
+                ticks.reset();
+            }
+            let exchanges = stream::iter(due).for_each_concurrent(EXCHANGES_MAX, |whose| async move {
+                match self.exchange(&whose).await {
+                    Ok(()) => self.freed.notify_waiters(),
+                    Err(error) => debug!(%error, tenant = ?whose, "cannot exchange a budget chunk; retrying"),
+                }
+            });
+            exchanges.await;
+        }
+    }
+
+    async fn reserve_in(
+        &self,
+        whose: Option<&TenantId>,
+        worst: WorstCase,
+    ) -> Result<Amount, (Shortage, Amount)> {
+        loop {
+            let freed = self.freed.notified();
+            let (reserved, is_urgent) = self.with(whose.cloned(), |chunk, now| {
+                (chunk.reserve(worst, now), chunk.is_urgent())
+            });
+            match reserved {
+                Ok(most) => return Ok(most),
+                Err(Lack::Refused(shortage, most)) => return Err((shortage, most)),
+                Err(Lack::Wait) if is_urgent => self.changed.notify_one(),
+                Err(Lack::Wait) => {}
+            }
+            freed.await;
+        }
+    }
+
+    fn settle_in(&self, whose: Whose, reserved: Amount, cost: Amount) {
+        self.with(whose, |chunk, now| chunk.settle(reserved, cost, now));
+        self.freed.notify_waiters();
+    }
+
+    /// Runs a function on a chunk, and wakes the task if that leaves the chunk unsettled.
+    fn with<T>(&self, whose: Whose, change: impl FnOnce(&mut Chunk, Timestamp) -> T) -> T {
+        let mut state = lock(&self.state);
+        let State { budgets, chunks } = &mut *state;
+        let chunk = chunks
+            .entry(whose)
+            .or_insert_with_key(|whose| Chunk::new(self.store.node_id, budget_of(budgets, whose.as_ref())));
+        let was_settled = chunk.is_settled();
+        let outcome = change(chunk, self.clock.now());
+        if was_settled && !chunk.is_settled() {
+            self.changed.notify_one();
+        }
+        outcome
+    }
+
+    fn select(&self, is_due: impl Fn(&mut Chunk) -> bool) -> Vec<Whose> {
+        let mut state = lock(&self.state);
+        let chunks = state.chunks.iter_mut();
+        chunks
+            .filter_map(|(whose, chunk)| is_due(chunk).then(|| whose.clone()))
+            .collect()
+    }
+
+    async fn exchange(&self, whose: &Whose) -> Result<(), StoreError> {
+        let name = whose.as_ref().map_or(COMMON_ROW, TenantId::as_str);
+        for _ in 0..TRIES_MAX {
+            let (version, account) = self.read(name).await?;
+            let now = self.clock.now();
+            let journals = if self.with(whose.clone(), |chunk, _| chunk.needs_journals(&account, now)) {
+                Some(self.sums(whose.as_ref(), now).await?)
+            } else {
+                None
+            };
+            let Some(account) = self.with(whose.clone(), |chunk, _| chunk.propose(account, journals, now))
+            else {
+                return Ok(());
+            };
+            let row = ControlRow {
+                name: name.to_owned(),
+                version,
+                value: serde_json::to_vec(&account).expect("its keys are strings or numbers"),
+            };
+            if self.store.control.swap(ControlSpace::Accounts, row).await? {
+                self.with(whose.clone(), |chunk, _| chunk.confirm());
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the version of a row and its account, in which the chunks of departed nodes are settled.
+    async fn read(&self, name: &str) -> Result<(u64, Account), StoreError> {
+        let Some(row) = self
+            .store
+            .control
+            .get(ControlSpace::Accounts, name.to_owned())
+            .await?
+        else {
+            return Ok((0, Account::default()));
+        };
+        let mut account = serde_json::from_slice::<Account>(&row.value).unwrap_or_else(|error| {
+            warn!(%error, name, "cannot read a budget account; rebuilding it from the journals");
+            Account::default()
+        });
+        let (node_id, mut others) = (self.store.node_id, account.holders());
+        others.retain(|holder| *holder != node_id);
+        if !others.is_empty() {
+            // A list from before the row was read could lack a node that has just joined.
+            let live = self
+                .store
+                .coordinator
+                .poll(Poll {
+                    node_id,
+                    renewal: None,
+                })
+                .await?
+                .nodes;
+            others.retain(|holder| live.iter().all(|node| node.node_id != *holder));
+        }
+        for departed in others {
+            account.settle_departed(departed);
+        }
+        Ok((row.version, account))
+    }
+
+    /// Returns the spending since the start of each period, according to the journals.
+    async fn sums(&self, whose: Option<&TenantId>, now: Timestamp) -> Result<[Amount; 3], StoreError> {
+        let mut sums = [Amount::ZERO; 3];
+        for (period, sum) in Period::ALL.into_iter().zip(&mut sums) {
+            for (tenant, costs) in self.store.journals.spent(period.start(now)).await? {
+                if whose.is_none_or(|whose| *whose == tenant) {
+                    *sum = sum.plus(costs.known).plus(costs.unknown);
+                }
+            }
+        }
+        Ok(sums)
+    }
+}
+
+fn budget_of(budgets: &Budgets, whose: Option<&TenantId>) -> PeriodLimits {
+    whose.map_or(budgets.all, |tenant| {
+        budgets.tenants.get(tenant).copied().unwrap_or_default()
+    })
+}
