@@ -1,1 +1,332 @@
-//! Uploads and bundles.
+//! Uploads and pushed bundles in the database, with a cache on the node's disk.
+//!
+//! The database decides what exists: every fetch asks it, so a cached copy of a removed item is never returned. An upload is stored as
+//! a tar archive of its visible files, not as it was sent, because hidden files may hold keys and do not count against a limit.
+
+use std::collections::BTreeSet;
+use std::io::{Cursor, Read};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::colony::Upload;
+use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind, FileStore, StoredFile};
+use anthill_contracts::ports::store::StoreError;
+use anthill_store::{DirectoryFiles, UploadDraft};
+use tokio::sync::Mutex;
+use tokio_postgres::Row;
+
+use crate::Database;
+use crate::failure::unavailable;
+
+mod parts;
+
+const KINDS: [FileKind; 2] = [FileKind::Upload, FileKind::Bundle];
+
+/// The maximum number of concurrent downloads.
+const DOWNLOADS_MAX: usize = 8;
+
+/// Finds a file. Its time of use is written at most once a minute, so that jobs over one upload do not queue for its row.
+const FIND: &str = "
+    WITH found AS (
+        SELECT id, used_at < anthill.file_time() - 60000 AS is_stale FROM anthill.files
+        WHERE (tenant, kind, digest) = ($1, $2, $3) AND state = 'complete'
+    ), touched AS (
+        UPDATE anthill.files SET used_at = anthill.file_time()
+        WHERE id = (SELECT id FROM found WHERE is_stale) AND state = 'complete' RETURNING id
+    )
+    SELECT id FROM found WHERE NOT is_stale UNION ALL SELECT id FROM touched";
+
+const LIST: &str = "
+    SELECT tenant, digest, bytes, used_at FROM anthill.files
+    WHERE state = 'complete' AND kind = $1 AND ($2 IS NULL OR tenant = $2) AND ($3 IS NULL OR used_at < $3)
+    ORDER BY tenant, digest";
+
+const REMOVE: &str = "
+    UPDATE anthill.files SET state = 'removed'
+    WHERE (tenant, kind, digest, used_at) = ($1, $2, $3, $4) AND state = 'complete'";
+
+/// The file store of a cluster, as one node uses it. Clones share the cache.
+#[derive(Clone)]
+pub struct PgFiles {
+    database: Database,
+    cache: DirectoryFiles,
+    /// Locks by digest, so that jobs that need the same item download it once.
+    downloads: Arc<[Mutex<()>; DOWNLOADS_MAX]>,
+}
+
+/// A downloaded item that matches its digest.
+enum Content {
+    Upload(UploadDraft),
+    Bundle(Blob),
+}
+
+impl PgFiles {
+    /// Creates a store that caches items in a directory of its own.
+    pub fn new(database: Database, cache: DirectoryFiles) -> Self {
+        Self {
+            database,
+            cache,
+            downloads: Arc::default(),
+        }
+    }
+
+    /// Returns the same store on another handle of its database, such as a patient one.
+    #[must_use]
+    pub fn on(&self, database: Database) -> Self {
+        Self {
+            database,
+            ..self.clone()
+        }
+    }
+
+    /// Copies the items of a data directory that the database lacks, reads all of them back, and returns their number.
+    pub async fn import(database: Database, source: DirectoryFiles) -> Result<u64, StoreError> {
+        let (files, mut count) = (Self::new(database, source), 0);
+        for kind in KINDS {
+            for StoredFile { key, bytes, .. } in files.cache.list(every(kind, None)).await? {
+                let (path, shown) = (files.cache.path(&key), files.cache.path(&key));
+                let content = files.cache.on_disk(move |folder| folder.pack(&path));
+                files.store(&key, bytes, None, content).await?;
+                let id = files.find(&key).await?;
+                let id = id.ok_or_else(|| unavailable("an imported file was removed"))?;
+                files.download(&key, &id).await.map_err(|error| match error {
+                    StoreError::Corrupt { .. } => StoreError::Corrupt {
+                        detail: format!(
+                            "`{}` does not match its name: restore or delete it",
+                            shown.display()
+                        ),
+                    },
+                    error => error,
+                })?;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    /// Stores an item. Its content is not awaited if the item exists or exceeds the limit.
+    async fn store(
+        &self,
+        key: &FileKey,
+        bytes: u64,
+        bytes_max: Option<u64>,
+        content: impl Future<Output = Result<impl Read + Send + 'static, StoreError>>,
+    ) -> Result<(), StoreError> {
+        let database = &self.database;
+        let (tenant, kind, digest) = columns(key);
+        let (size, limit) = (signed(bytes), bytes_max.map(signed));
+        let publish = |draft: Option<Vec<u8>>| async move {
+            let sql = "SELECT anthill.publish_file($1, $2, $3, $4, $5, $6)";
+            let rows = database
+                .query(sql, &[&tenant, &kind, &digest, &size, &limit, &draft])
+                .await?;
+            match (rows[0].get(0), bytes_max) {
+                ("full", Some(bytes_max)) => Err(StoreError::TenantFull { bytes_max }),
+                (outcome, _) => Ok(outcome == "stored"),
+            }
+        };
+        if publish(None).await? {
+            return Ok(());
+        }
+        let content = content.await?;
+        let sql =
+            "INSERT INTO anthill.files (tenant, kind, digest, bytes) VALUES ($1, $2, $3, $4) RETURNING id";
+        let id: Vec<u8> = database.query(sql, &[&tenant, &kind, &digest, &size]).await?[0].get(0);
+        parts::write(database, &id, content).await?;
+        let published = publish(Some(id.clone())).await;
+        // The draft remains if another writer was faster. If it cannot be deleted now, a later trim deletes it.
+        let sql = "UPDATE anthill.files SET state = 'removed' WHERE id = $1 AND state = 'draft'";
+        if database.execute(sql, &[&id]).await == Ok(1) {
+            let _ = parts::purge(database).await;
+        }
+        published?
+            .then_some(())
+            .ok_or_else(|| unavailable("a file expired while it was being stored"))
+    }
+
+    /// Returns the id of an item, and marks it as used.
+    async fn find(&self, key: &FileKey) -> Result<Option<Vec<u8>>, StoreError> {
+        let (tenant, kind, digest) = columns(key);
+        let rows = self.database.query(FIND, &[&tenant, &kind, &digest]).await?;
+        Ok(rows.first().map(|row| row.get(0)))
+    }
+
+    /// Reads an item from the database and checks its hash.
+    async fn download(&self, key: &FileKey, id: &[u8]) -> Result<Content, StoreError> {
+        let draft = self.cache.on_disk(anthill_store::UploadFolder::draft).await?;
+        let kind = key.kind;
+        let content = async {
+            let mut file = parts::read(&self.database, id, draft).await?;
+            let reading = self.cache.on_disk(move |folder| match kind {
+                FileKind::Upload => folder.unpack(&mut file).map(Content::Upload),
+                FileKind::Bundle => parts::blob(file).map(Content::Bundle),
+            });
+            reading.await
+        };
+        match content.await {
+            Ok(Content::Upload(draft)) if draft.digest() == key.digest => return Ok(Content::Upload(draft)),
+            Ok(Content::Bundle(body)) if body.digest() == key.digest => return Ok(Content::Bundle(body)),
+            Ok(_) | Err(StoreError::Invalid { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let sql = "UPDATE anthill.files SET is_damaged = true WHERE id = $1";
+        self.database.execute(sql, &[&id]).await?;
+        let (name, digest) = (kind_name(kind), key.digest);
+        let detail = format!("the {name} {digest} in the database does not match its digest: send it again");
+        Err(StoreError::Corrupt { detail })
+    }
+
+    async fn install(&self, tenant: TenantId, draft: UploadDraft) -> Result<Upload, StoreError> {
+        let installing = self
+            .cache
+            .on_disk(move |folder| folder.install(&tenant, &draft, None));
+        installing.await
+    }
+}
+
+impl FileStore for PgFiles {
+    fn put_upload(
+        &self,
+        tenant: TenantId,
+        mut archive: std::fs::File,
+        bytes_max: Option<u64>,
+    ) -> Stored<'_, Upload> {
+        Box::pin(async move {
+            let draft = self
+                .cache
+                .on_disk(move |folder| folder.unpack(&mut archive))
+                .await?;
+            let key = FileKey {
+                tenant,
+                kind: FileKind::Upload,
+                digest: draft.digest(),
+            };
+            let path = draft.path().to_owned();
+            let content = self.cache.on_disk(move |folder| folder.pack(&path));
+            self.store(&key, draft.bytes(), bytes_max, content).await?;
+            self.install(key.tenant, draft).await
+        })
+    }
+
+    fn put_bundle(&self, tenant: TenantId, body: Blob, bytes_max: Option<u64>) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let key = FileKey {
+                tenant,
+                kind: FileKind::Bundle,
+                digest: body.digest(),
+            };
+            let content = async { Ok(Cursor::new(body.bytes().to_vec())) };
+            self.store(&key, body.bytes().len() as u64, bytes_max, content)
+                .await
+        })
+    }
+
+    fn fetch(&self, key: FileKey) -> Stored<'_, Option<PathBuf>> {
+        Box::pin(async move {
+            let Some(id) = self.find(&key).await? else {
+                return Ok(None);
+            };
+            if let Some(path) = self.cache.fetch(key.clone()).await? {
+                return Ok(Some(path));
+            }
+            let _alone = self.downloads[usize::from(key.digest.as_bytes()[0]) % DOWNLOADS_MAX]
+                .lock()
+                .await;
+            if self.cache.fetch(key.clone()).await?.is_none() {
+                match self.download(&key, &id).await? {
+                    Content::Upload(draft) => drop(self.install(key.tenant.clone(), draft).await?),
+                    Content::Bundle(body) => self.cache.put_bundle(key.tenant.clone(), body, None).await?,
+                }
+            }
+            Ok(Some(self.cache.path(&key)))
+        })
+    }
+
+    fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>> {
+        Box::pin(async move {
+            let tenant = filter.tenant.as_ref().map(TenantId::as_str);
+            let before = filter.used_before.map(|time| signed(time.0));
+            let rows = self
+                .database
+                .query(LIST, &[&kind_name(filter.kind), &tenant, &before])
+                .await?;
+            Ok(rows.iter().filter_map(|row| listed(filter.kind, row)).collect())
+        })
+    }
+
+    fn remove(&self, file: StoredFile) -> Stored<'_, bool> {
+        Box::pin(async move {
+            let ((tenant, kind, digest), used_at) = (columns(&file.key), signed(file.used_at.0));
+            let removed = self
+                .database
+                .execute(REMOVE, &[&tenant, &kind, &digest, &used_at])
+                .await?;
+            parts::purge(&self.database).await?;
+            Ok(removed > 0)
+        })
+    }
+
+    fn trim(&self, before: Timestamp) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "UPDATE anthill.files SET state = 'removed' WHERE state = 'draft' AND used_at < $1";
+            self.database.execute(sql, &[&signed(before.0)]).await?;
+            parts::purge(&self.database).await?;
+            for kind in KINDS {
+                let cached = self.cache.list(every(kind, Some(before))).await?;
+                if cached.is_empty() {
+                    continue;
+                }
+                let stored = self.list(every(kind, None)).await?;
+                let stored: BTreeSet<FileKey> = stored.into_iter().map(|file| file.key).collect();
+                for file in cached.into_iter().filter(|file| !stored.contains(&file.key)) {
+                    self.cache.remove(file).await?;
+                }
+            }
+            self.cache.trim(before).await
+        })
+    }
+}
+
+const fn every(kind: FileKind, used_before: Option<Timestamp>) -> FileFilter {
+    FileFilter {
+        kind,
+        tenant: None,
+        used_before,
+    }
+}
+
+const fn kind_name(kind: FileKind) -> &'static str {
+    match kind {
+        FileKind::Upload => "upload",
+        FileKind::Bundle => "bundle",
+    }
+}
+
+fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
+    (key.tenant.as_str(), kind_name(key.kind), key.digest.as_bytes())
+}
+
+fn signed(number: u64) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+/// Decodes a row of a listing. No key can name a row that fails here.
+fn listed(kind: FileKind, row: &Row) -> Option<StoredFile> {
+    let key = FileKey {
+        tenant: row.get::<_, &str>(0).parse().ok()?,
+        kind,
+        digest: Digest::from_bytes(row.get::<_, &[u8]>(1).try_into().ok()?),
+    };
+    Some(StoredFile {
+        key,
+        bytes: row.get::<_, i64>(2).try_into().ok()?,
+        used_at: Timestamp(row.get::<_, i64>(3).try_into().ok()?),
+    })
+}
+
+#[cfg(test)]
+mod tests;

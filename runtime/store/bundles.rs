@@ -18,6 +18,9 @@ use crate::sqlite::failure::io_failure;
 /// How the name of every body ends.
 const ENDING: &str = "bundle";
 
+/// The extension of a body while it is written.
+pub(crate) const DRAFT_ENDING: &str = "part";
+
 /// The pushed bundles of a data directory.
 pub struct BundleFolder {
     dir: PathBuf,
@@ -45,7 +48,7 @@ impl BundleFolder {
         let place = self.place(tenant, body.digest());
         let home = self.home(tenant);
         directory::create(&home)?;
-        let draft = place.with_extension("part");
+        let draft = place.with_extension(DRAFT_ENDING);
         let written = directory::write_synced(&draft, body.bytes()).and_then(|()| fs::rename(&draft, &place));
         written.map_err(|error| io_failure(&place, &error))?;
         [&home, &self.root(), &self.dir]
@@ -87,7 +90,7 @@ impl BundleFolder {
         })
     }
 
-    fn root(&self) -> PathBuf {
+    pub(crate) fn root(&self) -> PathBuf {
         self.dir.join("bundles")
     }
 }

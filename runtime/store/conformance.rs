@@ -15,6 +15,7 @@ use anthill_contracts::ports::store::{Append, Store, StoreError};
 pub mod calls;
 pub mod cases;
 pub mod control;
+pub mod files;
 pub mod knowledge;
 pub mod reading;
 pub mod removal;

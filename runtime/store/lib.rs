@@ -40,4 +40,4 @@ pub use sqlite::{
     CheckStage, ControlDb, Damage, Exported, ExportedFrame, KnowledgeDb, SqliteStore, StoreOptions, backup,
     check_formats, check_integrity, verify_trail,
 };
-pub use uploads::UploadFolder;
+pub use uploads::{DirectoryFiles, UploadDraft, UploadFolder};

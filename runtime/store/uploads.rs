@@ -23,10 +23,15 @@ use anthill_contracts::ports::colony::Upload;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use self::directory_files::entries;
 use crate::archive::{Archive, ArchiveLimits, invalid, invalid_name};
 use crate::bundles::BundleFolder;
 use crate::sqlite::directory;
 use crate::sqlite::failure::{io_failure, stopped};
+
+mod directory_files;
+
+pub use directory_files::DirectoryFiles;
 
 /// Most bytes of the files of an archive together.
 const ARCHIVE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
@@ -206,11 +211,47 @@ impl UploadFolder {
         archive: &mut (impl Read + Seek),
         bytes_max: Option<u64>,
     ) -> Result<Upload, StoreError> {
+        self.install(tenant, &self.unpack(archive)?, bytes_max)
+    }
+
+    /// Unpacks the visible files of an archive into a draft. Blocks on the disk.
+    pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<UploadDraft, StoreError> {
         let draft = Draft(self.next_unfinished()?);
         let unpacked = Unpacked::of(archive, &draft.0)?;
         if unpacked.files.is_empty() {
             return Err(invalid("it contains no file that a job can read"));
         }
+        Ok(UploadDraft { draft, unpacked })
+    }
+
+    /// Returns the content of a file, or a tar archive of the files below a directory. Blocks on the disk.
+    pub fn pack(&self, root: &Path) -> Result<File, StoreError> {
+        let failed = |error: io::Error| io_failure(root, &error);
+        if root.is_file() {
+            return File::open(root).map_err(failed);
+        }
+        let mut archive = tar::Builder::new(io::BufWriter::new(self.draft()?));
+        archive.sparse(false);
+        let mut paths = entries(root)?;
+        while let Some(path) = paths.pop() {
+            if path.is_dir() {
+                paths.extend(entries(&path)?);
+            } else if let Ok(name) = path.strip_prefix(root) {
+                archive.append_path_with_name(&path, name).map_err(failed)?;
+            }
+        }
+        let file = archive.into_inner().and_then(|writer| Ok(writer.into_inner()?));
+        file.and_then(|mut file| file.rewind().map(|()| file))
+            .map_err(failed)
+    }
+
+    /// Makes a draft durable and moves it to its place, as [`Self::take`] does.
+    pub fn install(
+        &self,
+        tenant: &TenantId,
+        UploadDraft { draft, unpacked }: &UploadDraft,
+        bytes_max: Option<u64>,
+    ) -> Result<Upload, StoreError> {
         let digest = unpacked.digest();
         let place = self.place(tenant, digest);
         let home = self.root.join(tenant.as_str());
@@ -334,6 +375,29 @@ impl Drop for Draft {
     fn drop(&mut self) {
         // What stays is removed at the next start.
         let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// An unpacked upload that is not stored yet. Dropping it removes its files.
+pub struct UploadDraft {
+    draft: Draft,
+    unpacked: Unpacked,
+}
+
+impl UploadDraft {
+    /// Returns the hash of its files with their names.
+    pub fn digest(&self) -> Digest {
+        self.unpacked.digest()
+    }
+
+    /// Returns the total size of its files.
+    pub const fn bytes(&self) -> u64 {
+        self.unpacked.bytes
+    }
+
+    /// Returns its directory.
+    pub fn path(&self) -> &Path {
+        &self.draft.0
     }
 }
 

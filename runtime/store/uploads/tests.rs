@@ -347,3 +347,23 @@ fn there_is_room_for_some_uploads_at_once_and_for_those_of_each_tenant() {
     draft.write_all(b"archive").expect("it is written");
     assert_eq!(bed.left(), [""; 0], "it has no name");
 }
+
+#[tokio::test]
+async fn a_directory_conforms_as_a_file_store() {
+    let Bed { folder, uploads } = bed();
+    let files = DirectoryFiles::new(Arc::new(uploads));
+    let subject = crate::conformance::files::Subject {
+        stores: [Arc::new(files.clone()), Arc::new(files.clone())],
+        age: Box::new(move |key| {
+            let aged = File::open(files.path(key)).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH));
+            aged.expect("its owner may");
+        }),
+    };
+    crate::conformance::files::run(&subject).await;
+    let draft = folder.path().join("bundles/fetching/interrupted.part");
+    fs::write(&draft, "half").expect("it is written");
+    for (before, exists) in [(1, true), (u64::MAX, false)] {
+        assert_eq!(subject.stores[0].trim(Timestamp(before)).await, Ok(()));
+        assert_eq!(draft.exists(), exists);
+    }
+}
