@@ -1,1 +1,333 @@
-//! Journals, blobs and read models.
+//! Journals, blobs and read models in the database that the nodes of a cluster share.
+//!
+//! ```text
+//! append ──> encode, compress ──> queue ──> writer ──> anthill.append ──> backlog ──> projector ──> anthill.project
+//! read ────> has the projector catch up with the jobs in anthill.unprojected ──> tables
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::store::{
+    Append, AuditReport, BlobStore, Close, Durable, Freed, JournalStore, Lease, Snapshot, StoreError,
+};
+use anthill_store::journal::{FrameHeader, Verdict, taken_over};
+use anthill_store::metrics::{REMOVED_BYTES, REMOVED_JOBS};
+use anthill_store::{Engine, Grown, encode_events};
+use futures::future::BoxFuture;
+use metrics::counter;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tracing::warn;
+
+use self::batch::Prepared;
+use self::blobs::Packed;
+use self::columns::{bigint, key, number, only};
+use self::projector::{Failures, Projector, Request};
+use self::writer::{Queue, Writer, Written};
+use crate::Database;
+
+mod audit;
+mod backlog;
+mod batch;
+mod blobs;
+mod columns;
+mod frames;
+mod heads;
+mod import;
+mod projector;
+mod rows;
+mod views;
+mod writer;
+
+/// Maximum number of readers in the projector's queue. Further ones wait for room.
+const REQUESTS_MAX: usize = 1024;
+
+/// Maximum number and size of the cached blobs of first frames.
+const BUNDLE_FILES_MAX: usize = 256;
+const BUNDLE_FILE_BYTES_MAX: usize = 64 * 1024;
+
+/// A handle on the store. The appends of every handle wait through an outage; its other calls wait only if it is
+/// [patient](Self::patient). The writer and the projector end with the last handle.
+#[derive(Clone)]
+pub struct PgStore {
+    db: Database,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    /// The patient handles of callers and of the writer.
+    patient: [Database; 2],
+    clock: Arc<dyn Clock>,
+    /// Identifies the frames of this node, across its restarts.
+    author: i64,
+    written: Arc<Written>,
+    queue: Queue,
+    requests: mpsc::Sender<Request>,
+    /// The compressed files of bundles, which each of their jobs brings again.
+    bundle_files: Mutex<BTreeMap<Digest, Packed>>,
+    _tasks: JoinSet<()>,
+}
+
+impl PgStore {
+    /// Starts the writer and the projector of the node with this name, on the current runtime. `db` must be a prompt handle.
+    pub fn open(db: &Database, clock: Arc<dyn Clock>, node_name: &str) -> Self {
+        let digest = Digest::of(node_name.as_bytes());
+        let author = i64::from_le_bytes(std::array::from_fn(|index| digest.as_bytes()[index]));
+        let written = Arc::<Written>::default();
+        let ((queue, queued), (requests, requested)) = (Queue::new(), mpsc::channel(REQUESTS_MAX));
+        let writer = Writer {
+            db: db.reserved().patient(),
+            clock: Arc::clone(&clock),
+            author,
+            written: Arc::clone(&written),
+        };
+        let patient = [db.patient(), writer.db.clone()];
+        let mut tasks = JoinSet::new();
+        tasks.spawn(writer.run(queued));
+        tasks.spawn(
+            Projector::new(db.reserved(), Arc::clone(&clock), Arc::clone(&written.backlog)).run(requested),
+        );
+        let shared = Shared {
+            patient,
+            clock,
+            author,
+            written,
+            queue,
+            requests,
+            bundle_files: Mutex::default(),
+            _tasks: tasks,
+        };
+        Self {
+            db: db.clone(),
+            shared: Arc::new(shared),
+        }
+    }
+
+    /// Returns a handle whose calls wait through an outage, until the store is closed.
+    #[must_use]
+    pub fn patient(&self) -> Self {
+        Self {
+            db: self.shared.patient[0].clone(),
+            shared: Arc::clone(&self.shared),
+        }
+    }
+
+    /// Waits until the read models include the frames that these jobs have now.
+    async fn project(&self, jobs: Vec<JobId>) -> Result<Failures, StoreError> {
+        let stopped = || StoreError::Stopped {
+            detail: "the projector has ended".to_owned(),
+        };
+        let request = || async {
+            let (reply, outcome) = oneshot::channel();
+            let request = Request {
+                jobs: jobs.clone(),
+                reply,
+            };
+            self.shared.requests.send(request).await.map_err(|_| stopped())?;
+            outcome.await.map_err(|_| stopped())?
+        };
+        self.db.retry(request).await
+    }
+
+    async fn prepare(&self, append: Append) -> Result<Prepared, StoreError> {
+        let (header, needed) = (FrameHeader::of(&append)?, taken_over(&append));
+        let files = || {
+            self.shared
+                .bundle_files
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let mut blobs = Vec::new();
+        for blob in append.blobs {
+            let is_cached = header.seq == 1 && blob.bytes().len() <= BUNDLE_FILE_BYTES_MAX;
+            if let Some(packed) = is_cached.then(|| files().get(&blob.digest()).cloned()).flatten() {
+                blobs.push(packed);
+                continue;
+            }
+            let packed = Packed::new(blob).await?;
+            if is_cached {
+                let mut files = files();
+                if files.len() >= BUNDLE_FILES_MAX {
+                    files.clear();
+                }
+                files.insert(packed.blob.digest(), packed.clone());
+            }
+            blobs.push(packed);
+        }
+        Ok(Prepared {
+            header,
+            body: encode_events(&append.events)?,
+            events: append.events,
+            blobs,
+            needed,
+        })
+    }
+}
+
+impl Close for PgStore {
+    /// Rejects further appends and ends all waiting for the database. It does not block: [`Engine::writes`] waits for the queue.
+    fn close(&self) -> Result<(), StoreError> {
+        self.shared.queue.close();
+        self.shared.patient.iter().for_each(Database::close);
+        Ok(())
+    }
+}
+
+impl JournalStore for PgStore {
+    fn take_lease(&self, job_id: JobId, holder: NodeId) -> Stored<'_, Lease> {
+        let Shared { written, clock, .. } = &*self.shared;
+        Box::pin(written.heads.take_lease(&self.db, job_id, holder, clock.now()))
+    }
+
+    fn enqueue(&self, append: Append) -> Stored<'_, Durable> {
+        Box::pin(async move { self.shared.queue.push(Some(self.prepare(append).await?)).await })
+    }
+
+    fn frames(&self, job_id: JobId, from_seq: u64, frames_max: usize) -> Stored<'_, Vec<Frame>> {
+        Box::pin(frames::read(&self.db, job_id, from_seq, frames_max))
+    }
+
+    fn put_snapshot(&self, job_id: JobId, snapshot: Snapshot) -> Stored<'_, ()> {
+        Box::pin(async move { frames::put_snapshot(&self.db, job_id, &snapshot).await })
+    }
+
+    fn snapshot(&self, job_id: JobId) -> Stored<'_, Option<Snapshot>> {
+        Box::pin(async move {
+            match frames::snapshot(&self.db, job_id).await {
+                Err(error @ StoreError::Corrupt { .. }) => {
+                    warn!(%job_id, %error, "ignoring a damaged snapshot");
+                    Ok(None)
+                }
+                outcome => outcome,
+            }
+        })
+    }
+
+    fn verify(&self, job_id: Option<JobId>) -> Stored<'_, AuditReport> {
+        Box::pin(audit::verify(&self.db, job_id))
+    }
+
+    fn remove(&self, job_id: JobId, last_seq: u64) -> Stored<'_, ()> {
+        Box::pin(async move {
+            // Its spending outlives it, and must be complete. A damaged journal is removed all the same.
+            if let Some(error @ StoreError::TooNew { .. }) = self.project(vec![job_id]).await?.remove(&job_id)
+            {
+                return Err(error);
+            }
+            let rows = self
+                .db
+                .query(
+                    "SELECT anthill.remove_job($1, $2)",
+                    &[&key(&job_id), &bigint(last_seq)],
+                )
+                .await?;
+            let last = only(&rows)
+                .get::<_, Option<i64>>(0)
+                .ok_or(StoreError::NoJob { job_id })?
+                .cast_unsigned();
+            if last != last_seq {
+                return Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, last_seq));
+            }
+            self.shared.written.heads.forget(job_id);
+            counter!(REMOVED_JOBS).increment(1);
+            Ok(())
+        })
+    }
+}
+
+impl BlobStore for PgStore {
+    fn blob(&self, digest: Digest) -> Stored<'_, Blob> {
+        match self.shared.written.recent.find(digest) {
+            Some(blob) => Box::pin(std::future::ready(Ok(blob))),
+            None => Box::pin(blobs::read(&self.db, digest)),
+        }
+    }
+
+    fn sweep(&self) -> Stored<'_, Freed> {
+        Box::pin(async move {
+            let freed = blobs::sweep(&self.db, self.shared.clock.now().start_of_month()).await?;
+            self.shared.written.recent.clear();
+            counter!(REMOVED_BYTES).increment(freed.bytes);
+            Ok(freed)
+        })
+    }
+
+    fn would_free(&self, jobs: Vec<JobId>) -> Stored<'_, Freed> {
+        Box::pin(async move { blobs::would_free(&self.db, &jobs).await })
+    }
+}
+
+impl Engine for PgStore {
+    fn failure(&self) -> Option<StoreError> {
+        let has_ended = self.shared.queue.is_abandoned() || self.shared.requests.is_closed();
+        has_ended.then(|| StoreError::Stopped {
+            detail: "its writer or its projector has panicked".to_owned(),
+        })
+    }
+
+    fn projects(&self) -> BoxFuture<'_, bool> {
+        // After an outage it continues by itself.
+        Box::pin(async move {
+            let outcome = self.project(self.shared.written.backlog.jobs()).await;
+            !matches!(outcome, Err(StoreError::Stopped { .. }))
+        })
+    }
+
+    fn writes(&self) -> Stored<'_, ()> {
+        Box::pin(async move { self.shared.queue.push(None).await?.await })
+    }
+
+    fn follow(&self, since: Timestamp) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let growth = &self.shared.written.growth;
+            growth.begin();
+            let sql = "SELECT job_id FROM (SELECT job_id FROM anthill.journals WHERE at >= $1 UNION TABLE anthill.unprojected) j
+                       WHERE (SELECT true FROM anthill.frames f WHERE f.job_id = j.job_id AND at >= $1 AND author = $2 LIMIT 1)";
+            let rows = self
+                .db
+                .query(sql, &[&bigint(since.0), &self.shared.author])
+                .await?;
+            let jobs: Result<Vec<_>, _> = rows.iter().map(|row| columns::job_id(row, 0)).collect();
+            growth.note(jobs?, &[]);
+            Ok(())
+        })
+    }
+
+    fn grows(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.shared.written.growth.wait())
+    }
+
+    fn grown(&self) -> Grown {
+        self.shared.written.growth.take()
+    }
+
+    fn foreign_frames(&self, job_id: JobId, seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
+        Box::pin(async move {
+            let sql = "SELECT seq FROM anthill.frames WHERE job_id = $1 AND seq >= $2 AND seq < $3 AND author <> $4";
+            let (start, end) = (bigint(seqs.start), bigint(seqs.end));
+            let rows = self
+                .db
+                .query(sql, &[&key(&job_id), &start, &end, &self.shared.author])
+                .await?;
+            Ok(rows.iter().map(|row| number(row, 0)).collect())
+        })
+    }
+
+    fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>> {
+        Box::pin(async move {
+            let sql = "SELECT job_id FROM anthill.journals WHERE seq > 0 UNION ALL TABLE anthill.unprojected";
+            let rows = self.db.query(sql, &[]).await?;
+            rows.iter().map(|row| columns::job_id(row, 0)).collect()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

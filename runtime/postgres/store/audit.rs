@@ -1,0 +1,122 @@
+//! The audit: walks each chain from its first frame, and reads every blob that it references.
+//!
+//! The last projected frame is the witness against a truncated journal.
+
+use std::collections::HashSet;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
+use anthill_store::journal::{Flaw, JournalHead, WalkError};
+
+use super::columns::{self, key};
+use super::{blobs, frames};
+use crate::Database;
+
+/// Number of sound blobs that are remembered, so that shared ones are read once.
+const SOUND_MAX: usize = 1_000_000;
+
+/// Verifies one job or all.
+pub(super) async fn verify(db: &Database, job_id: Option<JobId>) -> Result<AuditReport, StoreError> {
+    let mut audit = Audit {
+        db,
+        sound: HashSet::new(),
+        report: AuditReport::default(),
+    };
+    let sql = "SELECT job_id FROM anthill.journals WHERE $1 IS NULL OR job_id = $1 ORDER BY job_id";
+    let rows = db.query(sql, &[&job_id.as_ref().map(key)]).await?;
+    if let Some(job_id) = job_id.filter(|_| rows.is_empty()) {
+        return Err(StoreError::NoJob { job_id });
+    }
+    for row in rows {
+        audit.job(columns::job_id(&row, 0)?).await?;
+    }
+    Ok(audit.report)
+}
+
+struct Audit<'a> {
+    db: &'a Database,
+    sound: HashSet<Digest>,
+    report: AuditReport,
+}
+
+impl Audit<'_> {
+    async fn job(&mut self, job_id: JobId) -> Result<(), StoreError> {
+        let Some(witness) = self.witness(job_id).await? else {
+            return Ok(());
+        };
+        self.report.jobs += 1;
+        let mut at = 0;
+        let Flaw { seq, detail } = match self.walk(job_id, &witness, &mut at).await {
+            Ok(()) => return Ok(()),
+            Err(WalkError::Flaw(flaw)) => flaw,
+            Err(WalkError::Store(error @ (StoreError::Corrupt { .. } | StoreError::NoBlob { .. }))) => {
+                Flaw::new(at, &error.to_string())
+            }
+            Err(WalkError::Store(error)) => return Err(error),
+        };
+        // A job that was removed meanwhile has no flaw.
+        if self.witness(job_id).await?.is_some() {
+            self.report.flaws.push(AuditFlaw { job_id, seq, detail });
+        }
+        Ok(())
+    }
+
+    /// Returns the last projected frame of a job, with an epoch that no takeover during the walk exceeds.
+    async fn witness(&self, job_id: JobId) -> Result<Option<JournalHead>, StoreError> {
+        let sql = "SELECT $2, seq, head FROM anthill.journals WHERE job_id = $1";
+        let rows = self.db.query(sql, &[&key(&job_id), &i64::MAX]).await?;
+        rows.first().map(columns::head).transpose()
+    }
+
+    /// Checks a journal and its snapshot, and keeps the number of the current frame in `at`.
+    async fn walk(&mut self, job_id: JobId, witness: &JournalHead, at: &mut u64) -> Result<(), WalkError> {
+        loop {
+            let rows = frames::rows(self.db, job_id, *at + 1, frames::PAGE).await;
+            let mut page = Vec::new();
+            let decoded = frames::decode(
+                job_id,
+                *at + 1,
+                &rows.map_err(WalkError::Store)?,
+                witness,
+                &mut page,
+            );
+            for frame in &page {
+                *at = frame.seq;
+                self.frame(frame).await.map_err(WalkError::Store)?;
+            }
+            decoded.inspect_err(|_| *at += 1)?;
+            if page.len() < frames::PAGE {
+                break;
+            }
+        }
+        if *at < witness.last_seq {
+            return Err(WalkError::Flaw(Flaw::new(
+                *at + 1,
+                "the frame was acknowledged but is missing",
+            )));
+        }
+        frames::snapshot(self.db, job_id)
+            .await
+            .map(drop)
+            .map_err(WalkError::Store)
+    }
+
+    async fn frame(&mut self, frame: &Frame) -> Result<(), StoreError> {
+        self.report.frames += 1;
+        self.report.events += frame.events.len() as u64;
+        let digests: Vec<Digest> = frame.events.iter().flat_map(JobEvent::bodies).collect();
+        for digest in digests {
+            if self.sound.len() >= SOUND_MAX {
+                self.sound.clear();
+            }
+            if !self.sound.contains(&digest) {
+                blobs::read(self.db, digest).await?;
+                self.sound.insert(digest);
+                self.report.blobs += 1;
+            }
+        }
+        Ok(())
+    }
+}

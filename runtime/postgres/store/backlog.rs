@@ -1,0 +1,79 @@
+//! The frames on their way from the writer to the projector.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::JobId;
+use anthill_store::tail::Appended;
+use tokio::sync::Notify;
+
+/// How long appends gather while no reader needs them.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// Maximum memory of the frames that wait. Further ones are read from the database.
+const BACKLOG_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// Consecutive frames, with the hash that precedes them.
+pub(super) type Fresh = (Digest, Vec<Appended>);
+
+/// The jobs that this process has appended to since they were projected, with their new frames as far as there is room.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    jobs: Mutex<Pending>,
+    added: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    frames: BTreeMap<JobId, Vec<Fresh>>,
+    bytes: usize,
+}
+
+impl Backlog {
+    /// Adds durable frames that follow the hash `prev`.
+    pub(super) fn add(&self, job_id: JobId, prev: Digest, frames: Vec<Appended>) {
+        let pending = &mut *self.lock();
+        let (runs, bytes) = (pending.frames.entry(job_id).or_default(), weight(&frames));
+        if pending.bytes + bytes <= BACKLOG_BYTES_MAX {
+            pending.bytes += bytes;
+            runs.push((prev, frames));
+        }
+        self.added.notify_one();
+    }
+
+    /// Adds jobs whose projection has failed.
+    pub(super) fn add_again(&self, jobs: &[JobId]) {
+        let mut pending = self.lock();
+        for job_id in jobs {
+            pending.frames.entry(*job_id).or_default();
+        }
+        self.added.notify_one();
+    }
+
+    pub(super) fn jobs(&self) -> Vec<JobId> {
+        self.lock().frames.keys().copied().collect()
+    }
+
+    pub(super) fn take(&self, job_id: JobId) -> Vec<Fresh> {
+        let mut pending = self.lock();
+        let runs = pending.frames.remove(&job_id).unwrap_or_default();
+        pending.bytes -= runs.iter().map(|(_, frames)| weight(frames)).sum::<usize>();
+        runs
+    }
+
+    /// Waits until a job was added, and then until more have gathered.
+    pub(super) async fn linger(&self) {
+        self.added.notified().await;
+        tokio::time::sleep(LINGER).await;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn weight(frames: &[Appended]) -> usize {
+    frames.iter().map(Appended::weight).sum()
+}

@@ -1,0 +1,192 @@
+//! Frames of several jobs that are appended in one statement.
+//!
+//! The statement is safe to repeat: the frames of a job are written only directly after their predecessor. So after an unknown commit
+//! the same statement is sent again, and the stored hash decides whether a job that it then refuses was written before.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::ports::store::StoreError;
+use anthill_store::journal::{FrameHeader, JournalHead, chain};
+
+use super::blobs::Packed;
+use super::columns::{bigint, job_ids, key, only};
+use crate::Database;
+
+/// Approximate size of a row and its index entries, without its body.
+const ROW_BYTES: usize = 100;
+
+/// An encoded frame with its blobs.
+#[derive(Debug)]
+pub(super) struct Prepared {
+    pub(super) header: FrameHeader,
+    pub(super) body: Vec<u8>,
+    pub(super) events: Arc<[JobEvent]>,
+    pub(super) blobs: Vec<Packed>,
+    /// Blobs of other jobs without which it must not be written.
+    pub(super) needed: Vec<Digest>,
+}
+
+impl Prepared {
+    /// Returns the bytes that it adds to a statement.
+    pub(super) fn bytes(&self) -> usize {
+        let blobs = self.blobs.iter().map(|blob| ROW_BYTES + blob.body().len());
+        ROW_BYTES + self.body.len() + blobs.sum::<usize>()
+    }
+
+    /// Returns the bytes that count for its job. The blobs of a first frame are the bundle, which many jobs share.
+    fn size(&self) -> usize {
+        match self.header.seq {
+            1 => ROW_BYTES + self.body.len(),
+            _ => self.bytes(),
+        }
+    }
+}
+
+/// Consecutive frames of one job, which are written together or not at all.
+#[derive(Debug)]
+pub(super) struct Run {
+    /// The head that they follow, with the epoch that the job must have.
+    pub(super) before: JournalHead,
+    /// The head after them.
+    pub(super) after: JournalHead,
+    /// The frames with their hashes.
+    pub(super) frames: Vec<(Prepared, Digest)>,
+}
+
+impl Run {
+    pub(super) const fn new(head: JournalHead) -> Self {
+        Self {
+            before: head,
+            after: head,
+            frames: Vec::new(),
+        }
+    }
+
+    /// Chains the next frame.
+    pub(super) fn push(&mut self, frame: Prepared) {
+        let hash = chain(self.after.head, &frame.header, &frame.body);
+        self.after.advance(&frame.header, hash);
+        self.frames.push((frame, hash));
+    }
+}
+
+/// The parameters of `anthill.append` that describe frames.
+#[derive(Default)]
+struct Columns<'a> {
+    ids: Vec<&'a [u8]>,
+    numbers: [Vec<i64>; 4],
+    hashes: Vec<&'a [u8]>,
+    bodies: Vec<&'a [u8]>,
+    /// Whether the blob must exist already, by job and digest.
+    references: BTreeMap<(&'a [u8], Digest), bool>,
+    blobs: BTreeMap<Digest, &'a Packed>,
+    memos: (Vec<&'a [u8]>, Vec<i64>, Vec<String>),
+}
+
+impl<'a> Columns<'a> {
+    fn push(&mut self, frame: &'a Prepared, hash: &'a Digest) {
+        let FrameHeader {
+            job_id,
+            seq,
+            epoch,
+            at,
+        } = &frame.header;
+        let (id, numbers) = (key(job_id), [*seq, *epoch, at.0, frame.size() as u64]);
+        self.ids.push(id);
+        for (column, number) in self.numbers.iter_mut().zip(numbers) {
+            column.push(bigint(number));
+        }
+        self.hashes.push(hash.as_bytes());
+        self.bodies.push(&frame.body);
+        for blob in &frame.blobs {
+            self.blobs.insert(blob.blob.digest(), blob);
+            self.references.entry((id, blob.blob.digest())).or_default();
+        }
+        for event in &*frame.events {
+            for digest in event.bodies() {
+                self.references.entry((id, digest)).or_default();
+            }
+            if let JobEvent::TaskSucceeded { memo: Some(memo), .. } = event {
+                self.memos.extend([(id, bigint(*seq), memo.to_string())]);
+            }
+        }
+        self.references
+            .extend(frame.needed.iter().map(|digest| ((id, *digest), true)));
+    }
+}
+
+/// Appends the runs, and returns the jobs whose runs are not in the journal.
+pub(super) async fn append(
+    db: &Database,
+    author: i64,
+    runs: &BTreeMap<JobId, Run>,
+) -> Result<Vec<JobId>, StoreError> {
+    let mut absent = Vec::new();
+    let mut refused = send(db, author, runs).await?;
+    refused.sort_unstable();
+    refused.dedup();
+    for job_id in refused {
+        let after = runs[&job_id].after;
+        if !is_stored(db, job_id, after).await? {
+            absent.push(job_id);
+        }
+    }
+    Ok(absent)
+}
+
+/// Returns whether a journal contains the last frame of this head, and therefore all frames before it.
+pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -> Result<bool, StoreError> {
+    let sql = "SELECT 1 FROM anthill.frames WHERE job_id = $1 AND seq = $2 AND hash = $3";
+    let rows = db
+        .query(
+            sql,
+            &[
+                &key(&job_id),
+                &bigint(head.last_seq),
+                &head.head.as_bytes().as_slice(),
+            ],
+        )
+        .await?;
+    Ok(!rows.is_empty())
+}
+
+async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result<Vec<JobId>, StoreError> {
+    let ids: Vec<_> = runs.keys().map(key).collect();
+    let (mut fences, mut prevs, mut columns) = (Vec::new(), Vec::new(), Columns::default());
+    for Run { before, frames, .. } in runs.values() {
+        fences.push(bigint(before.epoch));
+        prevs.push((before.last_seq > 0).then_some(before.head.as_bytes().as_slice()));
+        for (frame, hash) in frames {
+            columns.push(frame, hash);
+        }
+    }
+    let references = columns.references.iter();
+    let references: (Vec<_>, Vec<_>, Vec<_>) = references
+        .map(|((id, digest), is_needed)| (*id, digest.as_bytes().as_slice(), *is_needed))
+        .collect();
+    let blobs = columns.blobs.iter();
+    let blobs: (Vec<_>, Vec<_>, Vec<_>) = blobs
+        .map(|(digest, packed)| {
+            (
+                digest.as_bytes().as_slice(),
+                bigint(packed.blob.bytes().len()),
+                packed.body(),
+            )
+        })
+        .collect();
+    let ([seqs, epochs, ats, sizes], memos) = (&columns.numbers, &columns.memos);
+    let sql = "SELECT anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20)";
+    #[rustfmt::skip]
+    let rows = db.query(sql, &[
+        &author, &ids, &fences, &prevs,
+        &columns.ids, seqs, epochs, ats, sizes, &columns.hashes, &columns.bodies,
+        &references.0, &references.1, &references.2,
+        &blobs.0, &blobs.1, &blobs.2,
+        &memos.0, &memos.1, &memos.2,
+    ]).await?;
+    job_ids(only(&rows), 0)
+}

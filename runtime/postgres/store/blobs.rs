@@ -1,0 +1,105 @@
+//! Blobs in their stored form, and the space that removed jobs release.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::{Freed, StoreError};
+use anthill_store::packing::{Packing, check_length, pack, restore};
+
+use super::columns::{bigint, key, number, only};
+use crate::Database;
+
+/// Bytes above which compression and hashing run on the blocking pool.
+const INLINE_BYTES_MAX: usize = 32 * 1024;
+
+/// A blob that is ready to be inserted.
+#[derive(Debug, Clone)]
+pub(super) struct Packed {
+    pub(super) blob: Blob,
+    compressed: Option<Arc<[u8]>>,
+}
+
+impl Packed {
+    pub(super) async fn new(blob: Blob) -> Result<Self, StoreError> {
+        let bytes = blob.bytes().len();
+        check_length(bytes)?;
+        compute(bytes, move || {
+            let compressed = pack(blob.bytes()).map(Arc::from);
+            Ok(Self { blob, compressed })
+        })
+        .await
+    }
+
+    pub(super) fn body(&self) -> &[u8] {
+        self.compressed.as_deref().unwrap_or(self.blob.bytes())
+    }
+}
+
+/// Reads a blob and checks it against its digest.
+pub(super) async fn read(db: &Database, digest: Digest) -> Result<Blob, StoreError> {
+    let sql = "SELECT bytes, body FROM anthill.blobs WHERE digest = $1";
+    let rows = db.query(sql, &[&digest.as_bytes().as_slice()]).await?;
+    let row = rows.first().ok_or(StoreError::NoBlob { digest })?;
+    let bytes = usize::try_from(number(row, 0)).unwrap_or(usize::MAX);
+    let body: Vec<u8> = row.get(1);
+    let packing = if body.len() < bytes {
+        Packing::Zstd
+    } else {
+        Packing::Plain
+    };
+    compute(bytes, move || restore(digest, body, packing, bytes)).await
+}
+
+/// Deletes the released blobs that no job references, and the spending of removed jobs from before `month`.
+pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, StoreError> {
+    let sql = "DELETE FROM anthill.spending s
+               WHERE hour < $1 AND NOT EXISTS (SELECT FROM anthill.journals j WHERE j.job_id = s.job_id)";
+    db.execute(sql, &[&bigint(month.0)]).await?;
+    let mut freed = Freed::default();
+    loop {
+        let rows = db.query("SELECT * FROM anthill.sweep()", &[]).await?;
+        if number(only(&rows), 0) == 0 {
+            return Ok(freed);
+        }
+        freed.bodies += number(only(&rows), 1);
+        freed.bytes += number(only(&rows), 2);
+    }
+}
+
+/// Returns what a sweep would free after the removal of these jobs.
+pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Freed, StoreError> {
+    let sql = "WITH going AS (SELECT DISTINCT unnest($1) AS job_id), candidates AS (
+                   SELECT digest FROM anthill.released
+                   UNION SELECT digest FROM anthill.blob_references JOIN going USING (job_id))
+               SELECT count(*), (coalesce(sum(length(body)), 0) + (SELECT coalesce(sum(bytes), 0) FROM anthill.released)
+                   + (SELECT coalesce(sum(length(body)), 0) FROM anthill.frames JOIN going USING (job_id)))::bigint
+               FROM candidates JOIN anthill.blobs b USING (digest)
+               WHERE NOT EXISTS (
+                   SELECT FROM anthill.blob_references r
+                   WHERE r.digest = b.digest AND NOT EXISTS (SELECT FROM going g WHERE g.job_id = r.job_id))";
+    let rows = db
+        .query(sql, &[&jobs.iter().map(key).collect::<Vec<_>>()])
+        .await?;
+    Ok(Freed {
+        bodies: number(only(&rows), 0),
+        bytes: number(only(&rows), 1),
+    })
+}
+
+/// Runs work on this many bytes, off the runtime's threads if they are many.
+async fn compute<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    if bytes <= INLINE_BYTES_MAX {
+        return work();
+    }
+    let outcome = tokio::task::spawn_blocking(work).await;
+    outcome.unwrap_or_else(|error| {
+        Err(StoreError::Stopped {
+            detail: error.to_string(),
+        })
+    })
+}

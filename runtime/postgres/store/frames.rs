@@ -1,0 +1,140 @@
+//! Reads of frames, each checked against the one before it, and snapshots.
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::store::{Snapshot, StoreError};
+use anthill_store::journal::{
+    Flaw, FrameHeader, GENESIS, JournalHead, Link, RawFrame, Verdict, WalkError, check_snapshot,
+    snapshot_hash,
+};
+use tokio_postgres::Row;
+
+use super::columns::{bigint, hash, key, number, only};
+use crate::Database;
+
+/// Maximum number of frames in one query.
+pub(super) const PAGE: usize = 512;
+
+/// A head that accepts any epoch and any end.
+const OPEN: JournalHead = JournalHead {
+    epoch: u64::MAX,
+    ..JournalHead::EMPTY
+};
+
+/// Reads up to `frames_max` frames from a number on.
+pub(super) async fn read(
+    db: &Database,
+    job_id: JobId,
+    from: u64,
+    frames_max: usize,
+) -> Result<Vec<Frame>, StoreError> {
+    let mut frames = Vec::new();
+    while frames.len() < frames_max {
+        let wanted = PAGE.min(frames_max - frames.len());
+        let rows = rows(db, job_id, from.max(1) + frames.len() as u64, wanted).await?;
+        let (before, next) = (frames.len(), from.max(1) + frames.len() as u64);
+        decode(job_id, next, &rows, &OPEN, &mut frames).map_err(|error| error.of(job_id))?;
+        if frames.len() - before < wanted {
+            break;
+        }
+    }
+    Ok(frames)
+}
+
+/// Returns the rows of up to `count` frames from a number on, after the row of their predecessor.
+pub(super) async fn rows(
+    db: &Database,
+    job_id: JobId,
+    from: u64,
+    count: usize,
+) -> Result<Vec<Row>, StoreError> {
+    let sql = "SELECT seq, epoch, at, hash, CASE WHEN seq >= $2 THEN body END FROM anthill.frames
+               WHERE job_id = $1 AND seq >= $2 - 1 ORDER BY seq LIMIT $3";
+    db.query(
+        sql,
+        &[
+            &key(&job_id),
+            &bigint(from),
+            &bigint(count + usize::from(from > 1)),
+        ],
+    )
+    .await
+}
+
+/// Checks the result of [`rows`], and adds the frames before the first flaw to `frames`.
+pub(super) fn decode(
+    job_id: JobId,
+    from: u64,
+    rows: &[Row],
+    head: &JournalHead,
+    frames: &mut Vec<Frame>,
+) -> Result<(), WalkError> {
+    let (prev, rest) = match rows.split_first() {
+        Some((first, rest)) if number(first, 0) == from - 1 => {
+            (hash(first, 3).map_err(WalkError::Store)?, rest)
+        }
+        Some(_) if from > 1 => return Err(WalkError::Flaw(Flaw::new(from - 1, "the frame is missing"))),
+        _ => (GENESIS, rows),
+    };
+    let mut link = Link::new(from, prev);
+    for row in rest {
+        let header = FrameHeader {
+            job_id,
+            seq: number(row, 0),
+            epoch: number(row, 1),
+            at: Timestamp(number(row, 2)),
+        };
+        let raw = RawFrame {
+            header,
+            hash: hash(row, 3).map_err(WalkError::Store)?,
+            body: row.get(4),
+        };
+        frames.push(link.check(&raw, head)?);
+    }
+    Ok(())
+}
+
+/// Stores a snapshot, unless a newer one is stored.
+pub(super) async fn put_snapshot(
+    db: &Database,
+    job_id: JobId,
+    snapshot: &Snapshot,
+) -> Result<(), StoreError> {
+    check_snapshot(snapshot)?;
+    let Snapshot { seq, state } = snapshot;
+    let checksum = snapshot_hash(job_id, *seq, state);
+    let sql = "SELECT anthill.put_snapshot($1, $2, $3, $4)";
+    let rows = db
+        .query(
+            sql,
+            &[
+                &key(&job_id),
+                &bigint(*seq),
+                &checksum.as_bytes().as_slice(),
+                state,
+            ],
+        )
+        .await?;
+    match only(&rows).get::<_, Option<i64>>(0).map(i64::cast_unsigned) {
+        None => Err(StoreError::NoJob { job_id }),
+        Some(last) if last < *seq => Err(Verdict::OutOfOrder { last }.refusal(job_id, 0, *seq)),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Reads and checks the snapshot of a job.
+pub(super) async fn snapshot(db: &Database, job_id: JobId) -> Result<Option<Snapshot>, StoreError> {
+    let sql = "SELECT seq, hash, state FROM anthill.snapshots WHERE job_id = $1";
+    let rows = db.query(sql, &[&key(&job_id)]).await?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let snapshot = Snapshot {
+        seq: number(row, 0),
+        state: row.get(2),
+    };
+    if hash(row, 1)? == snapshot_hash(job_id, snapshot.seq, &snapshot.state) {
+        return Ok(Some(snapshot));
+    }
+    let detail = format!("checksum mismatch in the snapshot of job {job_id}");
+    Err(StoreError::Corrupt { detail })
+}

@@ -1,0 +1,285 @@
+//! The projector: folds new frames into the read models.
+//!
+//! It projects this process's appends a second after they were made, and any job at once when a reader finds it in
+//! `anthill.unprojected`. So a read sees every acknowledged frame, also of a node that has died. Projectors of several nodes may
+//! work on the same job: the database accepts only changes that move its cursor forward.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::store::{JobStatus, StoreError};
+use anthill_store::fold::{Delta, JobFold};
+use anthill_store::metrics::PROJECTED;
+use futures::{StreamExt as _, stream};
+use metrics::counter;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{debug, error};
+
+use super::backlog::{Backlog, Fresh};
+use super::columns::{job_id, key, number};
+use super::frames;
+use super::rows::Changes;
+use crate::Database;
+
+/// Maximum number of jobs in one statement, and of new frames for each of them.
+const JOBS_MAX: usize = 256;
+const FRAMES_MAX: u64 = 4096;
+
+/// Bytes of rows after which a statement is sent.
+const STATEMENT_BYTES: usize = 4 * 1024 * 1024;
+
+/// Number of journals that are read at once.
+const READS_MAX: usize = 2;
+
+/// Limits of the cached folds: their idle time, and the sum of their tasks, where each job counts as [`JOB_WEIGHT`] more.
+const IDLE_MAX: Duration = Duration::from_mins(2);
+const WEIGHT_MAX: usize = 200_000;
+const JOB_WEIGHT: usize = 16;
+
+/// The jobs whose journals cannot be folded, with the reasons.
+pub(super) type Failures = BTreeMap<JobId, StoreError>;
+
+/// A reader's request to project jobs now.
+pub(super) struct Request {
+    pub(super) jobs: Vec<JobId>,
+    pub(super) reply: oneshot::Sender<Result<Failures, StoreError>>,
+}
+
+/// The task that projects.
+pub(super) struct Projector {
+    /// A prompt handle: each reader decides how long it waits for the database.
+    db: Database,
+    clock: Arc<dyn Clock>,
+    backlog: Arc<Backlog>,
+    /// Folds of running jobs, each with the time of its last use.
+    folds: HashMap<JobId, (JobFold, Duration)>,
+    trimmed_at: Duration,
+}
+
+impl Projector {
+    pub(super) fn new(db: Database, clock: Arc<dyn Clock>, backlog: Arc<Backlog>) -> Self {
+        Self {
+            db,
+            clock,
+            backlog,
+            folds: HashMap::new(),
+            trimmed_at: Duration::ZERO,
+        }
+    }
+
+    pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+        let backlog = Arc::clone(&self.backlog);
+        let (mut lingering, mut waiting) = (Box::pin(backlog.linger()), Vec::new());
+        loop {
+            let jobs: BTreeSet<JobId> = tokio::select! {
+                count = requests.recv_many(&mut waiting, usize::MAX) => match count {
+                    0 => return,
+                    _ => waiting.iter().flat_map(|request| request.jobs.iter().copied()).collect(),
+                },
+                () = &mut lingering => {
+                    lingering = Box::pin(backlog.linger());
+                    backlog.jobs().into_iter().collect()
+                }
+            };
+            let outcome = self.project(jobs.into_iter().collect()).await;
+            if let Err(error) = &outcome {
+                debug!(%error, "cannot update the read models");
+            }
+            for Request { jobs, reply } in take(&mut waiting) {
+                let own = |failures: &Failures| {
+                    jobs.iter()
+                        .filter_map(|job_id| Some((*job_id, failures.get(job_id)?.clone())))
+                        .collect()
+                };
+                // The reader may have stopped waiting.
+                drop(reply.send(outcome.as_ref().map(own).map_err(Clone::clone)));
+            }
+            self.trim();
+        }
+    }
+
+    /// Projects at least the frames that these jobs have now.
+    async fn project(&mut self, mut jobs: Vec<JobId>) -> Result<Failures, StoreError> {
+        let (mut failures, mut refolded) = (Failures::new(), BTreeSet::new());
+        while !jobs.is_empty() {
+            let chunk = jobs.split_off(jobs.len().saturating_sub(JOBS_MAX));
+            let outcome = self.project_some(&chunk, &mut failures).await;
+            let (unfinished, misfits) = outcome.inspect_err(|_| self.backlog.add_again(&chunk))?;
+            jobs.extend(unfinished.into_iter().filter(|job_id| !misfits.contains(job_id)));
+            for job_id in misfits {
+                // The database has lost a projection or frames since the fold was made.
+                self.folds.remove(&job_id);
+                if refolded.insert(job_id) {
+                    jobs.push(job_id);
+                } else {
+                    let detail = format!("the journal of job {job_id} changed while it was read");
+                    failures.insert(job_id, StoreError::Corrupt { detail });
+                }
+            }
+        }
+        Ok(failures)
+    }
+
+    /// Returns the jobs that have more frames than fit a statement, and those whose folds the database has rejected.
+    async fn project_some(
+        &mut self,
+        jobs: &[JobId],
+        failures: &mut Failures,
+    ) -> Result<(Vec<JobId>, Vec<JobId>), StoreError> {
+        let (steps, db, now) = (self.plan(jobs).await?, &self.db, self.clock.mono());
+        let advance = |mut step: Step| async move { (step.advance(db).await, step) };
+        let advanced: Vec<_> = stream::iter(steps)
+            .map(advance)
+            .buffer_unordered(READS_MAX)
+            .collect()
+            .await;
+        let (mut changes, mut unfinished, mut misfits) = (Changes::default(), Vec::new(), Vec::new());
+        for (
+            outcome,
+            Step {
+                job_id,
+                cursor,
+                last,
+                fold,
+                delta,
+                ..
+            },
+        ) in advanced
+        {
+            match outcome {
+                Ok(()) if fold.seq() > cursor => changes.add(job_id, cursor, &fold, &delta),
+                Ok(()) => changes.add_current(job_id),
+                Err(error @ (StoreError::Corrupt { .. } | StoreError::TooNew { .. })) => {
+                    error!(%job_id, %error, "cannot update the read models from a journal");
+                    failures.insert(job_id, error);
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            counter!(PROJECTED).increment(fold.seq().saturating_sub(cursor));
+            unfinished.extend((last > cursor + FRAMES_MAX).then_some(job_id));
+            if fold.status() == JobStatus::Running {
+                self.folds.insert(job_id, (fold, now));
+            }
+            if changes.bytes >= STATEMENT_BYTES {
+                misfits.extend(take(&mut changes).store(db).await?);
+            }
+        }
+        misfits.extend(changes.store(db).await?);
+        Ok((unfinished, misfits))
+    }
+
+    /// Reads how far the jobs are projected and written. Removed jobs are left out.
+    async fn plan(&mut self, jobs: &[JobId]) -> Result<Vec<Step>, StoreError> {
+        // Before the query, so that a frame that it does not see stays in the backlog.
+        let mut fresh: HashMap<_, _> = jobs
+            .iter()
+            .map(|job_id| (*job_id, self.backlog.take(*job_id)))
+            .collect();
+        let ids: Vec<_> = jobs.iter().map(key).collect();
+        let mut steps = Vec::new();
+        for row in self
+            .db
+            .query("SELECT * FROM anthill.cursors($1)", &[&ids])
+            .await?
+        {
+            let (job_id, cursor) = (job_id(&row, 0)?, number(&row, 1));
+            let cached = self
+                .folds
+                .remove(&job_id)
+                .filter(|(fold, _)| fold.seq() <= cursor);
+            steps.push(Step {
+                job_id,
+                cursor,
+                last: number(&row, 2),
+                fold: cached.map_or_else(|| JobFold::new(job_id), |(fold, _)| fold),
+                fresh: fresh.remove(&job_id).unwrap_or_default(),
+                delta: Delta::default(),
+            });
+        }
+        Ok(steps)
+    }
+
+    /// Drops idle and surplus folds, at most once a second. The first one is kept at any size.
+    fn trim(&mut self) {
+        let now = self.clock.mono();
+        if now.saturating_sub(self.trimmed_at) < Duration::from_secs(1) {
+            return;
+        }
+        self.trimmed_at = now;
+        let mut weight = 0;
+        self.folds.retain(|_, (fold, used)| {
+            let is_kept = now.saturating_sub(*used) < IDLE_MAX && weight < WEIGHT_MAX;
+            weight += if is_kept {
+                JOB_WEIGHT + fold.task_count()
+            } else {
+                0
+            };
+            is_kept
+        });
+    }
+}
+
+/// The projection of one job in one statement.
+struct Step {
+    job_id: JobId,
+    /// The last projected frame.
+    cursor: u64,
+    /// The last frame of the journal.
+    last: u64,
+    fold: JobFold,
+    fresh: Vec<Fresh>,
+    /// The changes after the cursor.
+    delta: Delta,
+}
+
+impl Step {
+    /// Folds the frames after the cursor: from memory where they are there, otherwise from the database.
+    async fn advance(&mut self, db: &Database) -> Result<(), StoreError> {
+        if self.last <= self.cursor {
+            return Ok(());
+        }
+        let until = self.last.min(self.cursor + FRAMES_MAX);
+        for (prev, frames) in take(&mut self.fresh) {
+            let before = frames.first().map_or(0, |frame| frame.header.seq - 1);
+            self.read(db, before.min(until)).await?;
+            if self.fold.head() == prev {
+                for frame in frames {
+                    self.apply(frame.frame());
+                }
+            }
+        }
+        self.read(db, until).await
+    }
+
+    async fn read(&mut self, db: &Database, until: u64) -> Result<(), StoreError> {
+        while self.fold.seq() < until {
+            // The page starts with the last folded frame, which shows whether the fold belongs to this journal.
+            let (seq, head) = (self.fold.seq(), self.fold.head());
+            let count =
+                usize::try_from(until - seq.max(1) + 1).map_or(frames::PAGE, |count| count.min(frames::PAGE));
+            let mut page = frames::read(db, self.job_id, seq, count).await?.into_iter();
+            if seq > 0 && page.next().is_none_or(|frame| frame.hash != head) {
+                (self.fold, self.delta) = (JobFold::new(self.job_id), Delta::default());
+            } else if page.len() == 0 {
+                // The job was removed.
+                break;
+            } else {
+                page.for_each(|frame| self.apply(frame));
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, frame: Frame) {
+        self.fold.apply(frame, &mut self.delta);
+        if self.fold.seq() <= self.cursor {
+            self.delta = Delta::default();
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The rows that folds have changed, as the parameters of one statement.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::store::{Costs, StoreError};
+use anthill_store::fold::{Delta, JobFold, MemoEntry};
+use serde::Serialize;
+
+use super::columns::{bigint, job_ids, key, only};
+use crate::Database;
+
+/// The parameters of `anthill.project`.
+#[derive(Debug, Default)]
+pub(super) struct Changes {
+    ids: Vec<JobId>,
+    cursors: (Vec<i64>, Vec<i64>, Vec<Vec<u8>>),
+    /// Tenant, status, reason and row.
+    summaries: [Vec<Option<String>>; 4],
+    row_ids: Vec<JobId>,
+    places: (Vec<&'static str>, Vec<i64>, Vec<i64>),
+    keys: Vec<Option<String>>,
+    contents: Vec<String>,
+    /// Approximate size of the statement.
+    pub(super) bytes: usize,
+}
+
+impl Changes {
+    /// Adds a job whose rows are current, to clear its mark.
+    pub(super) fn add_current(&mut self, job_id: JobId) {
+        self.add(job_id, 0, &JobFold::new(job_id), &Delta::default());
+    }
+
+    /// Adds the changes of the frames after `from_seq`. A job must be added at most once.
+    pub(super) fn add(&mut self, job_id: JobId, from_seq: u64, fold: &JobFold, delta: &Delta) {
+        self.ids.push(job_id);
+        self.cursors.extend([(
+            bigint(from_seq),
+            bigint(fold.seq()),
+            fold.head().as_bytes().to_vec(),
+        )]);
+        let summary = fold.job().map(|job| {
+            let reason = job.reason.map(|reason| reason.to_string());
+            [
+                Some(job.tenant.to_string()),
+                Some(job.status.as_str().to_owned()),
+                reason,
+                Some(json(&job)),
+            ]
+        });
+        for (column, value) in self.summaries.iter_mut().zip(summary.unwrap_or_default()) {
+            self.bytes += value.as_ref().map_or(0, String::len);
+            column.push(value);
+        }
+        if delta.has_new_plan {
+            self.push(("plan", 0, 0), None, json(&fold.plan()));
+        }
+        for position in &delta.tasks {
+            self.push(("task", *position as u64, 0), None, json(&fold.task(*position)));
+        }
+        for (position, step) in &delta.steps {
+            self.push(("step", *position, 0), None, json(step));
+        }
+        for (position, artifact) in &delta.artifacts {
+            self.push(("artifact", *position, 0), None, json(artifact));
+        }
+        for entry in &delta.reviews {
+            self.push(
+                ("review", entry.artifact, entry.number),
+                None,
+                json(&entry.review),
+            );
+        }
+        self.add_indexed(fold, delta);
+        self.row_ids.resize(self.contents.len(), job_id);
+    }
+
+    /// Adds the rows that are looked up across jobs.
+    fn add_indexed(&mut self, fold: &JobFold, delta: &Delta) {
+        for call in delta.calls.iter().filter_map(|position| fold.call(*position)) {
+            let approval_id = call.approval.as_ref().map(|approval| approval.approval_id);
+            let keys = (
+                &call.tenant,
+                call.state.as_str(),
+                call.updated_at.0,
+                call.call_id,
+                approval_id,
+            );
+            self.push(("call", call.position, 0), Some(json(&keys)), json(&call));
+        }
+        let latest: BTreeMap<_, _> = delta
+            .memos
+            .iter()
+            .map(|entry| (entry.memo.task_id, entry))
+            .collect();
+        for (
+            task_id,
+            MemoEntry {
+                tenant,
+                key,
+                at,
+                memo,
+            },
+        ) in latest
+        {
+            let content = json(&(memo.job_id, task_id, memo.output, memo.cost, memo.score));
+            self.push(("memo", at.0, 0), Some(json(&(task_id, tenant, key))), content);
+        }
+        if let Some(tenant) = fold.tenant() {
+            for hour in &delta.hours {
+                let costs = costs_array(fold.costs(hour..=hour));
+                self.push(("spending", hour.0, 0), Some(json(&[tenant])), costs);
+            }
+        }
+    }
+
+    fn push(
+        &mut self,
+        (kind, position, number): (&'static str, u64, u64),
+        keys: Option<String>,
+        content: String,
+    ) {
+        self.places.extend([(kind, bigint(position), bigint(number))]);
+        self.bytes += content.len();
+        self.keys.push(keys);
+        self.contents.push(content);
+    }
+
+    /// Stores the changes, and returns the jobs whose folds do not fit the database.
+    pub(super) async fn store(self, db: &Database) -> Result<Vec<JobId>, StoreError> {
+        if self.ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let [ids, row_ids] = [&self.ids, &self.row_ids].map(|ids| ids.iter().map(key).collect::<Vec<_>>());
+        let ([tenants, statuses, reasons, summaries], cursors) = (&self.summaries, &self.cursors);
+        let sql = "SELECT anthill.project($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)";
+        #[rustfmt::skip]
+        let rows = db.query(sql, &[
+            &ids, &cursors.0, &cursors.1, &cursors.2, tenants, statuses, reasons, summaries,
+            &row_ids, &self.places.0, &self.places.1, &self.places.2, &self.keys, &self.contents,
+        ]).await?;
+        job_ids(only(&rows), 0)
+    }
+}
+
+/// Formats costs as the array in `anthill.spending`.
+pub(super) fn costs_array(costs: Costs) -> String {
+    let [known, unknown] = [costs.known, costs.unknown]
+        .map(|amount| format!("{},{},{}", amount.tokens_in, amount.tokens_out, amount.usd_micro));
+    format!("{{{known},{unknown}}}")
+}
+
+fn json(row: &impl Serialize) -> String {
+    serde_json::to_string(row).expect("rows have only string keys")
+}

@@ -1,0 +1,283 @@
+//! Reads of the read models. Each query also looks for unprojected frames that it must reflect, and has those projected first.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::store::{
+    ArtifactRow, Costs, JobFilter, JobRow, JobStatus, Memo, OpenJobs, ReadModels, StepRow, StoreError,
+    TaskRow,
+};
+use anthill_store::listing::{add_open, calls_max, jobs_max};
+use serde::de::DeserializeOwned;
+
+use super::PgStore;
+use super::columns::{self, bigint, job_ids, key, number, only};
+use crate::parameter::Parameter;
+
+/// The jobs that a read must be current for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// The job `$1`.
+    Job,
+    /// The jobs of the tenant `$1`, or all if it is NULL.
+    Tenant,
+    /// The jobs other than `$1` that have finished work under the key `$2`.
+    Memo,
+    /// The jobs without an owner, which no other node may ever project.
+    Orphans,
+}
+
+impl Scope {
+    /// Returns the query for those of the jobs that have unprojected frames.
+    const fn lagging(self) -> &'static str {
+        match self {
+            Self::Job => "SELECT job_id FROM anthill.unprojected WHERE job_id = $1",
+            Self::Tenant => {
+                "SELECT job_id FROM anthill.unprojected u
+                 WHERE (SELECT tenant = $1 FROM anthill.jobs j WHERE j.job_id = u.job_id) IS NOT false"
+            }
+            Self::Memo => "SELECT job_id FROM anthill.unprojected_memos WHERE key = $2 AND job_id <> $1",
+            Self::Orphans => {
+                "SELECT job_id FROM anthill.unprojected u
+                 WHERE (SELECT owner FROM anthill.jobs j WHERE j.job_id = u.job_id) IS NULL"
+            }
+        }
+    }
+}
+
+impl PgStore {
+    /// Runs a query whose one column is JSON.
+    async fn read<T: DeserializeOwned>(
+        &self,
+        scope: Scope,
+        sql: &str,
+        parameters: &[&dyn Parameter],
+    ) -> Result<Vec<T>, StoreError> {
+        let lagging = scope.lagging();
+        let checked = format!(
+            "SELECT jobs, CASE WHEN jobs = '{{}}' THEN ARRAY({sql}) END FROM (SELECT ARRAY({lagging}) AS jobs OFFSET 0) lagging"
+        );
+        let rows = self.db.query(&checked, parameters).await?;
+        if let Some(contents) = only(&rows).get::<_, Option<Vec<&str>>>(1) {
+            return contents.into_iter().map(parse).collect();
+        }
+        for error in self.project(job_ids(only(&rows), 0)?).await?.into_values() {
+            // One damaged journal must not hide the others. A newer one is sound, and must not be left out.
+            let is_newer = matches!(error, StoreError::TooNew { .. });
+            if scope == Scope::Job || (scope == Scope::Tenant && is_newer) {
+                return Err(error);
+            }
+        }
+        let rows = self.db.query(sql, parameters).await?;
+        rows.iter().map(|row| parse(row.get(0))).collect()
+    }
+
+    async fn details<T: DeserializeOwned>(
+        &self,
+        job_id: JobId,
+        kind: &str,
+        at: Range<u64>,
+    ) -> Result<Vec<T>, StoreError> {
+        let sql = "SELECT content FROM anthill.details
+                   WHERE job_id = $1 AND kind = $2 AND position >= $3 AND position < $4 ORDER BY position";
+        self.read(
+            Scope::Job,
+            sql,
+            &[&key(&job_id), &kind, &bigint(at.start), &bigint(at.end)],
+        )
+        .await
+    }
+}
+
+impl ReadModels for PgStore {
+    fn memo(&self, asker: JobId, tenant: TenantId, memo_key: Digest) -> Stored<'_, Option<Memo>> {
+        Box::pin(async move {
+            let sql = "SELECT content FROM anthill.memos WHERE key = $2 AND tenant = $3
+                       ORDER BY at DESC, job_id DESC, task_id DESC LIMIT 1";
+            let mut found = self
+                .read(
+                    Scope::Memo,
+                    sql,
+                    &[&key(&asker), &memo_key.to_string(), &tenant.as_str()],
+                )
+                .await?;
+            Ok(found.pop().map(|(job_id, task_id, output, cost, score)| Memo {
+                job_id,
+                task_id,
+                output,
+                cost,
+                score,
+            }))
+        })
+    }
+
+    fn jobs(&self, filter: JobFilter) -> Stored<'_, Vec<JobRow>> {
+        Box::pin(async move {
+            // The server plans each statement for its parameters, so the conditions on NULL cost nothing.
+            let sql = "SELECT summary FROM anthill.journals
+                       WHERE summary IS NOT NULL AND ($1 IS NULL OR tenant = $1) AND ($2 IS NULL OR status = $2)
+                           AND ($3 IS NULL OR job_id < $3)
+                       ORDER BY job_id DESC LIMIT $4";
+            let tenant = filter.tenant.as_ref().map(TenantId::as_str);
+            let (status, before) = (
+                filter.state.map(JobStatus::as_str),
+                filter.before.as_ref().map(key),
+            );
+            self.read(
+                Scope::Tenant,
+                sql,
+                &[&tenant, &status, &before, &bigint(jobs_max(&filter))],
+            )
+            .await
+        })
+    }
+
+    fn job(&self, job_id: JobId) -> Stored<'_, Option<JobRow>> {
+        let sql = "SELECT summary FROM anthill.journals WHERE job_id = $1 AND summary IS NOT NULL";
+        Box::pin(async move { Ok(self.read(Scope::Job, sql, &[&key(&job_id)]).await?.pop()) })
+    }
+
+    fn plan(&self, job_id: JobId) -> Stored<'_, Plan> {
+        Box::pin(async move {
+            Ok(self
+                .details(job_id, "plan", 0..1)
+                .await?
+                .pop()
+                .unwrap_or_default())
+        })
+    }
+
+    fn tasks_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<TaskRow>> {
+        Box::pin(self.details(job_id, "task", positions))
+    }
+
+    fn steps_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<StepRow>> {
+        Box::pin(self.details(job_id, "step", positions))
+    }
+
+    fn artifacts_at(&self, job_id: JobId, positions: Range<u64>) -> Stored<'_, Vec<ArtifactRow>> {
+        Box::pin(async move {
+            let sql = "SELECT format('[%s,[%s]]', a.content, (
+                           SELECT string_agg(r.content, ',' ORDER BY r.number) FROM anthill.details r
+                           WHERE r.job_id = $1 AND r.kind = 'review' AND r.position = a.position))
+                       FROM anthill.details a
+                       WHERE a.job_id = $1 AND a.kind = 'artifact' AND a.position >= $2 AND a.position < $3
+                       ORDER BY a.position";
+            let (start, end) = (bigint(positions.start), bigint(positions.end));
+            let rows = self.read(Scope::Job, sql, &[&key(&job_id), &start, &end]).await?;
+            Ok(rows
+                .into_iter()
+                .map(|(row, reviews)| ArtifactRow { reviews, ..row })
+                .collect())
+        })
+    }
+
+    fn calls(&self, filter: CallFilter) -> Stored<'_, Vec<CallRow>> {
+        Box::pin(async move {
+            let prefix = filter.id_prefix.as_deref();
+            if prefix.is_some_and(|prefix| prefix.contains('\0')) {
+                return Ok(Vec::new());
+            }
+            let sql = "SELECT content FROM anthill.calls
+                       WHERE ($2 IS NULL OR tenant = $2) AND ($3 IS NULL OR job_id = $3) AND ($4 IS NULL OR state = $4)
+                           AND ($5 IS NULL OR starts_with(call_id, $5) OR starts_with(approval_id, $5))
+                           AND ($6 IS NULL OR (job_id, position) > ($6, $7))
+                       ORDER BY job_id, position LIMIT $8";
+            let (tenant, job) = (
+                filter.tenant.as_ref().map(TenantId::as_str),
+                filter.job_id.as_ref().map(key),
+            );
+            let (scope, subject): (_, &dyn Parameter) = match job {
+                Some(_) => (Scope::Job, &job),
+                None => (Scope::Tenant, &tenant),
+            };
+            let after = filter
+                .after
+                .as_ref()
+                .map(|after| (key(&after.job_id), bigint(after.position)));
+            let (state, after, limit) = (
+                filter.state.map(CallState::as_str),
+                after.unzip(),
+                bigint(calls_max(&filter)),
+            );
+            self.read(
+                scope,
+                sql,
+                &[
+                    subject, &tenant, &job, &state, &prefix, &after.0, &after.1, &limit,
+                ],
+            )
+            .await
+        })
+    }
+
+    fn open_calls(&self) -> Stored<'_, BTreeMap<TenantId, OpenCalls>> {
+        Box::pin(async move {
+            let sql =
+                "SELECT json_build_array(tenant, state, count(*), min(updated_at))::text FROM anthill.calls
+                       WHERE state = ANY ($1) GROUP BY tenant, state";
+            let states = CallState::ALL.into_iter().filter(|state| state.needs_person());
+            let states: Vec<_> = states.map(CallState::as_str).collect();
+            let mut open = BTreeMap::new();
+            for (tenant, state, count, since) in self.read(Scope::Orphans, sql, &[&states]).await? {
+                add_open(open.entry(tenant).or_default(), state, count, Timestamp(since));
+            }
+            Ok(open)
+        })
+    }
+
+    fn spent(&self, since: Timestamp) -> Stored<'_, BTreeMap<TenantId, Costs>> {
+        Box::pin(async move {
+            let sum = |index| format!("least(sum(costs[{index}]), {})", u64::MAX);
+            let [known, unknown] = [[1, 2, 3], [4, 5, 6]].map(|indexes| indexes.map(sum).join(", "));
+            let sql = format!(
+                "SELECT json_build_array(tenant, ARRAY[[{known}], [{unknown}]])::text FROM anthill.spending
+                 WHERE hour >= $2 GROUP BY tenant"
+            );
+            let rows: Vec<(TenantId, [[u64; 3]; 2])> = self
+                .read(Scope::Tenant, &sql, &[&None::<&str>, &bigint(since.0)])
+                .await?;
+            let amount = |[tokens_in, tokens_out, usd_micro]: [u64; 3]| Amount {
+                tokens_in,
+                tokens_out,
+                usd_micro,
+                ..Amount::ZERO
+            };
+            let spent = rows.into_iter().map(|(tenant, sums)| {
+                let [known, unknown] = sums.map(amount);
+                (tenant, Costs { known, unknown })
+            });
+            Ok(spent.filter(|(_, costs)| !costs.is_zero()).collect())
+        })
+    }
+
+    fn open_jobs(&self) -> Stored<'_, OpenJobs> {
+        let sql =
+            "SELECT json_build_array(json_build_array(tenant, reason), count(*))::text FROM anthill.journals
+                   WHERE status IN ('running', 'paused') GROUP BY tenant, reason";
+        Box::pin(async move { Ok(self.read(Scope::Orphans, sql, &[]).await?.into_iter().collect()) })
+    }
+
+    fn sizes(&self, tenant: TenantId) -> Stored<'_, BTreeMap<JobId, u64>> {
+        Box::pin(async move {
+            let sql = "SELECT job_id, bytes FROM anthill.journals WHERE tenant = $1";
+            let rows = self.db.query(sql, &[&tenant.as_str()]).await?;
+            let size = |row| Ok((columns::job_id(row, 0)?, number(row, 1)));
+            rows.iter().map(size).collect()
+        })
+    }
+}
+
+fn parse<T: DeserializeOwned>(content: &str) -> Result<T, StoreError> {
+    serde_json::from_str(content).map_err(|error| StoreError::Corrupt {
+        detail: format!("a row of the read models does not decode: {error}"),
+    })
+}

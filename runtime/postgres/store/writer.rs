@@ -1,0 +1,310 @@
+//! The writer: commits the queued appends of all jobs in groups, one group at a time and in the order of the queue.
+//!
+//! It retries through an outage. Meanwhile the queue fills, and callers wait for room in it.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::store::{Durable, StoreError};
+use anthill_store::growth::Growth;
+use anthill_store::journal::{FrameHeader, JournalHead, Verdict};
+use anthill_store::metrics::{APPENDS, BATCH, BYTES, COMMIT, FRAMES, QUEUE};
+use anthill_store::recent::Recent;
+use anthill_store::tail::Appended;
+use metrics::{counter, gauge, histogram};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use super::backlog::Backlog;
+use super::batch::{self, Prepared, Run};
+use super::blobs;
+use super::heads::Heads;
+use crate::Database;
+
+/// Maximum number and bytes of the appends in the queue. A larger append passes an empty queue.
+const QUEUE_MAX: usize = 4096;
+const QUEUE_BYTES_MAX: u32 = 64 * 1024 * 1024;
+
+/// Number and bytes of appends after which a group is full.
+const GROUP_MAX: usize = 1024;
+const GROUP_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The state that the writer shares with the handles of its store.
+#[derive(Debug, Default)]
+pub(super) struct Written {
+    pub(super) heads: Heads,
+    pub(super) recent: Recent,
+    pub(super) growth: Growth,
+    pub(super) backlog: Arc<Backlog>,
+}
+
+/// An append, or without a frame a request to report when the earlier ones are done.
+pub(super) struct Queued {
+    frame: Option<Prepared>,
+    reply: Reply,
+}
+
+struct Reply {
+    sender: oneshot::Sender<Result<(), StoreError>>,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Reply {
+    fn send(self, outcome: Result<(), StoreError>) {
+        // The caller may have stopped waiting.
+        drop(self.sender.send(outcome));
+    }
+
+    fn fail(self, error: StoreError) {
+        let outcome = match error {
+            StoreError::Fenced { .. } | StoreError::OutOfOrder { .. } | StoreError::NoBlob { .. } => {
+                "refused"
+            }
+            _ => "failed",
+        };
+        counter!(APPENDS, "outcome" => outcome).increment(1);
+        self.send(Err(error));
+    }
+}
+
+/// The sending end of the writer's queue.
+pub(super) struct Queue {
+    sender: mpsc::Sender<Queued>,
+    room: Arc<Semaphore>,
+}
+
+impl Queue {
+    pub(super) fn new() -> (Self, mpsc::Receiver<Queued>) {
+        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
+        let room = Arc::new(Semaphore::new(QUEUE_BYTES_MAX as usize));
+        (Self { sender, room }, receiver)
+    }
+
+    /// Waits for room and queues a frame.
+    pub(super) async fn push(&self, frame: Option<Prepared>) -> Result<Durable, StoreError> {
+        let bytes = u32::try_from(frame.as_ref().map_or(0, Prepared::bytes)).unwrap_or(u32::MAX);
+        let room = Arc::clone(&self.room)
+            .acquire_many_owned(bytes.min(QUEUE_BYTES_MAX))
+            .await;
+        let (sender, outcome) = oneshot::channel();
+        let reply = Reply {
+            sender,
+            _room: room.map_err(|_| closed())?,
+        };
+        self.sender
+            .send(Queued { frame, reply })
+            .await
+            .map_err(|_| closed())?;
+        Ok(Box::pin(async move {
+            outcome.await.unwrap_or_else(|_| Err(closed()))
+        }))
+    }
+
+    /// Rejects further frames.
+    pub(super) fn close(&self) {
+        self.room.close();
+    }
+
+    /// Returns whether the writer's task has ended.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.sender.is_closed()
+    }
+}
+
+/// The task that writes.
+pub(super) struct Writer {
+    /// A patient handle.
+    pub(super) db: Database,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) author: i64,
+    pub(super) written: Arc<Written>,
+}
+
+/// The appends of one commit.
+#[derive(Default)]
+struct Group {
+    runs: BTreeMap<JobId, Run>,
+    /// One reply for each frame of each run.
+    replies: BTreeMap<JobId, Vec<Reply>>,
+    bytes: usize,
+}
+
+impl Writer {
+    pub(super) async fn run(self, mut queue: mpsc::Receiver<Queued>) {
+        let mut taken = Vec::new();
+        while queue.recv_many(&mut taken, GROUP_MAX).await > 0 {
+            let mut waiting: VecDeque<Queued> = std::mem::take(&mut taken).into();
+            gauge!(QUEUE).set((queue.len() + waiting.len()) as f64);
+            while !waiting.is_empty() {
+                let group = self.gather(&mut waiting).await;
+                self.commit(group).await;
+            }
+            gauge!(QUEUE).set(queue.len() as f64);
+            // The callers that were just answered usually have another frame, which should join the next group.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Takes appends from the front until one must wait for the outcome of the others.
+    async fn gather(&self, waiting: &mut VecDeque<Queued>) -> Group {
+        let mut group = Group::default();
+        while let Some(Queued { frame, reply }) = waiting.pop_front_if(|next| group.accepts(next)) {
+            let Some(frame) = frame else {
+                reply.send(Ok(()));
+                continue;
+            };
+            let job_id = frame.header.job_id;
+            let run = match group.runs.entry(job_id) {
+                Entry::Occupied(run) => run.into_mut(),
+                Entry::Vacant(vacant) => match self.admit(&frame.header).await {
+                    Ok(head) => vacant.insert(Run::new(head)),
+                    Err(error) => {
+                        reply.fail(error);
+                        continue;
+                    }
+                },
+            };
+            group.bytes += frame.bytes();
+            run.push(frame);
+            group.replies.entry(job_id).or_default().push(reply);
+        }
+        group
+    }
+
+    /// Returns the head that a frame follows. Only the database's head may refuse it.
+    async fn admit(&self, header: &FrameHeader) -> Result<JournalHead, StoreError> {
+        let FrameHeader {
+            job_id, seq, epoch, ..
+        } = *header;
+        let heads = &self.written.heads;
+        if let Some(head) = heads.get(job_id).filter(|head| head.admit(epoch, seq).is_ok()) {
+            return Ok(head);
+        }
+        let head = heads.refresh(&self.db, job_id).await?;
+        head.admit(epoch, seq)
+            .map_err(|verdict| verdict.refusal(job_id, epoch, seq))?;
+        Ok(head)
+    }
+
+    async fn commit(
+        &self,
+        Group {
+            runs, mut replies, ..
+        }: Group,
+    ) {
+        if runs.is_empty() {
+            return;
+        }
+        let began = self.clock.mono();
+        let absent = match batch::append(&self.db, self.author, &runs).await {
+            Ok(absent) => absent,
+            Err(error) => {
+                for reply in replies.into_values().flatten() {
+                    reply.fail(error.clone());
+                }
+                return;
+            }
+        };
+        histogram!(COMMIT).record(self.clock.mono().saturating_sub(began));
+        let (refused, stored): (Vec<_>, Vec<_>) =
+            runs.into_iter().partition(|(job_id, _)| absent.contains(job_id));
+        let refusals: Vec<_> = refused
+            .into_iter()
+            .map(|(job_id, run)| (run, replies.remove(&job_id)))
+            .collect();
+        self.announce(stored);
+        for reply in replies.into_values().flatten() {
+            reply.send(Ok(()));
+        }
+        for (run, replies) in refusals {
+            let error = self.explain(&run).await;
+            for reply in replies.into_iter().flatten() {
+                reply.fail(error.clone());
+            }
+        }
+    }
+
+    /// Passes durable frames to the caches, the projector and the metrics.
+    fn announce(&self, runs: Vec<(JobId, Run)>) {
+        let Written {
+            heads,
+            recent,
+            growth,
+            backlog,
+        } = &*self.written;
+        let (mut count, mut frame_bytes, mut blob_bytes) = (0, 0, 0);
+        for (job_id, run) in runs {
+            heads.note(job_id, run.after);
+            let mut appended = Vec::new();
+            for (
+                Prepared {
+                    header,
+                    body,
+                    events,
+                    blobs,
+                    ..
+                },
+                hash,
+            ) in run.frames
+            {
+                (count, frame_bytes) = (count + 1, frame_bytes + body.len());
+                blob_bytes += blobs.iter().map(|packed| packed.body().len()).sum::<usize>();
+                recent.keep(blobs.into_iter().map(|packed| packed.blob).collect());
+                appended.push(Appended {
+                    header,
+                    hash,
+                    events,
+                    bytes: body.len(),
+                });
+            }
+            growth.note([job_id], &appended);
+            backlog.add(job_id, run.before.head, appended);
+        }
+        histogram!(BATCH).record(count as f64);
+        counter!(APPENDS, "outcome" => "committed").increment(count);
+        counter!(FRAMES).increment(count);
+        counter!(BYTES, "kind" => "frame").increment(frame_bytes as u64);
+        counter!(BYTES, "kind" => "blob").increment(blob_bytes as u64);
+    }
+
+    /// Determines why the database refused a run.
+    async fn explain(&self, run: &Run) -> StoreError {
+        let (first, _) = &run.frames[0];
+        let FrameHeader {
+            job_id, seq, epoch, ..
+        } = first.header;
+        let head = match self.written.heads.refresh(&self.db, job_id).await {
+            Ok(head) => head,
+            Err(error) => return error,
+        };
+        if let Err(verdict) = head.admit(epoch, seq) {
+            return verdict.refusal(job_id, epoch, seq);
+        }
+        for digest in &first.needed {
+            if let Err(error) = blobs::read(&self.db, *digest).await {
+                return error;
+            }
+        }
+        Verdict::OutOfOrder { last: head.last_seq }.refusal(job_id, epoch, seq)
+    }
+}
+
+impl Group {
+    /// Returns whether the next entry can be handled before this group is committed. A frame that may be refused on its own starts a
+    /// new run, so that the frames before it are written.
+    fn accepts(&self, next: &Queued) -> bool {
+        let Some(Prepared { header, needed, .. }) = &next.frame else {
+            return self.runs.is_empty();
+        };
+        let continues = |run: &Run| needed.is_empty() && run.after.admit(header.epoch, header.seq).is_ok();
+        self.bytes < GROUP_BYTES_MAX && self.runs.get(&header.job_id).is_none_or(continues)
+    }
+}
+
+fn closed() -> StoreError {
+    StoreError::Stopped {
+        detail: "the store is closed".to_owned(),
+    }
+}
