@@ -8,6 +8,7 @@ use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_signals::base::Builtin;
 use anthill_signals::params::Params;
 
+use crate::archive::Archive;
 use crate::guards::GuardDesk;
 
 /// What the knowledge of a node needs.
@@ -29,6 +30,8 @@ pub struct KnowledgeArguments {
     pub embedder: Option<Arc<dyn Embedder>>,
     /// Where the guards that are in force are laid out for the executor; `None` where no tools are run.
     pub guards: Option<Arc<GuardDesk>>,
+    /// The fact archive of the node's cluster, if it has one.
+    pub archive: Option<Archive>,
 }
 
 impl KnowledgeArguments {
@@ -43,6 +46,7 @@ impl KnowledgeArguments {
             groups: BTreeSet::new(),
             embedder: None,
             guards: None,
+            archive: None,
         }
     }
 }

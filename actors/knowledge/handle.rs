@@ -13,6 +13,7 @@ use ractor::concurrency::JoinHandle;
 use ractor::{Actor, ActorCell, ActorRef, RpcReplyPort};
 use tokio::sync::Semaphore;
 
+use super::archive::Archive;
 use super::exchange::Fleet;
 use super::question::Question;
 use super::{KnowledgeActor, KnowledgeArguments, KnowledgeMessage, meaning};
@@ -29,6 +30,7 @@ const ARRIVALS_MAX: usize = 256;
 pub struct KnowledgeHandle {
     current: RestartableMailbox<KnowledgeMessage>,
     pub(super) store: Arc<dyn KnowledgeStore>,
+    pub(super) archive: Option<Archive>,
     embedder: Option<Arc<dyn Embedder>>,
     /// Leads messages of peers to the same actor.
     pub(super) arrivals: RestartableMailbox<KnowledgeMessage>,
@@ -46,6 +48,7 @@ impl KnowledgeHandle {
         Self {
             current: RestartableMailbox::default(),
             store: Arc::clone(&arguments.store),
+            archive: arguments.archive.clone(),
             embedder: arguments.embedder.clone(),
             arrivals: RestartableMailbox::default(),
             fleet: Fleet::default(),

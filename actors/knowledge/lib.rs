@@ -1,5 +1,5 @@
 //! Knowledge: what this node has learned; tells runs what is known, and takes in how they end.
-//! Parent: `Node`, permanent. Talks to: a `KnowledgeStore`.
+//! Parent: `Node`, permanent. Talks to: a `KnowledgeStore`, and in a cluster a `FactArchive`.
 //! Survives a restart: every fact and receipt that was acknowledged, and the count of the node's own facts.
 //! Invariants: a receipt is kept before it is answered; a conclusion is acknowledged when its facts are durable, and
 //! counts once; after a failed write nothing is acknowledged any more.
@@ -23,6 +23,7 @@ use anthill_signals::choice::retrieval::Vector;
 use anthill_signals::facts::codec;
 use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::replica::Versions;
+use archive::{Signed, Unarchived};
 use exchange::{Exchange, Fleet, Word};
 use kept::{Kept, NodeRow};
 use ledger::Ledger;
@@ -32,6 +33,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use recent::Recent;
 use tokio::task::JoinSet;
 
+mod archive;
 mod arguments;
 mod cuts;
 mod exchange;
@@ -50,6 +52,7 @@ mod verbs;
 
 pub use anthill_signals::base::Builtin;
 pub use anthill_signals::params::Params;
+pub use archive::{Archive, archive_store};
 pub use arguments::KnowledgeArguments;
 pub use exchange::ExchangeArguments;
 pub use handle::KnowledgeHandle;
@@ -73,6 +76,10 @@ enum KnowledgeMessage {
     Cut { job_id: JobId, reply: Reply<Cut> },
     /// Lets go of what is held for a job.
     Release { job_id: JobId },
+    /// Lists the jobs that have a snapshot.
+    GetReaders { reply: Reply<Vec<JobId>> },
+    /// Merges facts of the archive.
+    Restore { facts: Vec<Signed>, reply: Reply<()> },
     /// Takes in a signal of a person or of another program.
     Contribute {
         contribution: Box<Contribution>,
@@ -140,6 +147,7 @@ struct KnowledgeState {
     node: u64,
     inc: u32,
     ledger: Ledger,
+    unarchived: Unarchived,
     /// Keys of stored rows whose facts were not loaded. They are deleted with the next removal, not at startup, so that one
     /// start with a wrong clock loses nothing.
     unloaded: BTreeSet<Vec<u8>>,
@@ -186,6 +194,7 @@ impl Actor for KnowledgeActor {
         }
         state.take_kept_vectors();
         state.restore_cuts(cuts);
+        state.reconcile().await?;
         state.flush();
         state.begin_ticking();
         state.begin_exchange();
@@ -202,6 +211,9 @@ impl Actor for KnowledgeActor {
     ) -> Result<(), ActorProcessingErr> {
         for (message, permit) in mail.open() {
             state.on(message, permit);
+        }
+        if state.must_restart() {
+            return Err("the fact archive did not accept a batch".into());
         }
         while state.tasks.try_join_next().is_some() {}
         state.tell_outages();
@@ -276,6 +288,7 @@ impl KnowledgeState {
             node: node.node,
             inc: node.inc,
             ledger,
+            unarchived: Unarchived::default(),
             unloaded: keys,
             breakers,
             damaged,
@@ -302,6 +315,13 @@ impl KnowledgeState {
             KnowledgeMessage::Decide { question } => self.ask(question, permit),
             KnowledgeMessage::Cut { job_id, reply } => self.on_cut(job_id, reply, permit),
             KnowledgeMessage::Release { job_id } => self.on_release(job_id),
+            KnowledgeMessage::GetReaders { reply } => {
+                drop(reply.send(Ok(self.cuts.keys().copied().collect())))
+            }
+            KnowledgeMessage::Restore { facts, reply } => {
+                self.restore(facts);
+                self.answer_when_durable((), reply, permit);
+            }
             KnowledgeMessage::Report { scope, reply } => {
                 let report = KnowledgeReport {
                     base: self.base.for_reading(scope.as_ref()),
@@ -360,7 +380,7 @@ impl KnowledgeState {
     }
 
     /// Answers from memory, or asks the store what it holds of the receipt.
-    fn ask(&mut self, question: Question, permit: MailPermit) {
+    fn ask(&mut self, mut question: Question, permit: MailPermit) {
         if let Some(error) = &self.failed {
             question.fail(error.clone());
             return;
@@ -371,8 +391,12 @@ impl KnowledgeState {
             return;
         }
         let (store, myself) = (Arc::clone(&self.arguments.store), self.myself.clone());
+        let archive = self.arguments.archive.clone();
         self.tasks.spawn(async move {
-            let found = store.receipt(id).await;
+            let found = match question.drop_counted(archive.as_ref()).await {
+                Ok(()) => store.receipt(id).await,
+                Err(error) => Err(error),
+            };
             let mail = KnowledgeMessage::ReceiptFound {
                 found,
                 question,
@@ -458,6 +482,10 @@ impl KnowledgeState {
 
     fn conclude(&mut self, mut conclusion: RunReport) -> Result<(), KnowledgeError> {
         let id = conclusion.receipt.receipt_id;
+        if self.arguments.archive.is_some() {
+            // After a failover the receipt is known only from the job's journal.
+            self.accept(&conclusion.receipt);
+        }
         let Some((receipt, is_concluded)) = self.recent.receipts.get_mut(&id) else {
             return Err(KnowledgeError::Refused {
                 detail: format!(
@@ -473,8 +501,19 @@ impl KnowledgeState {
         let concluded = self.base.conclude(&conclusion, self.now());
         metrics::knowledge_concluded(&concluded);
         self.ledger.conclude(id, kept::conclusion_bytes(&conclusion));
+        if !conclusion.outcomes.is_empty() {
+            self.archive_outcome(&conclusion.receipt);
+        }
         self.keep(&concluded.facts);
         Ok(())
+    }
+
+    /// Stores a receipt that was not issued here, unless it is known.
+    fn accept(&mut self, receipt: &Receipt) {
+        if !self.recent.receipts.contains_key(&receipt.receipt_id) {
+            self.ledger.issue(kept::receipt_row(receipt));
+            self.recent.put(receipt.clone(), false);
+        }
     }
 
     fn on_contribute(&mut self, contribution: &Contribution, reply: Reply<Contributed>, permit: MailPermit) {
@@ -639,10 +678,7 @@ impl KnowledgeState {
 
     fn on_judge(&mut self, receipt: Receipt, rating: Rating, (reply, permit): (Reply<()>, MailPermit)) {
         let (receipt_id, at) = (receipt.receipt_id, self.arguments.clock.now());
-        if !self.recent.receipts.contains_key(&receipt_id) {
-            self.ledger.issue(kept::receipt_row(&receipt));
-            self.recent.put(receipt.clone(), false);
-        }
+        self.accept(&receipt);
         let verdict = Outcome {
             receipt_id,
             score_milli: rating.score_milli(),
@@ -667,10 +703,16 @@ impl KnowledgeState {
 
     /// Enters facts into the batch that gathers, with the count that they have used.
     fn keep(&mut self, facts: &[Fact]) {
+        self.outgoing.note(facts, self.node);
+        self.archive_new(facts);
+        self.keep_locally(facts);
+    }
+
+    /// Like [`Self::keep`], for facts that neither the peers nor the archive need from this node.
+    fn keep_locally(&mut self, facts: &[Fact]) {
         if facts.is_empty() {
             return;
         }
-        self.outgoing.note(facts, self.node);
         for fact in facts {
             // A tombstone or a limit may have rejected or removed it.
             if self.base.replica().fact(fact.entry()).is_none() {
@@ -718,6 +760,7 @@ impl KnowledgeState {
         if !removed.is_empty() {
             self.unloaded.extend(removed.iter().map(codec::key));
             self.drop_unloaded();
+            self.archive_removal(removed);
         }
     }
 
@@ -755,10 +798,13 @@ impl KnowledgeState {
             self.ledger.written();
             return;
         }
-        let waiting = self.outgoing.begin();
+        let (waiting, archiving) = (self.outgoing.begin(), self.archiving());
         let (store, myself) = (Arc::clone(&self.arguments.store), self.myself.clone());
         self.tasks.spawn(async move {
-            let outcome = store.commit(batch).await;
+            let outcome = match archiving.await {
+                Ok(()) => store.commit(batch).await,
+                failed => failed,
+            };
             for waiter in waiters {
                 waiter(outcome.clone());
             }
@@ -769,9 +815,11 @@ impl KnowledgeState {
     fn on_batch_ended(&mut self, outcome: Result<(), KnowledgeError>, waiting: Pending) {
         self.ledger.written();
         if let Err(error) = outcome {
-            tracing::error!(%error, "cannot store knowledge; further updates are rejected");
-            metrics::knowledge_failed();
-            self.failed = Some(error);
+            self.failed = Some(error.clone());
+            if !self.must_restart() {
+                tracing::error!(%error, "cannot store knowledge; further updates are rejected");
+                metrics::knowledge_failed();
+            }
             return;
         }
         let batch = self.outgoing.end(waiting);

@@ -7,6 +7,7 @@ use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_signals::choice::retrieval::Vector;
 
 use super::Reply;
+use super::archive::Archive;
 
 /// What waits for the store's word on a receipt.
 pub(super) enum Question {
@@ -30,6 +31,17 @@ impl Question {
             Self::Recall { ask, .. } => ask.receipt_id,
             Self::Conclude { conclusion, .. } => conclusion.receipt.receipt_id,
         }
+    }
+
+    /// Removes the outcomes of a run that a node of the cluster has counted, so that its conclusion only closes the receipt.
+    pub(super) async fn drop_counted(&mut self, archive: Option<&Archive>) -> Result<(), KnowledgeError> {
+        if let (Self::Conclude { conclusion, .. }, Some(archive)) = (self, archive)
+            && !conclusion.outcomes.is_empty()
+            && archive.is_counted(&conclusion.receipt).await?
+        {
+            conclusion.outcomes.clear();
+        }
+        Ok(())
     }
 
     /// Answers that it cannot be decided.

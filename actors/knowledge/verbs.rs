@@ -133,6 +133,11 @@ impl KnowledgeHandle {
         Ok(rows.iter().filter_map(|row| kept::receipt_of(row).ok()).collect())
     }
 
+    /// Returns the jobs that have a snapshot on this node.
+    pub async fn readers(&self) -> Result<Vec<JobId>, KnowledgeError> {
+        self.call(|reply| KnowledgeMessage::GetReaders { reply }).await
+    }
+
     /// Returns a copy of the current knowledge for reports, with the index for queries of `scope`.
     pub async fn report(&self, scope: Option<ScopePath>) -> Result<KnowledgeReport, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::Report { scope, reply }).await
@@ -198,11 +203,6 @@ impl KnowledgeHandle {
     /// Takes in what a person thinks of the work of a task; answers when that is durable. Refused where the task was judged
     /// before, or where nothing is kept of what its agent was shown.
     pub async fn judge(&self, task_id: TaskId, rating: Rating) -> Result<(), KnowledgeError> {
-        let receipt_id = ReceiptId::derive(task_id, PERSON);
-        if self.store.receipt(receipt_id).await?.is_some() {
-            let detail = format!("a verdict on {task_id} is already recorded");
-            return Err(KnowledgeError::Refused { detail });
-        }
         let row = self.worker_row(task_id).await?;
         let row = row.ok_or_else(|| KnowledgeError::Refused {
             detail: format!(
@@ -210,10 +210,23 @@ impl KnowledgeHandle {
                  older than `knowledge.keep_receipts`"
             ),
         })?;
+        self.judge_run(kept::receipt_of(&row)?, rating).await
+    }
+
+    /// Like [`Self::judge`], for the worker's receipt from a job's journal.
+    pub async fn judge_run(&self, shown: Receipt, rating: Rating) -> Result<(), KnowledgeError> {
         let receipt = Receipt {
-            receipt_id,
-            ..kept::receipt_of(&row)?
+            receipt_id: ReceiptId::derive(shown.task_id, PERSON),
+            ..shown
         };
+        let is_counted = match &self.archive {
+            Some(archive) => archive.is_counted(&receipt).await?,
+            None => false,
+        };
+        if is_counted || self.store.receipt(receipt.receipt_id).await?.is_some() {
+            let detail = format!("a verdict on {} is already recorded", receipt.task_id);
+            return Err(KnowledgeError::Refused { detail });
+        }
         self.call(|reply| KnowledgeMessage::Judge {
             receipt: Box::new(receipt),
             rating,

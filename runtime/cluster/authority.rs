@@ -129,6 +129,11 @@ impl Authority {
         AuthorityKey(public_key(self.0.key()))
     }
 
+    /// Returns its private key as PEM.
+    pub(crate) fn secret(&self) -> String {
+        self.0.key().serialize_pem()
+    }
+
     /// Its signature.
     pub(crate) fn sign(&self, bytes: &[u8]) -> [u8; 64] {
         sign(self.0.key(), bytes)
@@ -161,7 +166,7 @@ impl Authority {
 }
 
 /// The public half of an authority.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AuthorityKey([u8; 32]);
 
 impl AuthorityKey {

@@ -268,6 +268,11 @@ impl Credentials {
         self.0.folder.revise()
     }
 
+    /// Returns the public key of the authority, and all certificates and revocations.
+    pub(crate) fn known(&self) -> (AuthorityKey, Records) {
+        (self.own().fleet_key, self.records().clone())
+    }
+
     /// All revocations.
     pub(crate) fn revocations(&self) -> Vec<Revocation> {
         self.records().revocations.clone()

@@ -31,6 +31,9 @@ pub(crate) const NODE_CERTIFICATE: &str = "node.pem";
 /// The key of this node.
 pub(crate) const NODE_KEY: &str = "node.key";
 
+/// An empty file that marks the folder of a cluster's node.
+pub(crate) const CLUSTER: &str = "cluster";
+
 /// Where the node takes links, as a command was told.
 const LISTEN: &str = "listen";
 const LOCK: &str = "lock";
@@ -151,6 +154,11 @@ impl Folder {
 /// Whether the folder has a node's key but no certificate: a join has not completed, or the certificate was lost. Blocks on the disk.
 pub fn lacks_certificate(folder: &Path) -> bool {
     folder.join(NODE_KEY).exists() && !folder.join(NODE_CERTIFICATE).exists()
+}
+
+/// Returns whether the folder's certificate was issued from a cluster's database. Blocks on the disk.
+pub fn is_of_cluster(folder: &Path) -> bool {
+    folder.join(CLUSTER).exists()
 }
 
 /// Keeps in the folder of a fleet where the node is to take links. A daemon that runs looks at it when the node joins.

@@ -214,9 +214,20 @@ impl Links {
         let shared = self.shared();
         let clock = &shared.clock;
         let seen = shared.state().membership.nodes(clock.mono(), clock.now());
-        let enrolled = shared.credentials.nodes().into_iter();
-        let mut nodes: BTreeMap<String, FleetNode> =
-            enrolled.map(|node| (node.node.clone(), unseen(node))).collect();
+        let mut enrolled = shared.credentials.nodes();
+        let state = shared.state();
+        enrolled.retain(|node| {
+            let has_departed =
+                u64::from_str_radix(&node.node, 16).is_ok_and(|node| state.membership.has_departed(node));
+            node.state == LinkState::Revoked
+                || !has_departed
+                || seen.iter().any(|seen| seen.node == node.node)
+        });
+        drop(state);
+        let mut nodes: BTreeMap<String, FleetNode> = enrolled
+            .into_iter()
+            .map(|node| (node.node.clone(), unseen(node)))
+            .collect();
         for found in seen {
             // What it may do stands in its certificate, and the rest is what the links have found.
             let tenants = nodes.remove(&found.node).and_then(|node| node.tenants);
@@ -229,6 +240,12 @@ impl Links {
     pub fn exclusion(&self) -> Option<&'static str> {
         let shared = self.shared();
         shared.state().membership.exclusion(shared.clock.now())
+    }
+
+    /// Links to these live nodes of a cluster, given by number and address, and forgets those that have departed.
+    pub fn set_live(&self, nodes: &[(u64, String)]) {
+        self.shared()
+            .step(|membership, now| membership.set_live(nodes, now));
     }
 
     /// Says for whom this node works now.

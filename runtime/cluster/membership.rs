@@ -11,7 +11,7 @@
 //! and a link that cannot take one ends. Rejected was a protocol that suspects and probes by way of others (SWIM): with a link
 //! to each node it finds nothing sooner, and a busy machine is taken for a dead one more often.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -218,6 +218,8 @@ pub struct Membership {
     is_changed: bool,
     /// Whether a later process uses the number and the key of this node.
     is_copied: bool,
+    /// In a cluster, the live nodes. Others are known only while they have a link.
+    live: Option<BTreeSet<u64>>,
 }
 
 impl Membership {
@@ -247,6 +249,7 @@ impl Membership {
             actions: Vec::new(),
             is_changed: false,
             is_copied: false,
+            live: None,
         };
         for member in members {
             if member.card.node != machine.number() {
@@ -281,6 +284,7 @@ impl Membership {
         for id in self.links_where(is_due) {
             self.ping(id, now);
         }
+        self.forget_departed();
         if !self.is_revoked(self.number()) && !self.is_copied {
             self.dial_due(now);
         }
@@ -428,6 +432,35 @@ impl Membership {
         self.me.card = card;
         self.say_anew();
         self.finish()
+    }
+
+    /// Sets the live nodes of the cluster, with their addresses, which replace the seeds.
+    pub fn set_live(&mut self, nodes: &[(u64, String)], now: Duration) -> Vec<Action> {
+        let others = nodes
+            .iter()
+            .filter(|(node, _)| *node != self.number() && !self.is_revoked(*node));
+        let mut addresses: BTreeSet<&String> = others.map(|(_, address)| address).collect();
+        addresses.remove(&self.me.address);
+        self.seeds.retain(|seed| addresses.remove(&seed.address));
+        let added = addresses
+            .into_iter()
+            .map(|address| Seed::new(address.clone(), now));
+        self.seeds.extend(added);
+        self.live = Some(nodes.iter().map(|(node, _)| *node).collect());
+        self.forget_departed();
+        self.finish()
+    }
+
+    /// Returns whether a node is not, or no longer, a live node of this node's cluster.
+    pub fn has_departed(&self, node: u64) -> bool {
+        self.live.as_ref().is_some_and(|live| !live.contains(&node))
+    }
+
+    fn forget_departed(&mut self) {
+        let Some(live) = &self.live else { return };
+        let is_linked = |node: &u64| self.links.values().any(|link| link.node == *node);
+        self.peers
+            .retain(|node, _| live.contains(node) || is_linked(node));
     }
 
     /// This node has this name, and a certificate that ends then.
@@ -654,6 +687,11 @@ impl Membership {
             // What a revoked node has written stays, so one that joins later has to know its key; nothing new is believed of it.
             let is_closed = self.is_revoked(node) && self.peers.contains_key(&node);
             if node == self.number() || is_closed || !self.links.contains_key(&id) {
+                continue;
+            }
+            if node != by && self.has_departed(node) {
+                // It may also be so new that its card has not been read yet, and its facts may already be relayed.
+                self.certificates.learn(&member.certificate)?;
                 continue;
             }
             let before = self

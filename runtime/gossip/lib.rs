@@ -39,7 +39,7 @@ mod signing;
 
 pub use self::outgoing::{Outgoing, Pending};
 pub use self::peers::Peer;
-pub use self::signing::Refused;
+pub use self::signing::{Refused, sign};
 
 /// No longer message is looked at.
 pub const MESSAGE_BYTES_MAX: usize = 256 * 1024;

@@ -235,8 +235,7 @@ impl Signer {
     }
 
     fn sign(&self, fact: &Fact) -> [u8; 64] {
-        let said = statement(fact.stream(), fact.stamp().seq, &hash_of(fact));
-        self.signatures.sign(&said)
+        sign(&*self.signatures, fact)
     }
 
     /// Looks at what vouches for each fact of a message. Known facts are left out: to check a signature takes longer than
@@ -324,6 +323,11 @@ impl Signer {
         self.signatures
             .is_signed((stream.origin.node, at), &said, &signed.signature)
     }
+}
+
+/// Returns the signature of a node under a fact that it wrote.
+pub fn sign(signatures: &dyn Signatures, fact: &Fact) -> [u8; 64] {
+    signatures.sign(&statement(fact.stream(), fact.stamp().seq, &hash_of(fact)))
 }
 
 /// When a fact was written, at the earliest.

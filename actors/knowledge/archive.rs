@@ -1,0 +1,323 @@
+//! The copy of the facts in a cluster's database.
+//!
+//! A batch goes to the archive first, then to the node's own store, and only then to its peers. The archive therefore has every
+//! stream without gaps, and records an outcome in the same transaction as the facts that count it. If another node has counted
+//! one of a batch's outcomes, the batch is stored nowhere and the actor restarts from its store.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ReceiptId};
+use anthill_contracts::knowledge::signal::{Receipt, Visibility};
+use anthill_contracts::ports::fleet::Signatures;
+use anthill_contracts::ports::knowledge::{
+    ArchiveBatch, ArchivedFact, FactArchive, KnowledgeError, KnowledgeStore,
+};
+use anthill_contracts::ports::store::StoreError;
+use anthill_signals::facts::codec;
+use anthill_signals::facts::exchange::Exchange as _;
+use anthill_signals::facts::fact::Fact;
+use anthill_signals::facts::replica::{Delta, Proof, Span, Versions};
+use tokio::task::spawn_blocking;
+
+use super::kept::{self, Kept};
+use super::pages::Pages;
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState};
+
+/// Facts that a running actor merges at once. Runs are served in between.
+const CHUNK_FACTS: usize = 500;
+
+/// A fact, and its signature if it has one.
+pub(super) type Signed = (Fact, Option<Proof>);
+
+/// A node's access to the fact archive of its cluster. Clones share the cursor.
+#[derive(Clone)]
+pub struct Archive {
+    facts: Arc<dyn FactArchive>,
+    signatures: Arc<dyn Signatures>,
+    /// How far the node has read the archive.
+    cursor: Arc<AtomicU64>,
+}
+
+/// The changes that go to the archive with the next batch.
+#[derive(Default)]
+pub(super) struct Unarchived {
+    facts: BTreeMap<Vec<u8>, Change>,
+    outcomes: Vec<(JobId, ReceiptId)>,
+    is_announced: bool,
+}
+
+enum Change {
+    Write(Signed),
+    Remove(Fact),
+}
+
+impl Archive {
+    /// Returns the access of a node that signs with these keys. `facts` should wait through outages.
+    pub fn new(facts: Arc<dyn FactArchive>, signatures: Arc<dyn Signatures>) -> Self {
+        Self {
+            facts,
+            signatures,
+            cursor: Arc::default(),
+        }
+    }
+
+    /// Returns whether any node has counted the outcome of this receipt.
+    pub(super) async fn is_counted(&self, receipt: &Receipt) -> Result<bool, KnowledgeError> {
+        let counted = self.facts.is_counted(receipt.job_id, receipt.receipt_id);
+        counted.await.map_err(|error| unavailable(&error))
+    }
+
+    /// Returns the facts that changed since a cursor, each stream in its order, and the next cursor.
+    async fn read(&self, cursor: u64) -> Result<(Vec<Signed>, u64), KnowledgeError> {
+        let (rows, next) = self
+            .facts
+            .read(cursor)
+            .await
+            .map_err(|error| unavailable(&error))?;
+        let decoded = rows.into_iter().filter_map(|row| {
+            let fact = codec::fact(&row.key, &row.value?);
+            let fact = fact.inspect_err(|flaw| tracing::warn!(%flaw, "skipped a fact in the database"));
+            Some((fact.ok()?, row.proof.map(Proof::from)))
+        });
+        let mut facts: Vec<Signed> = decoded.collect();
+        facts.sort_by_key(|(fact, _)| (fact.stream(), fact.stamp()));
+        Ok((facts, next))
+    }
+
+    /// Signs the facts that `node` wrote, and stores the changes. Fails with [`KnowledgeError::Away`].
+    pub(super) async fn write(&self, changes: Unarchived, node: u64, id: i64) -> Result<(), KnowledgeError> {
+        if changes.facts.is_empty() && changes.outcomes.is_empty() {
+            return Ok(());
+        }
+        let signatures = Arc::clone(&self.signatures);
+        let sign = move |fact: &Fact| {
+            (fact.origin().node == node).then(|| Proof::from(anthill_gossip::sign(&*signatures, fact)))
+        };
+        let rows = changes.facts.into_values().map(move |change| match change {
+            Change::Write((fact, proof)) => row(&fact, proof.or_else(|| sign(&fact))),
+            Change::Remove(fact) => ArchivedFact {
+                value: None,
+                ..row(&fact, None)
+            },
+        });
+        let facts = spawn_blocking(move || rows.collect()).await;
+        let batch = ArchiveBatch {
+            id,
+            facts: facts.map_err(|_| KnowledgeError::Away)?,
+            outcomes: changes.outcomes,
+            is_announced: changes.is_announced,
+        };
+        if self
+            .facts
+            .write(batch)
+            .await
+            .map_err(|error| unavailable(&error))?
+        {
+            return Ok(());
+        }
+        tracing::warn!("another node has counted the same outcome; the knowledge restarts from its store");
+        Err(KnowledgeError::Away)
+    }
+}
+
+impl KnowledgeState {
+    /// Merges the whole archive, and queues the facts that it lacks. Must precede the first write: a crash may have left the
+    /// node's last batch in the archive only.
+    pub(super) async fn reconcile(&mut self) -> Result<(), KnowledgeError> {
+        let Some(archive) = self.arguments.archive.clone() else {
+            return Ok(());
+        };
+        let (facts, cursor) = archive.read(0).await?;
+        let archived = facts
+            .iter()
+            .map(|(fact, proof)| (fact.entry(), (fact.stamp(), proof.is_some())));
+        let archived: BTreeMap<_, _> = archived.collect();
+        self.restore(facts);
+        archive.cursor.store(cursor, Ordering::Relaxed);
+        for fact in self.base.facts() {
+            let is_signed = fact.origin().node == self.node || self.base.replica().proof(&fact).is_some();
+            if archived.get(&fact.entry()) < Some(&(fact.stamp(), is_signed)) && !is_private(&fact) {
+                self.archive(&fact);
+                self.unarchived.is_announced = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Merges facts of the archive. Earlier facts of their streams must have been merged.
+    pub(super) fn restore(&mut self, mut facts: Vec<Signed>) {
+        // An imported fact has no signature, and its stream may have gaps.
+        let signed = facts.iter().filter(|(_, proof)| proof.is_some());
+        let heads: Versions = signed
+            .map(|(fact, _)| (fact.stream(), fact.stamp().seq))
+            .collect();
+        let spans = heads.into_iter().map(|(stream, upto)| Span {
+            stream,
+            after: 0,
+            upto,
+        });
+        let replica = self.base.replica();
+        facts.retain(|(fact, proof)| {
+            let lacks_proof =
+                proof.is_some() && fact.origin().node != self.node && replica.proof(fact).is_none();
+            lacks_proof || !replica.holds(fact)
+        });
+        let delta = Delta {
+            spans: spans.collect(),
+            facts: facts.iter().map(|(fact, _)| fact.clone()).collect(),
+        };
+        let received = self.base.receive(delta, self.now());
+        let held = facts.into_iter().filter_map(|(fact, proof)| {
+            if let Some(proof) = proof.filter(|_| fact.origin().node != self.node) {
+                self.base.keep_proof(&fact, proof);
+            }
+            self.base.replica().holds(&fact).then_some(fact)
+        });
+        let held: Vec<Fact> = held.collect();
+        self.keep_locally(&held);
+        self.keep(&received.written);
+    }
+
+    /// Queues those of these facts that no other node stores in the archive: its own, and imported ones.
+    pub(super) fn archive_new(&mut self, facts: &[Fact]) {
+        if self.arguments.archive.is_none() {
+            return;
+        }
+        for fact in facts.iter().filter(|fact| !is_private(fact)) {
+            let (replica, is_own) = (self.base.replica(), fact.origin().node == self.node);
+            if (is_own || replica.proof(fact).is_none()) && replica.holds(fact) {
+                self.archive(fact);
+                self.unarchived.is_announced |= !is_own;
+            }
+        }
+    }
+
+    fn archive(&mut self, fact: &Fact) {
+        let signed = (fact.clone(), self.base.replica().proof(fact).cloned());
+        self.unarchived
+            .facts
+            .insert(codec::key(fact), Change::Write(signed));
+    }
+
+    /// Queues the removal of facts that were erased or have faded.
+    pub(super) fn archive_removal(&mut self, facts: Vec<Fact>) {
+        if self.arguments.archive.is_some() {
+            let removals = facts
+                .into_iter()
+                .map(|fact| (codec::key(&fact), Change::Remove(fact)));
+            self.unarchived.facts.extend(removals);
+        }
+    }
+
+    /// Queues the record that the outcome of a run is counted.
+    pub(super) fn archive_outcome(&mut self, receipt: &Receipt) {
+        if self.arguments.archive.is_some() {
+            self.unarchived
+                .outcomes
+                .push((receipt.job_id, receipt.receipt_id));
+        }
+    }
+
+    /// Returns whether the archive has rejected a batch, so that memory is ahead of a store that still works.
+    pub(super) fn must_restart(&self) -> bool {
+        self.arguments.archive.is_some() && self.failed == Some(KnowledgeError::Away)
+    }
+
+    /// Returns the write of the queued changes, which has to succeed before their batch is committed.
+    pub(super) fn archiving(&mut self) -> impl Future<Output = Result<(), KnowledgeError>> + use<> {
+        let (archive, changes) = (self.arguments.archive.clone(), mem::take(&mut self.unarchived));
+        // The node's number is random.
+        let (node, id) = (self.node, (self.node ^ self.now()).cast_signed());
+        async move {
+            match archive {
+                Some(archive) => archive.write(changes, node, id).await,
+                None => Ok(()),
+            }
+        }
+    }
+}
+
+impl KnowledgeHandle {
+    /// Merges the facts that reached the archive since the last call, for example those that a node stored just before it died.
+    pub async fn catch_up(&self) -> Result<(), KnowledgeError> {
+        let Some(archive) = &self.archive else {
+            return Ok(());
+        };
+        let (facts, cursor) = archive.read(archive.cursor.load(Ordering::Relaxed)).await?;
+        for chunk in facts.chunks(CHUNK_FACTS) {
+            let facts = chunk.to_vec();
+            self.call(|reply| KnowledgeMessage::Restore { facts, reply })
+                .await?;
+        }
+        archive.cursor.store(cursor, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// Copies the facts of a store and the ids of its concluded runs into an archive, and returns the number of facts. Fails if the
+/// archive lacks one of them afterwards. It can be repeated, and does not change the store.
+pub async fn archive_store(
+    store: &dyn KnowledgeStore,
+    archive: &dyn FactArchive,
+) -> Result<usize, UserError> {
+    let Kept {
+        facts, mut proofs, ..
+    } = Kept::load(store).await?;
+    let shared = facts.iter().filter(|fact| !is_private(fact));
+    let rows = shared.map(|fact| row(fact, proofs.remove(&codec::key(fact))));
+    let rows: BTreeMap<_, _> = rows.map(|row| (row.key.clone(), row)).collect();
+    let batch = ArchiveBatch {
+        facts: rows.values().cloned().collect(),
+        is_announced: true,
+        ..ArchiveBatch::default()
+    };
+    archive.write(batch).await?;
+    let mut pages = Pages::of(store);
+    while let Some(page) = pages.next().await? {
+        let concluded = page.iter().filter(|row| row.conclusion.is_some());
+        let ids = concluded.filter_map(|row| Some((kept::receipt_of(row).ok()?.job_id, row.receipt_id)));
+        let batch = ArchiveBatch {
+            outcomes: ids.collect(),
+            ..ArchiveBatch::default()
+        };
+        archive.write(batch).await?;
+    }
+    let (stored, _) = archive.read(0).await?;
+    let is_copied = |stored: &&ArchivedFact| {
+        let source = rows.get(&stored.key);
+        source.is_some_and(|source| stored.version > source.version || stored.value == source.value)
+    };
+    let copied = stored.iter().filter(is_copied).count();
+    if copied < rows.len() {
+        let detail = format!("the database has only {copied} of {} facts", rows.len());
+        return Err(KnowledgeError::NotKept { detail }.into());
+    }
+    Ok(copied)
+}
+
+/// Returns whether a fact must not leave its node.
+fn is_private(fact: &Fact) -> bool {
+    matches!(fact, Fact::Signal { signal, .. } if signal.share == Visibility::Private)
+}
+
+fn row(fact: &Fact, proof: Option<Proof>) -> ArchivedFact {
+    let ((key, value), stamp) = (codec::row(fact), fact.stamp());
+    ArchivedFact {
+        key,
+        version: [stamp.inc.to_be_bytes().as_slice(), &stamp.seq.to_be_bytes()].concat(),
+        value: Some(value),
+        proof: proof.map(Vec::from),
+    }
+}
+
+fn unavailable(error: &StoreError) -> KnowledgeError {
+    tracing::warn!(%error, "cannot access the facts in the database");
+    KnowledgeError::Away
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,1 @@
+//! The knowledge of several nodes over one archive.

@@ -1,0 +1,370 @@
+//! The authority and the members of a cluster's fleet, as rows of its database.
+//!
+//! One row has the authority's key. Each node that ever joined has a row with its public keys, so its facts stay verifiable after it
+//! has left and after the authority was replaced. A node issues its own certificate and copies the rows into its folder, where
+//! [`Credentials`] finds them. The authority's key is never written there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::operations::AuditEntry;
+use rcgen::{KeyPair, PKCS_ED25519};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+
+use crate::Credentials;
+use crate::authority::{
+    Authority, AuthorityKey, Enrolled, RENEWAL_MS, Subject, fingerprint, new_key, public_key,
+};
+use crate::credentials::{certificate_in, install, kept_key};
+use crate::folder::{AUTHORITY_CERTIFICATE, CLUSTER, Folder, NODE_CERTIFICATE, NODE_KEY};
+use crate::records::Records;
+use crate::revocation::{Revocation, for_good};
+
+/// The name of the authority's row. A node's row is named by its number, in 16 hexadecimal digits.
+const AUTHORITY: &str = "authority";
+
+/// Rows that are read at once.
+const PAGE_ROWS: usize = 1000;
+
+/// A certificate is replaced when this much of its time is left, well before the links would ask other nodes for one.
+const REISSUE_MS: u64 = RENEWAL_MS * 3 / 2;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct AuthorityRow {
+    /// The private key, as PEM.
+    key: String,
+    /// Replaced authorities, and those of migrated data directories. Their members may join, but their certificates are rejected.
+    former: Vec<AuthorityKey>,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct NodeRow {
+    enrolled: Vec<Enrolled>,
+    revoked: Option<Timestamp>,
+}
+
+/// The fleet of a cluster at one moment.
+#[derive(Clone)]
+pub struct Roster {
+    authority: Authority,
+    former: Vec<AuthorityKey>,
+    /// The version of the authority's row.
+    version: u64,
+    /// The row of each node, with its version.
+    nodes: BTreeMap<u64, (u64, NodeRow)>,
+}
+
+/// A node of a cluster, and the folder of its credentials.
+#[derive(Clone)]
+pub struct Enrollment {
+    /// The folder.
+    pub folder: PathBuf,
+    /// The node's number.
+    pub node: u64,
+    /// The node's name.
+    pub name: String,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+impl Roster {
+    /// Reads the roster. The first caller creates the authority.
+    pub async fn load(control: &dyn ControlStore) -> Result<Self, UserError> {
+        Self::load_or_create(control, None).await
+    }
+
+    async fn load_or_create(
+        control: &dyn ControlStore,
+        given: Option<&Authority>,
+    ) -> Result<Self, UserError> {
+        loop {
+            let mut rows = list(control).await?;
+            let Some(row) = rows.remove(AUTHORITY) else {
+                let key = given.map_or_else(|| new_key().serialize_pem(), Authority::secret);
+                let first = AuthorityRow {
+                    key,
+                    former: Vec::new(),
+                };
+                control
+                    .swap(ControlSpace::Fleet, encode(AUTHORITY, 0, &first))
+                    .await?;
+                continue;
+            };
+            let AuthorityRow { key, former } = decode(&row)?;
+            let key =
+                KeyPair::from_pkcs8_pem_and_sign_algo(&key, &PKCS_ED25519).map_err(|_| damaged(&row))?;
+            let mut nodes = BTreeMap::new();
+            for row in rows.values() {
+                if let Ok(node) = u64::from_str_radix(&row.name, 16) {
+                    nodes.insert(node, (row.version, decode(row)?));
+                }
+            }
+            return Ok(Self {
+                authority: Authority::of(key),
+                former,
+                version: row.version,
+                nodes,
+            });
+        }
+    }
+
+    /// Returns whether a node was revoked.
+    pub fn is_revoked(&self, node: u64) -> bool {
+        self.nodes
+            .get(&node)
+            .is_some_and(|(_, row)| row.revoked.is_some())
+    }
+
+    /// Revokes a node and records the audit entry in the same transaction.
+    pub async fn revoke(control: &dyn ControlStore, node: u64, entry: AuditEntry) -> Result<(), UserError> {
+        loop {
+            let (version, mut row) = Self::load(control).await?.row(node);
+            row.revoked.get_or_insert(entry.at);
+            let change = ControlChange::Swap(ControlSpace::Fleet, encode_node(node, version, &row));
+            if control.record(entry.clone(), Some(change)).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Replaces the authority and records the audit entry in the same transaction. Returns the fingerprint of the new one.
+    pub async fn rotate(control: &dyn ControlStore, entry: AuditEntry) -> Result<String, UserError> {
+        let next = Authority::of(new_key());
+        loop {
+            let mut roster = Self::load(control).await?;
+            roster.former.push(roster.authority.key());
+            roster.authority = next.clone();
+            let change = ControlChange::Swap(ControlSpace::Fleet, roster.authority_row());
+            if control.record(entry.clone(), Some(change)).await? {
+                return Ok(fingerprint(next.certificate()));
+            }
+        }
+    }
+
+    /// Copies the members and revocations of a fleet, so that its nodes can join the cluster. Its authority becomes the cluster's if
+    /// these credentials have its key and the cluster has none yet. It can be repeated.
+    pub async fn import(control: &dyn ControlStore, credentials: &Credentials) -> Result<(), UserError> {
+        let (key, records) = credentials.known();
+        loop {
+            let mut roster = Self::load_or_create(control, credentials.authority().as_ref()).await?;
+            let mut rows: Vec<ControlRow> = roster.additions(&records);
+            if !roster.accepts(key) {
+                roster.former.push(key);
+                rows.push(roster.authority_row());
+            }
+            if rows.is_empty() {
+                return Ok(());
+            }
+            for row in rows {
+                control.swap(ControlSpace::Fleet, row).await?;
+            }
+        }
+    }
+
+    /// Returns the rows that change when these certificates and revocations are added.
+    fn additions(&self, records: &Records) -> Vec<ControlRow> {
+        let changed = records.nodes().into_iter().filter_map(|Enrolled { node, .. }| {
+            let (version, before) = self.row(node);
+            let mut merged = Records {
+                enrolled: before.enrolled.clone(),
+                ..Records::default()
+            };
+            for one in records.enrolled.iter().filter(|one| one.node == node) {
+                merged.learn(one.clone());
+            }
+            let revocation = records.revocations.iter().find(|revoked| revoked.node == node);
+            let row = NodeRow {
+                enrolled: merged.enrolled,
+                revoked: before.revoked.or(revocation.map(|revoked| revoked.at)),
+            };
+            (row != before).then(|| encode_node(node, version, &row))
+        });
+        changed.collect()
+    }
+
+    fn accepts(&self, authority: AuthorityKey) -> bool {
+        authority == self.authority.key() || self.former.contains(&authority)
+    }
+
+    fn row(&self, node: u64) -> (u64, NodeRow) {
+        self.nodes.get(&node).cloned().unwrap_or_default()
+    }
+
+    fn authority_row(&self) -> ControlRow {
+        let row = AuthorityRow {
+            key: self.authority.secret(),
+            former: self.former.clone(),
+        };
+        encode(AUTHORITY, self.version, &row)
+    }
+
+    /// Returns the certificates of all nodes, and their revocations as the current authority signs them.
+    fn records(&self) -> Records {
+        let mut records = Records::default();
+        for (node, (_, row)) in &self.nodes {
+            records.enrolled.extend(row.enrolled.iter().cloned());
+            let revocation = row.revoked.map(|at| Revocation::new(&self.authority, *node, at));
+            records.revocations.extend(revocation);
+        }
+        records
+    }
+}
+
+impl Enrollment {
+    /// Brings the folder up to date with the roster, and returns the roster. Issues a certificate if the node has none that is valid for
+    /// long enough. The folder of a revoked node gets no certificate.
+    pub async fn refresh(&self, control: &dyn ControlStore) -> Result<Arc<Roster>, UserError> {
+        let mut issued = None;
+        loop {
+            let roster = Arc::new(Roster::load(control).await?);
+            if roster.is_revoked(self.node) {
+                return Ok(roster);
+            }
+            let (certificate, about) = self
+                .on_disk(&roster, |this, roster| this.certificate(roster, issued))
+                .await?;
+            let own = Records {
+                enrolled: vec![about],
+                ..Records::default()
+            };
+            // Other nodes must know a key before it signs anything.
+            let Some(row) = roster.additions(&own).pop() else {
+                self.on_disk(&roster, move |this, roster| this.install(roster, &certificate))
+                    .await?;
+                return Ok(roster);
+            };
+            control.swap(ControlSpace::Fleet, row).await?;
+            issued = Some(certificate);
+        }
+    }
+
+    /// Like [`Self::refresh`], but returns the node's credentials. Fails if the node was revoked.
+    pub async fn join(&self, control: &dyn ControlStore) -> Result<Credentials, UserError> {
+        let roster = self.refresh(control).await?;
+        if roster.is_revoked(self.node) {
+            return Err(for_good(self.node));
+        }
+        let open = |this: &Self, _: &Roster| Credentials::installed(&this.folder, Arc::clone(&this.clock));
+        self.on_disk(&roster, open).await
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        roster: &Arc<Roster>,
+        work: impl FnOnce(&Self, &Roster) -> Result<T, UserError> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let (this, roster) = (self.clone(), Arc::clone(roster));
+        let worked = spawn_blocking(move || work(&this, &roster)).await;
+        worked.unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
+    }
+
+    /// Returns the certificate that was just issued or the one in the folder if it is still good, and otherwise a new one.
+    fn certificate(
+        &self,
+        roster: &Roster,
+        issued: Option<Vec<u8>>,
+    ) -> Result<(Vec<u8>, Enrolled), UserError> {
+        let (folder, now) = (Folder::new(&self.folder), self.clock.now());
+        let fleet = certificate_in(&folder, AUTHORITY_CERTIFICATE)?;
+        if fleet.is_some_and(|fleet| !AuthorityKey::of(&fleet).is_ok_and(|key| roster.accepts(key))) {
+            return Err(other_fleet(&self.folder));
+        }
+        folder.create("")?;
+        let subject = Subject {
+            node: self.node,
+            name: &self.name,
+            key: public_key(&kept_key(&folder, NODE_KEY)?),
+            is_keeper: false,
+            tenants: None,
+            groups: &BTreeSet::new(),
+        };
+        let read = |certificate: Vec<u8>| {
+            let about = roster.authority.key().read(&certificate).ok()?;
+            Some((certificate, about))
+        };
+        let kept = issued.or(certificate_in(&folder, NODE_CERTIFICATE)?.map(|kept| kept.to_vec()));
+        let good = kept.and_then(read).filter(|(_, about)| {
+            (about.node, about.key, &about.name, &about.tenants)
+                == (self.node, subject.key, &self.name, &None)
+                && about.begins <= now
+                && about.ends.0.saturating_sub(now.0) > REISSUE_MS
+        });
+        let certificate = good.or_else(|| read(roster.authority.issue(&subject, now)));
+        certificate.ok_or_else(|| folder.invalid(NODE_CERTIFICATE, "cannot issue it"))
+    }
+
+    fn install(&self, roster: &Roster, certificate: &[u8]) -> Result<(), UserError> {
+        let folder = Folder::new(&self.folder);
+        let _lock = folder.lock()?;
+        if folder.read(CLUSTER)?.is_none() {
+            folder.write(CLUSTER, &[])?;
+        }
+        // The addresses of other nodes come from their cards, and the roster replaces a file that is damaged.
+        let mut before = Records::read(&folder).unwrap_or_default();
+        let is_installed =
+            certificate_in(&folder, NODE_CERTIFICATE)?.is_some_and(|kept| *kept == *certificate);
+        let mut records = roster.records();
+        if is_installed
+            && (&before.enrolled, &before.revocations) == (&records.enrolled, &records.revocations)
+        {
+            return Ok(());
+        }
+        before.members.retain(|member| member.card.node == self.node);
+        records.members = before.members;
+        install(&folder, [roster.authority.certificate(), certificate], &records)
+    }
+}
+
+async fn list(control: &dyn ControlStore) -> Result<BTreeMap<String, ControlRow>, UserError> {
+    let mut rows: BTreeMap<String, ControlRow> = BTreeMap::new();
+    loop {
+        let after = rows.keys().next_back().cloned().unwrap_or_default();
+        let page = control.list(ControlSpace::Fleet, after, PAGE_ROWS).await?;
+        let is_last = page.len() < PAGE_ROWS;
+        rows.extend(page.into_iter().map(|row| (row.name.clone(), row)));
+        if is_last {
+            return Ok(rows);
+        }
+    }
+}
+
+fn encode(name: &str, version: u64, value: &impl Serialize) -> ControlRow {
+    ControlRow {
+        name: name.to_owned(),
+        version,
+        value: rmp_serde::to_vec_named(value).expect("writing plain data to memory cannot fail"),
+    }
+}
+
+fn encode_node(node: u64, version: u64, row: &NodeRow) -> ControlRow {
+    encode(&format!("{node:016x}"), version, row)
+}
+
+fn decode<T: DeserializeOwned>(row: &ControlRow) -> Result<T, UserError> {
+    rmp_serde::from_slice(&row.value).map_err(|_| damaged(row))
+}
+
+/// The message omits the cause, which could quote a key.
+fn damaged(row: &ControlRow) -> UserError {
+    let message = format!("the fleet's row `{}` in the database cannot be read", row.name);
+    UserError::new(&codes::FLEET_INVALID, message)
+}
+
+fn other_fleet(folder: &Path) -> UserError {
+    let message = format!(
+        "`{0}` belongs to another fleet or cluster: start the node with an empty `--data-dir`, move this one into the database with \
+         `anthill migrate`, or rename `{0}` to bring only its knowledge into this cluster",
+        folder.display()
+    );
+    UserError::new(&codes::FLEET_INVALID, message)
+}
+
+#[cfg(test)]
+mod tests;

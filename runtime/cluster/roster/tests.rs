@@ -1,0 +1,1 @@
+//! Nodes that enroll from one control store.
