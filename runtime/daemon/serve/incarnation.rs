@@ -32,13 +32,14 @@ use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::store::Store;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use anthill_postgres::Database;
+use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, UploadFolder};
 use rustix::process::geteuid;
 
 use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
 use crate::manager::Manager;
-use crate::own_node::OwnNode;
+use crate::own_node::{OwnNode, SharedStores};
 use crate::policy::LivePolicy;
 use crate::reload::Startup;
 use crate::reload::{Reloader, RuledParts};
@@ -143,6 +144,17 @@ impl Ground {
             bundles,
         })
     }
+
+    /// Opens the journals in the database, if the daemon is a node of a cluster.
+    fn shared_stores(&self, config: &Config) -> Option<SharedStores> {
+        let name = config.cluster.node_name(&self.data_dir);
+        let store = PgStore::open(self.database.as_ref()?, Arc::clone(&self.clock), &name);
+        Some(SharedStores {
+            patient: Arc::new(store.patient()),
+            prompt: Arc::new(store),
+            control: Arc::clone(&self.control) as _,
+        })
+    }
 }
 
 /// A node at work, and the services that lead to it.
@@ -166,7 +178,8 @@ impl Incarnation {
             Arc::clone(&ground.policy) as _,
             crate::boot::new_node_id(&*ground.clock),
         );
-        let starting = OwnNode::start_under(identity, None, config, Arc::clone(&ground.clock), |store| {
+        let shared = ground.shared_stores(config);
+        let starting = OwnNode::start_under(identity, shared, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
             shares.insert(Arc::new(made)).gate()
         });

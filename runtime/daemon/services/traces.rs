@@ -103,6 +103,10 @@ impl Traces {
         let exporter = Exporter {
             collector,
             store,
+            row: match control {
+                Some(_) => format!("{ROW}/{}", config.cluster.node_name(&config.data.dir)),
+                None => ROW.to_owned(),
+            },
             control: match control {
                 Some(control) => control,
                 None => Arc::new(ControlDb::open(&config.data.dir)?),
@@ -162,6 +166,8 @@ struct Exporter {
     collector: Collector,
     store: Arc<dyn Engine>,
     control: Arc<dyn ControlStore>,
+    /// The name of its cursor. Each node of a cluster has its own.
+    row: String,
     clock: Arc<dyn Clock>,
     content: bool,
     resource: Resource,
@@ -209,7 +215,7 @@ impl Exporter {
     /// with this process.
     async fn find_place(&mut self) -> Result<(), StoreError> {
         let started = self.sent_until;
-        let row = self.control.get(ControlSpace::Traces, ROW.to_owned()).await;
+        let row = self.control.get(ControlSpace::Traces, self.row.clone()).await;
         let noted = row.ok().flatten().map(|row| <[u8; 8]>::try_from(row.value));
         if let Some(Ok(noted)) = noted {
             let noted = Timestamp(u64::from_be_bytes(noted));
@@ -277,11 +283,17 @@ impl Exporter {
         Ok((job.next_seq > 1).then_some(job))
     }
 
-    /// Takes in what the store has of a journal; `false` where it cannot be read.
+    /// Takes in what the store has of a journal; `false` where it cannot be read, or another node has continued it.
     async fn read(&mut self, job_id: JobId, job: &mut Followed) -> Result<bool, Ended> {
+        let mut is_own = true;
         loop {
-            let frames = match self.store.frames(job_id, job.next_seq, FRAMES_AT_ONCE).await {
-                Ok(frames) => frames,
+            let reading = async {
+                let frames = self.store.frames(job_id, job.next_seq, FRAMES_AT_ONCE).await?;
+                let seqs = job.next_seq..job.next_seq + frames.len() as u64;
+                Ok::<_, StoreError>((frames, self.store.foreign_frames(job_id, seqs).await?))
+            };
+            let (frames, foreign) = match reading.await {
+                Ok(read) => read,
                 Err(error) => {
                     // It was removed, or its journal is damaged, which others tell.
                     debug!(%job_id, %error, "cannot export the traces of a job");
@@ -290,11 +302,18 @@ impl Exporter {
             };
             let is_last = frames.len() < FRAMES_AT_ONCE;
             for Frame { seq, at, events, .. } in frames {
-                let events = events.into();
-                self.take(job, &NewFrame { seq, at, events }).await?;
+                is_own = !foreign.contains(&seq);
+                if is_own {
+                    let events = events.into();
+                    self.take(job, &NewFrame { seq, at, events }).await?;
+                } else {
+                    // The node that appended the frame exports its spans.
+                    job.next_seq = seq + 1;
+                    drop(job.spans.take(&events, at));
+                }
             }
             if is_last {
-                return Ok(true);
+                return Ok(is_own);
             }
         }
     }
@@ -386,7 +405,7 @@ impl Exporter {
     async fn note(&mut self) {
         self.noted_at = self.clock.mono();
         let noting = async {
-            let name = ROW.to_owned();
+            let name = self.row.clone();
             let known = self.control.get(ControlSpace::Traces, name.clone()).await?;
             let version = known.map_or(0, |row| row.version);
             let value = self.sent_until.0.to_be_bytes().to_vec();
