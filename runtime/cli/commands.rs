@@ -889,6 +889,9 @@ pub struct DoctorArguments {
     /// Send this model one tiny, billed request with a tool and a schema, and report what works
     #[arg(long, value_name = "PROVIDER/NAME")]
     pub model: Option<ModelName>,
+    /// Check this database for use by a cluster; defaults to `ANTHILL_STORE`
+    #[arg(long, value_name = "URL")]
+    pub store: Option<String>,
 }
 
 /// Files that people write.

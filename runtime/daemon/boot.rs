@@ -19,6 +19,7 @@ use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_formats::ChildExtractor;
 use anthill_knowledge::node_number;
 use anthill_models::{Embeddings, KeyResolver, Registry};
+use anthill_postgres::{Database, DatabaseUrl, ServerState};
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments};
@@ -43,6 +44,11 @@ pub fn open_store(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<SqliteSt
         ..StoreOptions::default()
     };
     Ok(Arc::new(SqliteStore::open(&config.data.dir, clock, options)?))
+}
+
+/// Reads the state of a cluster's database server, and changes nothing there.
+pub async fn database_state(url: &DatabaseUrl) -> Result<ServerState, UserError> {
+    Ok(Database::new(url)?.state().await?)
 }
 
 /// Opens the control rows and the audit log of a data directory.

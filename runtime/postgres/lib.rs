@@ -3,6 +3,7 @@
 pub mod control;
 pub mod coordinator;
 mod database;
+mod doctor;
 pub mod facts;
 mod failure;
 pub mod files;
@@ -14,4 +15,5 @@ mod tls;
 mod url;
 
 pub use database::Database;
+pub use doctor::ServerState;
 pub use url::DatabaseUrl;

@@ -95,7 +95,8 @@ impl Database {
     }
 }
 
-async fn check_server(conn: &mut Connection) -> Result<(), StoreError> {
+/// Fails if the server is too old, or is set up in a way that breaks the fence or users' text.
+pub(crate) async fn check_server(conn: &mut Connection) -> Result<(), StoreError> {
     let sql = "SELECT current_setting('server_version_num')::integer, current_setting('server_version'),
                       current_setting('default_transaction_isolation'), current_setting('server_encoding')";
     for row in conn.query(sql, &[]).await? {
@@ -156,3 +157,6 @@ async fn older_nodes(conn: &mut Connection, name: &str, number: u32) -> Result<V
     let rows = conn.query(sql, &[&name, &number.cast_signed()]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
+
+#[cfg(test)]
+mod tests;

@@ -32,6 +32,7 @@ use crate::services::keys;
 use crate::{blocking, boot, open_files, own_output, words};
 
 pub(super) mod daemon;
+mod database;
 mod model;
 
 /// Syncs that are timed; their median is shown.
@@ -100,10 +101,11 @@ pub(super) fn doctor(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     if common.asks_server {
-        if arguments.inputs.is_empty() && arguments.model.is_none() {
+        if arguments.inputs.is_empty() && arguments.model.is_none() && arguments.store.is_none() {
             return daemon::doctor(common, console);
         }
-        let message = "`--input` and `--model` check this machine and cannot be used with `--server`";
+        let message =
+            "`--input`, `--model` and `--store` check this machine and cannot be used with `--server`";
         return Err(UserError::new(&codes::USAGE, message).into());
     }
     let setting = common.begin(None)?;
@@ -117,6 +119,7 @@ pub(super) fn doctor(
         host_lists(anthill_programs::check_host_lists()),
     ];
     checks.extend(data((config, &setting.call), &clock));
+    checks.extend(database::checks(arguments.store.as_deref())?);
     checks.extend(open_entries(config));
     let ignored = config.telemetry.traces.options.warnings.iter();
     checks.extend(ignored.map(|warning| Check::new("traces", Verdict::Warning, warning)));
@@ -249,6 +252,17 @@ fn data((config, call): (&Config, &Call), clock: &Arc<dyn Clock>) -> Vec<Check> 
         return vec![
             Check::new("data directory", Verdict::Good, detail),
             disk(&parent, clock),
+        ];
+    }
+    if anthill_store::NodeDirectory::is_marked(dir) {
+        let next = call.command("doctor --server");
+        let detail = format!(
+            "{} belongs to a node of a cluster; `{next}` checks the running node",
+            dir.display()
+        );
+        return vec![
+            Check::new("data directory", Verdict::Good, detail),
+            disk(dir, clock),
         ];
     }
     let store = boot::check_formats(config).and_then(|()| boot::open_store(config, Arc::clone(clock)));

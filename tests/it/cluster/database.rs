@@ -1,1 +1,96 @@
-//! A cluster's database.
+//! A cluster whose database is misconfigured or fails.
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::cluster::Cluster;
+use anthill_kit::postgres::{PASSWORD, Postgres};
+use anthill_kit::wait::wait_for;
+use serde_json::json;
+
+#[test]
+fn nodes_wait_for_their_database_and_blame_nobody() {
+    let Some(mut server) = Postgres::start() else {
+        return;
+    };
+    let (url, config) = (server.url(), "[serve.folders]\ndocs = \"docs\"\n");
+    let mut cluster = Cluster::start(&url, 0, "");
+    for _ in 0..2 {
+        let place = Workplace::default();
+        place.write("docs/sea.txt", "The moon moves the sea twice a day.\n");
+        place.write("script.toml", "[[rules]]\nextract = true\nlatency = \"700ms\"\n");
+        cluster.add(place, config);
+    }
+    let nodes = "SELECT node_id FROM anthill.nodes ORDER BY rank";
+    let before = server.psql(&url, nodes);
+    let job = json!({ "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml", "inputs": [{ "path": "docs" }] });
+    let submitted = cluster[0].admin(("POST", "/v1/jobs"), Some(&job)).json();
+    let path = format!("/v1/jobs/{}", submitted["job_id"].as_str().expect("an id"));
+
+    server.crash();
+    for node in cluster.iter() {
+        // A node is not ready once it no longer trusts its lease, so the outage lasts about a whole lease.
+        wait_for("the end of the lease", || {
+            let reply = node.ask_after_health("/readyz");
+            (reply.status == 503 && reply.text().contains("database")).then_some(())
+        });
+        let rejected = node.admin(("POST", "/v1/jobs"), Some(&job));
+        assert_eq!(
+            (rejected.status, &rejected.json()["code"]),
+            (503, &json!("AH0810"))
+        );
+        assert_eq!(node.ask_after_health("/healthz").status, 200);
+        assert_eq!(node.metric("anthill_database_up"), Some(0.0));
+    }
+    let diagnosis = cluster[0].place.run(["doctor", "--server"]);
+    assert!(diagnosis.stdout().contains("database"), "{}", diagnosis.stderr());
+    server.restart();
+
+    wait_for("the end of the job", || {
+        (cluster[1].admin(("GET", &path), None).json()["status"] == "succeeded").then_some(())
+    });
+    assert_eq!(cluster[1].admin(("GET", &path), None).json()["epoch"], 1);
+    assert_eq!(server.psql(&url, nodes), before);
+    assert!(
+        cluster[1]
+            .place
+            .run(["doctor", "--server"])
+            .stdout()
+            .contains("`fsync` is off")
+    );
+    for node in cluster.iter() {
+        assert!(node.log().contains("cannot reach the database") && !node.log().contains(PASSWORD));
+    }
+
+    cluster[0].kill();
+    let message = cluster[0].place.run(["job", "list"]).refused(7, "AH0703");
+    assert!(message.contains("belongs to a cluster"), "{message}");
+}
+
+#[test]
+fn a_database_that_cannot_be_used_is_reported_without_its_password() {
+    let Some(server) = Postgres::start() else { return };
+    let (url, place) = (server.url(), Workplace::default());
+    let wrong = url.replace(PASSWORD, "not@the/password");
+    let message = place.run(["serve", "--store", &wrong]).refused(4, "AH0811");
+    assert!(
+        message.contains("authentication failed") && !message.contains("the/password"),
+        "{message}"
+    );
+
+    let unsynced = place.run(["doctor", "--store", &url]);
+    assert!(unsynced.exit() == Some(4) && unsynced.stdout().contains("`fsync` is off"));
+    server.set("fsync", "on");
+    server.set("synchronous_commit", "off");
+    let report = place.run(["doctor", "--store", &url]).ok();
+    assert!(
+        report.contains("PostgreSQL 1") && report.contains("`synchronous_commit` is off"),
+        "{report}"
+    );
+    assert!(!report.contains(PASSWORD));
+
+    place.write("sea.txt", "The moon moves the sea twice a day.\n");
+    place
+        .run(["run", "--input", "sea.txt", "--goal", "What moves the sea?"])
+        .ok();
+    let message = place.run(["serve", "--store", &url]).refused(4, "AH0811");
+    assert!(message.contains("anthill migrate"), "{message}");
+}

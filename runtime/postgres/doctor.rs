@@ -1,0 +1,92 @@
+//! Checks of the server settings on which the durability of acknowledged writes depends.
+
+use anthill_contracts::ports::store::StoreError;
+
+use crate::database::Database;
+use crate::failure::unusable;
+use crate::schema::check_server;
+
+/// A transaction that is older than this many seconds keeps `VACUUM` from removing dead rows long enough to slow nodes down.
+const TRANSACTION_SECONDS_MAX: i64 = 300;
+
+/// The state of a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerState {
+    /// The server's version.
+    pub version: String,
+    has_fsync: bool,
+    synchronous_commit: String,
+    names_standbys: bool,
+    replicas: i64,
+    /// Replicas that are known to be asynchronous. Only the role `pg_read_all_stats` sees which they are.
+    asynchronous: i64,
+    /// The process id and the age in seconds of the oldest transaction that this role can see.
+    oldest: Option<(i32, i64)>,
+}
+
+impl ServerState {
+    /// Fails if a power cut can corrupt the database.
+    pub fn check(&self) -> Result<(), StoreError> {
+        if self.has_fsync {
+            return Ok(());
+        }
+        Err(unusable(
+            "`fsync` is off, so a power cut can corrupt the database: set `fsync = on`",
+        ))
+    }
+
+    /// Returns the settings that can lose acknowledged writes or slow the cluster down, each with its remedy.
+    pub fn warnings(&self) -> Vec<String> {
+        let commit = self.synchronous_commit.as_str();
+        let loss = "a failover can lose acknowledged jobs and repeat effects";
+        let durability = match (commit, self.replicas, self.names_standbys) {
+            ("off", ..) => Some("`synchronous_commit` is off, so a crash of the database can lose acknowledged jobs: set it to `on`".to_owned()),
+            (_, 0, false) => None,
+            (_, 0, true) => Some("no replica is connected, so writes wait: start one, or clear `synchronous_standby_names`".to_owned()),
+            (_, _, false) => Some(format!("replication is asynchronous, so {loss}: name a replica in `synchronous_standby_names`")),
+            ("local" | "remote_write", ..) => Some(format!("`synchronous_commit` is `{commit}`, so {loss}: set it to `on`")),
+            _ => (self.asynchronous > 0).then(|| {
+                format!("{} of {} replicas are asynchronous; if one of them is promoted, {loss}", self.asynchronous, self.replicas)
+            }),
+        };
+        let old = self
+            .oldest
+            .filter(|(_, seconds)| *seconds > TRANSACTION_SECONDS_MAX);
+        let old = old.map(|(pid, seconds)| {
+            format!("process {pid} has had a transaction open for {seconds} s, which slows the cluster down: end it")
+        });
+        durability.into_iter().chain(old).collect()
+    }
+}
+
+impl Database {
+    /// Reads the state of the server, and changes nothing. Fails if the server is not supported.
+    pub async fn state(&self) -> Result<ServerState, StoreError> {
+        self.retry(|| async { check_server(&mut self.connection().await?).await })
+            .await?;
+        let sql = "
+            SELECT current_setting('server_version'), current_setting('fsync')::boolean, current_setting('synchronous_commit'),
+                   current_setting('synchronous_standby_names') <> '', replicas, asynchronous, pid, seconds
+            FROM (SELECT count(*) AS replicas, count(*) FILTER (WHERE sync_state IN ('async', 'potential')) AS asynchronous
+                  FROM pg_stat_replication) r
+            LEFT JOIN (SELECT pid, extract(epoch FROM now() - xact_start)::bigint AS seconds FROM pg_stat_activity
+                       WHERE xact_start IS NOT NULL AND backend_type = 'client backend' AND datname = current_database()
+                       ORDER BY xact_start LIMIT 1) t ON true";
+        let rows = self.query(sql, &[]).await?;
+        let row = rows
+            .first()
+            .ok_or_else(|| unusable("it did not report its settings"))?;
+        Ok(ServerState {
+            version: row.get(0),
+            has_fsync: row.get(1),
+            synchronous_commit: row.get(2),
+            names_standbys: row.get(3),
+            replicas: row.get(4),
+            asynchronous: row.get(5),
+            oldest: row.get::<_, Option<i32>>(6).zip(row.get(7)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
