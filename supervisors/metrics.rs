@@ -42,6 +42,10 @@ pub const CONCLUSIONS_CAUGHT_UP: &str = "anthill_supervisors_caught_up_conclusio
 pub const RECALL_TIMEOUTS: &str = "anthill_supervisors_recall_timeouts_total";
 /// Open jobs of an earlier daemon that could not go on, and wait for a person.
 pub const JOBS_LEFT: &str = "anthill_supervisors_left_jobs_total";
+/// Jobs that this node took over from a node whose lease had expired.
+pub const FAILOVERS: &str = "anthill_cluster_failovers_total";
+/// Jobs of the cluster that are due and have no owner. Every node reports the same number.
+pub const JOBS_UNCLAIMED: &str = "anthill_cluster_jobs_unclaimed";
 /// Rounds in which a daemon could not remove what need not be kept any longer.
 pub const COLLECTIONS_FAILED: &str = "anthill_supervisors_failed_collections_total";
 /// Frames that leads have had acknowledged.
@@ -174,6 +178,15 @@ fn describe_jobs() {
          an input of such a job is missing."
     );
     describe_counter!(
+        FAILOVERS,
+        "Jobs that this node took over from a node whose lease had expired. Moves when a node of a cluster dies."
+    );
+    describe_gauge!(
+        JOBS_UNCLAIMED,
+        "Jobs that are due and that no node has claimed; every node reports the same number. Moves when no node \
+         has a free slot or the resources that a job needs."
+    );
+    describe_counter!(
         COLLECTIONS_FAILED,
         "Garbage collection runs that failed to remove old jobs. Moves when the disk fails during a \
          collection, which runs every six hours."
@@ -236,9 +249,16 @@ fn describe_calls() {
 
 /// A counter that appears with its first event shows no increase, and its alert stays silent.
 fn begin_at_zero() {
-    for name in [JOBS_LEFT, COLLECTIONS_FAILED, CONCLUSIONS_CAUGHT_UP, FRAMES] {
+    for name in [
+        JOBS_LEFT,
+        FAILOVERS,
+        COLLECTIONS_FAILED,
+        CONCLUSIONS_CAUGHT_UP,
+        FRAMES,
+    ] {
         counter!(name).increment(0);
     }
+    jobs_unclaimed(0);
     for occasion in ["run", "opening"] {
         counter!(CONCLUSIONS_GIVEN_UP, "occasion" => occasion).increment(0);
     }
@@ -387,6 +407,16 @@ pub fn budget_used(tenant: &Arc<str>, period: Period, share: f64) {
 /// Counts an open job that the daemon could not resume.
 pub fn job_left() {
     counter!(JOBS_LEFT).increment(1);
+}
+
+/// Counts a job taken over from a node whose lease had expired.
+pub fn job_failed_over() {
+    counter!(FAILOVERS).increment(1);
+}
+
+/// Sets the number of jobs that are due and have no owner.
+pub fn jobs_unclaimed(jobs: u64) {
+    gauge!(JOBS_UNCLAIMED).set(u32::try_from(jobs).unwrap_or(u32::MAX));
 }
 
 pub(crate) fn frame_appended() {

@@ -25,6 +25,7 @@ use anthill_contracts::id::{JobId, ModelName, NodeId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::{JobSpec, Shape};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeStore};
@@ -51,9 +52,11 @@ use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
+pub use outages::Outages;
 
 pub(crate) mod bundles;
 mod draft;
+mod outages;
 mod outcome_replay;
 mod parked;
 mod resuming;
@@ -208,6 +211,7 @@ impl Node {
         let services = LeadServices {
             node_id: arguments.node_id,
             clock: Arc::clone(&arguments.clock),
+            outages: Outages::new(Arc::clone(&arguments.clock)),
             store: Arc::clone(&arguments.store),
             ports: NodePorts {
                 models: Arc::clone(&arguments.models),
@@ -242,6 +246,11 @@ impl Node {
     /// What this node has learned.
     pub const fn knowledge(&self) -> &KnowledgeHandle {
         &self.knowledge
+    }
+
+    /// Returns the record of this node's database outages, which its daemon keeps.
+    pub const fn outages(&self) -> &Outages {
+        &self.services.outages
     }
 
     /// The id of a job that is about to be submitted.
@@ -311,7 +320,21 @@ impl Node {
     pub async fn set_aside(&self, job_id: JobId, why: String) -> Result<(), UserError> {
         let arguments = &self.arguments;
         let whom = (job_id, arguments.node_id);
-        parked::set_aside(&*arguments.store, &*arguments.clock, whom, why).await
+        parked::pause(
+            &*arguments.store,
+            &*arguments.clock,
+            whom,
+            (ReasonCode::Poison, why),
+        )
+        .await
+    }
+
+    /// Records that a paused job without a lead waits only for a job slot.
+    pub async fn requeue(&self, job_id: JobId) -> Result<(), UserError> {
+        let arguments = &self.arguments;
+        let whom = (job_id, arguments.node_id);
+        let why = (ReasonCode::Interrupted, parked::QUEUED.to_owned());
+        parked::pause(&*arguments.store, &*arguments.clock, whom, why).await
     }
 
     /// Watches a job that runs on this node, from a frame on.

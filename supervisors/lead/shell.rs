@@ -48,6 +48,7 @@ use super::journal::fold;
 use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
+use crate::node::Outages;
 use crate::node::bundles::Bundles;
 use crate::watch::{JobEnd, JobProgress};
 
@@ -70,6 +71,7 @@ const FLUSH_MS: u64 = 100;
 pub(crate) struct LeadServices {
     pub(crate) node_id: NodeId,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) outages: Outages,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) ports: NodePorts,
 }
@@ -180,30 +182,39 @@ pub(crate) struct LeadShell {
 
 impl Actor for LeadActor {
     type Msg = Mail<LeadMessage>;
-    type State = LeadShell;
+    /// `None` if the job passed to another node before this lead could start.
+    type State = Option<LeadShell>;
     type Arguments = LeadArguments;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Self::Msg>,
         arguments: LeadArguments,
-    ) -> Result<LeadShell, ActorProcessingErr> {
+    ) -> Result<Self::State, ActorProcessingErr> {
         let (job_progress, slot) = (arguments.job_progress.clone(), Arc::clone(&arguments.slot));
-        let opened = LeadShell::open(myself, arguments).await;
-        opened.inspect_err(|error| {
-            // A lead that follows another is started again, and the run goes on.
-            if !slot.was_occupied() {
-                job_progress.ended(not_opened(error.as_ref()));
-            }
-        })
+        let error = match LeadShell::open(myself.clone(), arguments).await {
+            Ok(shell) => return Ok(Some(shell)),
+            Err(error) => error,
+        };
+        let is_lost = error.downcast_ref().is_some_and(StoreError::is_ownership_lost);
+        // A lead that follows another is started again, and the run goes on.
+        if is_lost || !slot.was_occupied() {
+            job_progress.ended(not_opened(error.as_ref()));
+        }
+        if !is_lost {
+            return Err(error);
+        }
+        myself.stop(None);
+        Ok(None)
     }
 
     async fn handle(
         &self,
         _: ActorRef<Self::Msg>,
         mail: Self::Msg,
-        shell: &mut LeadShell,
+        state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
+        let Some(shell) = state else { return Ok(()) };
         for (message, _permit) in mail.open() {
             if shell.over {
                 break;
@@ -222,8 +233,9 @@ impl Actor for LeadActor {
         &self,
         myself: ActorRef<Self::Msg>,
         event: SupervisionEvent,
-        shell: &mut LeadShell,
+        state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
+        let Some(shell) = state else { return Ok(()) };
         let (actor, detail) = match event {
             SupervisionEvent::ActorTerminated(cell, _, reason) => (
                 cell.get_id(),
@@ -243,10 +255,10 @@ impl Actor for LeadActor {
 
     async fn post_stop(
         &self,
-        _: ActorRef<Self::Msg>,
-        shell: &mut LeadShell,
+        myself: ActorRef<Self::Msg>,
+        _: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        for agent in shell.myself.get_cell().get_children() {
+        for agent in myself.get_cell().get_children() {
             agent.kill();
         }
         Ok(())
@@ -277,7 +289,7 @@ impl LeadShell {
         let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
-        let began = services.clock.mono();
+        let began = services.outages.uptime();
         let random = u64::from_le_bytes(std::array::from_fn(|index| {
             services.node_id.as_bytes()[8 + index]
         }));
@@ -374,7 +386,7 @@ impl LeadShell {
 
     fn cx(&mut self) -> Cx {
         let services = &self.arguments.services;
-        let run = services.clock.mono().saturating_sub(self.began);
+        let run = services.outages.uptime().saturating_sub(self.began);
         let spec = self.machine.job().spec.as_ref().or(self.arguments.spec.as_ref());
         Cx {
             run_ms: u64::try_from(run.as_millis()).unwrap_or(u64::MAX),
@@ -408,7 +420,7 @@ impl LeadShell {
                 // An agent that is gone is heard of as ended.
                 let _ = self.registry.handle(key).map(|agent| agent.tell(order));
             }
-            LeadStep::ArmWall { left_ms } => self.input_after(left_ms, LeadInput::WallOver),
+            LeadStep::ArmWall { left_ms } => self.arm_wall(left_ms),
             LeadStep::ArmBackoff { task_id, wait_ms } => {
                 self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
@@ -502,7 +514,12 @@ impl LeadShell {
         outcome: Result<(), StoreError>,
     ) -> Result<(), ActorProcessingErr> {
         if let Err(error) = outcome {
-            warn!(job_id = %self.arguments.job_id, seq, %error, "journal append failed; stopping the lead");
+            let job_id = self.arguments.job_id;
+            if error.is_ownership_lost() {
+                info!(%job_id, seq, %error, "the job has passed to another writer; stopping the lead");
+            } else {
+                warn!(%job_id, seq, %error, "journal append failed; stopping the lead");
+            }
             if matches!(error, StoreError::NoBlob { .. }) {
                 // The job whose work was to be taken over has just been removed. The next lead does that work anew.
                 return Err(error.into());
@@ -544,6 +561,14 @@ impl LeadShell {
         Ok(())
     }
 
+    fn arm_wall(&mut self, left_ms: u64) {
+        let outages = self.arguments.services.outages.clone();
+        self.spawn(async move {
+            outages.sleep(Duration::from_millis(left_ms)).await;
+            happened(LeadInput::WallOver)
+        });
+    }
+
     fn input_after(&mut self, wait_ms: u64, input: LeadInput) {
         self.spawn(async move {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
@@ -582,7 +607,7 @@ impl LeadShell {
         }
         let services = &self.arguments.services;
         if let Some(spec) = &job.spec {
-            let took = services.clock.mono().saturating_sub(self.began);
+            let took = services.outages.uptime().saturating_sub(self.began);
             metrics::job_ended(&spec.tenant, job.status, job.reason, took);
         }
         self.arguments.job_progress.ended(JobEnd::told_by(job));

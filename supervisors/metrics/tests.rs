@@ -9,6 +9,10 @@ fn what_is_rare_is_counted_under_its_name() {
     let recorded = Recorded::begin();
     job_left();
     recorded.check("anthill_supervisors_left_jobs_total 1");
+    job_failed_over();
+    recorded.check("anthill_cluster_failovers_total 1");
+    jobs_unclaimed(3);
+    recorded.check("anthill_cluster_jobs_unclaimed 3");
     collection_failed();
     recorded.check("anthill_supervisors_failed_collections_total 1");
     role_known(&TenantId::default(), ("digger", 2));

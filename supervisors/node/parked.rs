@@ -19,6 +19,9 @@ use crate::lead::shell::tell;
 use crate::metrics;
 use crate::watch::JobEnd;
 
+/// The detail of a pause that ends when a node has room.
+pub(super) const QUEUED: &str = "it is queued and resumes when a job slot is free";
+
 /// Cancels the job durably. No agent is started for a job that ends, so there is none to stop.
 pub(super) async fn cancel(
     store: &dyn Store,
@@ -120,7 +123,7 @@ pub(super) async fn note(
         reason: ReasonCode::Interrupted,
         partial: job.output,
         wall_ms: 0,
-        detail: "it is queued and resumes when a job slot is free".to_owned(),
+        detail: QUEUED.to_owned(),
         until: None,
         obstacle: None,
         provider: None,
@@ -141,11 +144,11 @@ pub(super) async fn note(
 ///
 /// The job's row names it, and the store had made that row when the daemon listed its open jobs. To fold the journal was
 /// rejected: that may be what ends the process.
-pub(super) async fn set_aside(
+pub(super) async fn pause(
     store: &dyn Store,
     clock: &dyn Clock,
     (job_id, node_id): (JobId, NodeId),
-    why: String,
+    (reason, detail): (ReasonCode, String),
 ) -> Result<(), UserError> {
     let lease = store.take_lease(job_id, node_id).await?;
     let partial = store.job(job_id).await?.and_then(|row| row.output);
@@ -154,10 +157,10 @@ pub(super) async fn set_aside(
         epoch: lease.epoch,
     };
     let paused = JobEvent::JobPaused {
-        reason: ReasonCode::Poison,
+        reason,
         partial,
         wall_ms: 0,
-        detail: why,
+        detail,
         until: None,
         obstacle: None,
         provider: None,

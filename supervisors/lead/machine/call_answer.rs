@@ -12,12 +12,13 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::caller_id;
+use serde::{Deserialize, Serialize};
 
 /// The result of a write that a person has confirmed without giving one.
 const CONFIRMED: &str = r#"{"confirmed":true}"#;
 
 /// A person's answer on a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CallAnswer {
     /// The call.
     pub call_id: ToolCallId,
@@ -28,7 +29,7 @@ pub struct CallAnswer {
 }
 
 /// The two kinds of answer on a call.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallAnswerKind {
     /// An answer to a request for approval.
     Approval {

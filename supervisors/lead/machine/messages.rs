@@ -17,6 +17,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::Memo;
 
 use anthill_contracts::fault::UserError;
+use serde::{Deserialize, Serialize};
 
 use super::assignment::AgentPlan;
 use super::call_answer::CallAnswer;
@@ -52,7 +53,7 @@ pub struct Invalidation {
 }
 
 /// What a person asks of a job, whether or not a lead works on it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobRequest {
     /// Take an answer in.
     Answer(PersonAnswer),

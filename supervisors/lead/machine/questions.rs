@@ -15,13 +15,14 @@ use anthill_contracts::job::plan::{PlanNode, REPLY_BYTES_MAX};
 use anthill_contracts::job::state::{JobState, Question};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::LeadStep;
 use super::record::Record;
 
 /// What a person answers the question of a task.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersonAnswer {
     /// The task.
     pub task_id: TaskId,

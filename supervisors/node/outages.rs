@@ -1,0 +1,79 @@
+//! The time that a node has spent without its database. It does not count against the wall budget of a job.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::Clock;
+
+/// Shortest sleep of a timer that an outage extends.
+const EXTENSION_MIN: Duration = Duration::from_millis(100);
+
+/// The outages of one node. Clones share them.
+#[derive(Clone)]
+pub struct Outages {
+    clock: Arc<dyn Clock>,
+    record: Arc<Mutex<Record>>,
+}
+
+#[derive(Default)]
+struct Record {
+    /// The total length of the outages that have ended.
+    total: Duration,
+    /// The start of the current one.
+    since: Option<Duration>,
+}
+
+impl Outages {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            record: Arc::default(),
+        }
+    }
+
+    /// Starts an outage, unless one is in progress.
+    pub fn start(&self) {
+        self.record().since.get_or_insert_with(|| self.clock.mono());
+    }
+
+    /// Ends the current outage, if any.
+    pub fn end(&self) {
+        let mut record = self.record();
+        if let Some(since) = record.since.take() {
+            record.total += self.clock.mono().saturating_sub(since);
+        }
+    }
+
+    /// Returns the time on a monotonic clock that stops during outages.
+    pub(crate) fn uptime(&self) -> Duration {
+        let record = self.record();
+        let now = record.since.unwrap_or_else(|| self.clock.mono());
+        now.saturating_sub(record.total)
+    }
+
+    /// Sleeps for this long outside of outages.
+    pub(crate) async fn sleep(&self, mut left: Duration) {
+        loop {
+            let before = self.downtime();
+            tokio::time::sleep(left).await;
+            let lost = self.downtime().saturating_sub(before);
+            if lost.is_zero() {
+                return;
+            }
+            left = lost.max(EXTENSION_MIN);
+        }
+    }
+
+    fn downtime(&self) -> Duration {
+        let record = self.record();
+        let current = record.since.map(|since| self.clock.mono().saturating_sub(since));
+        record.total + current.unwrap_or_default()
+    }
+
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests;
