@@ -4,7 +4,7 @@
 //! [turn](turns) it is, whether its tenant may use the [model](models) and can [pay](accounts) for it, and whether that leaves
 //! others room on the [disk](disk). An agent that may not go on ends with the reason `held`, which pauses its job, and a daemon goes on with the
 //! job when that has changed. So nothing waits in memory for a person or for the next day, and a restart forgets nothing.
-//! Only for its turn an agent waits here.
+//! An agent waits here only for its turn, and while its node does not trust its [lease].
 //!
 //! The way rejected was to ask the job's lead. It knows one job, and shares are a matter between jobs. A lead itself asks
 //! here with how much [less](levels) than usual its tasks begin.
@@ -26,6 +26,7 @@ use anthill_contracts::ports::store::JobRow;
 use anthill_contracts::ports::tool::ToolOutput;
 use disk::Disk;
 use holds::Holds;
+use lease::Trust;
 use levels::Levels;
 use models::AllowedModels;
 use requests::{Call, Waits};
@@ -36,6 +37,7 @@ use under_way::{Activity, Noted, Request, UnderWay};
 pub mod accounts;
 pub mod disk;
 pub mod holds;
+pub mod lease;
 pub mod levels;
 pub mod models;
 mod requests;
@@ -97,6 +99,8 @@ pub struct GateParts {
     pub levels: Arc<Levels>,
     /// What is under way for each job.
     pub under_way: Arc<UnderWay>,
+    /// Whether the node may rely on its lease.
+    pub trust: Trust,
 }
 
 /// A request that was broken off because of something that keeps its job from going on.
@@ -154,7 +158,7 @@ impl Gate {
         parts.disk.go_on(&origin.tenant).await?;
         let agent = parts.under_way.begin(origin.job_id, Activity::Agent);
         let _waits = parts.under_way.begin(origin.job_id, Activity::Wait);
-        let waiting = parts.turns.agent(origin);
+        let waiting = parts.trust.after(parts.turns.agent(origin));
         let turn = parts.holds.unless_held(origin, None, waiting).await?;
         Ok(Some(AgentTurn {
             _turn: turn,
@@ -228,7 +232,7 @@ impl Gate {
         let callee = Callee::Tool(tool);
         let in_turn = async {
             let waits = parts.under_way.begin(origin.job_id, Activity::Wait);
-            let waiting = parts.turns.call(origin, callee);
+            let waiting = parts.trust.after(parts.turns.call(origin, callee));
             let _turn = parts.holds.unless_held(origin, Some(callee), waiting).await?;
             drop(waits);
             let output = calling.await;
@@ -256,11 +260,19 @@ impl Gate {
         let in_turn = async {
             let waits = parts.under_way.begin(origin.job_id, Activity::Wait);
             let waiting = async { (parts.turns.call(origin, Callee::Tool(tool)).await, place.await) };
+            let waiting = parts.trust.after(waiting);
             let _turns = parts.holds.unless_held(origin, callee, waiting).await?;
             drop(waits);
             Ok(attempt.await)
         };
         parts.holds.unless_cut_off(origin, callee, in_turn).await?
+    }
+
+    /// Waits until the node trusts its lease. An attempt at a write calls this between its record and its sending.
+    pub async fn trusted(&self) {
+        if let Some(parts) = &self.0 {
+            parts.trust.wait().await;
+        }
     }
 
     /// Has something done that an agent began before, such as to listen to its program, unless an operator cuts it off.

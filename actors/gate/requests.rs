@@ -123,20 +123,25 @@ impl RequestTurns for Waits {
     fn next(&self) -> BoxFuture<'_, RequestTurn> {
         let priority = self.priority.swap(REPEATED, Ordering::Relaxed);
         let waiting = self.parts.turns.next((&self.origin, priority), &self.model);
-        self.unless_held(waiting).boxed()
+        self.unless_held(self.parts.trust.after(waiting)).boxed()
     }
 
     fn place(&self) -> BoxFuture<'_, RequestTurn> {
         let placing = async {
-            let place = self.parts.turns.place(&self.origin, &self.model).await;
+            let place = self.parts.turns.place(&self.origin, &self.model);
+            let place = self.parts.trust.after(place).await;
             (place, Out::new(&self.noted))
         };
         self.unless_held(placing).boxed()
     }
 
     fn on_record(&self) -> BoxFuture<'_, ()> {
-        self.may_cost.store(true, Ordering::Relaxed);
-        std::future::ready(()).boxed()
+        // The record may have taken as long as an outage.
+        let recording = async {
+            self.parts.trust.wait().await;
+            self.may_cost.store(true, Ordering::Relaxed);
+        };
+        recording.boxed()
     }
 
     fn tokens_out_max(&self) -> Option<u64> {

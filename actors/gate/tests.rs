@@ -58,6 +58,7 @@ fn gate(limits: TurnLimits) -> (Gate, Arc<Holds>, TempDir) {
         disk: Arc::new(disk),
         levels: Arc::default(),
         models: Arc::default(),
+        trust: Trust::default(),
     });
     (gate, holds, folder)
 }

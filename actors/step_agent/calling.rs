@@ -200,6 +200,7 @@ impl Caller {
                     ..self.context.clone()
                 };
                 let call = edited(&intent.call, edit.as_deref());
+                self.ports.gate.trusted().await;
                 let outcome = self.ports.executor.write(context, call, step).await;
                 lead.ask(AgentEvent::Called(outcome)).await
             }

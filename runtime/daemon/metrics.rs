@@ -25,6 +25,14 @@ pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
 pub const SPANS: &str = "anthill_daemon_spans_total";
 /// 1, with the `version` and `commit` of the program.
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
+/// Live nodes of the cluster.
+pub const CLUSTER_NODES: &str = "anthill_cluster_nodes";
+/// Time for which the node trusts its lease.
+pub const LEASE_REMAINING_SECONDS: &str = "anthill_cluster_lease_remaining_seconds";
+/// Leases of other nodes that this one has expired.
+pub const LEASES_EXPIRED: &str = "anthill_cluster_leases_expired_total";
+/// Leases of this node that another one has expired.
+pub const LEASES_LOST: &str = "anthill_cluster_leases_lost_total";
 /// Time that processors have worked for the process.
 pub const CPU_SECONDS: &str = "process_cpu_seconds_total";
 /// Memory that it takes.
@@ -74,8 +82,29 @@ pub fn describe() {
         "Job spans exported to the trace collector, by `outcome` (sent, refused or delayed). Moves when a batch is sent."
     );
     describe_process();
+    describe_leases();
     counter!(PANICS).increment(0);
     gauge!(BUILD_INFO, "version" => env!("CARGO_PKG_VERSION"), "commit" => crate::version::commit()).set(1.0);
+}
+
+fn describe_leases() {
+    describe_gauge!(
+        CLUSTER_NODES,
+        "Live nodes of the cluster at this node's last poll. Moves when a node joins, leaves or is expired."
+    );
+    describe_gauge!(
+        LEASE_REMAINING_SECONDS,
+        Unit::Seconds,
+        "Time for which this node trusts its lease; at 0 it starts no call. Moves when the node renews or fails to."
+    );
+    describe_counter!(
+        LEASES_EXPIRED,
+        "Leases of other nodes that this node has expired. Moves when a node is silent for its whole lease period."
+    );
+    describe_counter!(
+        LEASES_LOST,
+        "Leases that this node has lost. Moves when it finds that it was expired, after a freeze or a lost connection."
+    );
 }
 
 fn describe_process() {

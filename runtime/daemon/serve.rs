@@ -38,6 +38,7 @@ use crate::{boot, bundles, metrics, notices, open_files};
 
 mod database;
 mod incarnation;
+mod membership;
 mod recovery;
 mod sockets;
 

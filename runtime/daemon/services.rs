@@ -6,6 +6,7 @@
 pub(crate) mod answers;
 pub mod backup;
 pub mod bundles;
+pub mod cluster;
 pub(crate) mod colony;
 pub mod fleet;
 pub mod gc;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anthill_actors::gate::accounts::{Accounts, Budgets};
 use anthill_actors::gate::disk::{Disk, DiskQuotas};
 use anthill_actors::gate::holds::Holds;
+use anthill_actors::gate::lease::Trust;
 use anthill_actors::gate::levels::Levels;
 use anthill_actors::gate::models::AllowedModels;
 use anthill_actors::gate::turns::{TenantTurns, TurnLimits, Turns};
@@ -57,8 +58,9 @@ impl Shares {
     }
 
     /// The gate that asks them.
-    pub(crate) fn gate(&self) -> Gate {
+    pub(crate) fn gate(&self, trust: Trust) -> Gate {
         Gate::new(GateParts {
+            trust,
             holds: Arc::clone(&self.holds),
             turns: Arc::clone(&self.turns),
             accounts: Arc::clone(&self.accounts),

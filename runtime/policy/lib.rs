@@ -8,6 +8,7 @@
 pub mod chunks;
 pub mod degrade;
 pub mod key;
+pub mod lease;
 pub mod ledger;
 pub mod periods;
 pub mod turns;

@@ -1,1 +1,292 @@
-//! Node leases, job owners and commands.
+//! Node leases, job owners and commands. The functions that these statements call are in `schema/ownership.sql`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::{
+    Acquired, Acquisition, Assignment, Claim, Command, CommandId, Coordinator, Departure, NodeCard, Poll,
+    Polled, Resources, Stored,
+};
+use anthill_contracts::ports::store::StoreError;
+use anthill_store::ownership::{is_blank, normalized};
+use tokio::sync::Mutex;
+
+use crate::database::Database;
+use crate::parameter::Parameter;
+
+mod rows;
+
+use rows::{assignment, bytes, card_text, id, number, resources};
+
+/// A renewal that waited for the node's expiry updates nothing, while the snapshot still holds the row. So the renewing node's own
+/// row comes from the update alone.
+const POLL: &str = "
+    WITH renewed AS (
+        UPDATE anthill.nodes SET renewals = renewals + 1, applied = $2, jobs = $3 WHERE node_id = $1 AND $2 IS NOT NULL RETURNING *
+    ), live AS (
+        SELECT * FROM renewed UNION ALL SELECT * FROM anthill.nodes WHERE node_id <> $1 OR $2 IS NULL
+    )
+    SELECT 'node' AS kind, node_id AS key, ARRAY[rank, renewals, applied, jobs, card_version] AS numbers FROM live
+    UNION ALL SELECT 'version', convert_to(space, 'UTF8'), ARRAY[version] FROM anthill.versions
+    UNION ALL SELECT 'command', id, ARRAY[position] FROM anthill.commands WHERE recipient = $1 AND reply IS NULL
+    UNION ALL (SELECT 'wake', '', ARRAY[wake_at] FROM anthill.jobs WHERE wake_at IS NOT NULL ORDER BY wake_at LIMIT 1)
+    ORDER BY numbers";
+
+/// Rows of other owners are locked too, so that a repeat waits for the replica like the first attempt.
+const ASSIGN: &str = "
+    WITH held AS MATERIALIZED (
+        SELECT job_id, owner FROM anthill.jobs WHERE job_id = ANY ($2) ORDER BY job_id FOR NO KEY UPDATE
+    )
+    UPDATE anthill.jobs j
+    SET tenant = r.tenant, owner = r.owner, wake_at = r.wake_at, needs = string_to_array(r.needs, E'\\n'), deaths = r.deaths,
+        progress = r.progress, claim = NULL
+    FROM held JOIN unnest($2, $3, $4, $5, $6, $7, $8) r (job_id, tenant, owner, wake_at, needs, deaths, progress) USING (job_id)
+    WHERE j.job_id = held.job_id AND held.owner = $1";
+
+const SEND: &str = "
+    INSERT INTO anthill.commands AS c (id, sender, recipient, topic, body, reply)
+    SELECT $1, $2, $3, $4, $5, $6 WHERE anthill.hold_node($2)
+    ON CONFLICT (id) DO UPDATE SET topic = c.topic";
+
+/// The coordinator of one node.
+#[derive(Clone)]
+pub struct PgCoordinator {
+    database: Database,
+    /// Connections of their own for polls, which must not queue behind other statements.
+    polling: Database,
+    /// The number of each node's last claim whose outcome is known. A claim that failed is repeated under the same number.
+    claims: Arc<Mutex<BTreeMap<NodeId, i64>>>,
+}
+
+impl PgCoordinator {
+    /// Returns a coordinator that is as patient as this handle. Polls are never retried.
+    pub fn new(database: &Database) -> Self {
+        Self {
+            database: database.clone(),
+            polling: database.reserved(),
+            claims: Arc::default(),
+        }
+    }
+
+    /// Returns the same coordinator on another handle of its database.
+    #[must_use]
+    pub fn on(&self, database: &Database) -> Self {
+        Self {
+            database: database.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// Runs a statement that changes one row unless its node has departed.
+    async fn as_live(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<(), StoreError> {
+        match self.database.execute(sql, parameters).await? {
+            0 => Err(StoreError::LeaseLost),
+            _ => Ok(()),
+        }
+    }
+
+    async fn jobs(&self, sql: &str, parameters: &[&dyn Parameter]) -> Result<Vec<Assignment>, StoreError> {
+        self.database
+            .query(sql, parameters)
+            .await?
+            .iter()
+            .map(assignment)
+            .collect()
+    }
+}
+
+impl Coordinator for PgCoordinator {
+    fn join(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "SELECT 1 WHERE anthill.join_node($1, $2)";
+            self.as_live(sql, &[&bytes(node_id), &card_text(&card)]).await
+        })
+    }
+
+    fn update_card(&self, node_id: NodeId, card: NodeCard) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql =
+                "UPDATE anthill.nodes SET card = $2, card_version = card_version + 1 WHERE node_id = $1";
+            self.as_live(sql, &[&bytes(node_id), &card_text(&card)]).await
+        })
+    }
+
+    fn cards(&self) -> Stored<'_, BTreeMap<NodeId, NodeCard>> {
+        Box::pin(async {
+            let rows = self
+                .polling
+                .query("SELECT node_id, card FROM anthill.nodes", &[])
+                .await?;
+            rows.iter().map(rows::card).collect()
+        })
+    }
+
+    fn poll(&self, poll: Poll) -> Stored<'_, Polled> {
+        Box::pin(async move {
+            let applied = poll.renewal.map(|renewal| number(renewal.applied));
+            let jobs = poll.renewal.map(|renewal| number(renewal.jobs));
+            let mut connection = self.polling.connection().await?;
+            rows::polled(
+                &connection
+                    .query(POLL, &[&bytes(poll.node_id), &applied, &jobs])
+                    .await?,
+            )
+        })
+    }
+
+    fn depart(&self, node_id: NodeId, departure: Departure) -> Stored<'_, bool> {
+        Box::pin(async move {
+            let observed = match departure {
+                Departure::Left => None,
+                Departure::Expired { renewals } => Some(number(renewals)),
+            };
+            let sql = "SELECT 1 WHERE anthill.depart($1, $2)";
+            Ok(self.database.execute(sql, &[&bytes(node_id), &observed]).await? > 0)
+        })
+    }
+
+    fn acquire(&self, acquisition: Acquisition) -> Stored<'_, Acquired> {
+        Box::pin(async move {
+            let parameters: [&dyn Parameter; _] = [
+                &bytes(acquisition.node_id),
+                &acquisition.job_id.as_bytes().as_slice(),
+                &acquisition.tenant.as_str(),
+                &acquisition.tenant_jobs_max.map(number),
+            ];
+            let mut rows = self
+                .jobs("SELECT * FROM anthill.acquire($1, $2, $3, $4)", &parameters)
+                .await?;
+            Ok(match rows.pop() {
+                None => Acquired::TenantFull,
+                Some(Assignment {
+                    owner: Some(owner), ..
+                }) if owner != acquisition.node_id => Acquired::Owned(owner),
+                Some(row) => Acquired::Granted(row),
+            })
+        })
+    }
+
+    fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>> {
+        Box::pin(async move {
+            let sql = "SELECT needs, count(*) FROM anthill.jobs WHERE wake_at <= $1 GROUP BY needs";
+            let found = self.database.query(sql, &[&number(now.0)]).await?;
+            let counts = found
+                .iter()
+                .map(|row| Ok((rows::needs(row)?, row.get::<_, i64>("count").cast_unsigned())));
+            counts.collect()
+        })
+    }
+
+    fn claim(&self, claim: Claim) -> Stored<'_, Vec<Assignment>> {
+        Box::pin(async move {
+            let mut claims = self.claims.lock().await;
+            let last = claims.entry(claim.node_id).or_default();
+            let limits = claim.tenant_jobs_max.iter();
+            let (tenants, limits): (Vec<_>, Vec<_>) = limits
+                .map(|(tenant, most)| (tenant.as_str(), number(*most)))
+                .unzip();
+            let parameters: [&dyn Parameter; _] = [
+                &bytes(claim.node_id),
+                &(*last + 1),
+                &number(claim.now.0),
+                &resources(&claim.offers),
+                &number(claim.jobs_max),
+                &tenants,
+                &limits,
+            ];
+            let sql = "SELECT * FROM anthill.claim($1, $2, $3, $4, $5, $6, $7)";
+            let rows = self.jobs(sql, &parameters).await?;
+            *last += 1;
+            Ok(rows)
+        })
+    }
+
+    fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()> {
+        fn column<'a, T>(rows: &'a [Assignment], cell: impl Fn(&'a Assignment) -> T) -> Vec<T> {
+            rows.iter().map(cell).collect()
+        }
+        Box::pin(async move {
+            let rows = normalized(node_id, rows);
+            let parameters: [&dyn Parameter; _] = [
+                &bytes(node_id),
+                &column(&rows, |row| row.job_id.as_bytes().as_slice()),
+                &column(&rows, |row| row.tenant.as_str()),
+                &column(&rows, |row| row.owner.map(bytes)),
+                &column(&rows, |row| row.wake_at.map(|wake_at| number(wake_at.0))),
+                &column(&rows, |row| resources(&row.needs).join("\n")),
+                &column(&rows, |row| i32::try_from(row.deaths).unwrap_or(i32::MAX)),
+                &column(&rows, |row| row.progress.cast_signed()),
+            ];
+            self.database.execute(ASSIGN, &parameters).await.map(drop)
+        })
+    }
+
+    fn assignments(&self, jobs: Vec<JobId>) -> Stored<'_, Vec<Assignment>> {
+        Box::pin(async move {
+            let ids: Vec<_> = jobs.iter().map(|job_id| job_id.as_bytes().as_slice()).collect();
+            let sql = "SELECT * FROM anthill.jobs WHERE job_id = ANY ($1) AND tenant IS NOT NULL";
+            let mut rows = self.jobs(sql, &[&ids]).await?;
+            rows.retain(|row| !is_blank(row));
+            Ok(rows)
+        })
+    }
+
+    fn owned(&self) -> Stored<'_, Vec<Assignment>> {
+        Box::pin(self.jobs("SELECT * FROM anthill.jobs WHERE owner IS NOT NULL", &[]))
+    }
+
+    fn send(&self, command: Command) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let parameters: [&dyn Parameter; _] = [
+                &command.id.0.as_slice(),
+                &bytes(command.from),
+                &bytes(command.to),
+                &command.topic,
+                &command.body,
+                &command.reply,
+            ];
+            self.as_live(SEND, &parameters).await
+        })
+    }
+
+    fn commands(&self, ids: Vec<CommandId>) -> Stored<'_, Vec<Command>> {
+        Box::pin(async move {
+            let ids: Vec<_> = ids.iter().map(|id| id.0.as_slice()).collect();
+            let sql = "SELECT * FROM anthill.commands WHERE id = ANY ($1) ORDER BY position";
+            let rows = self.database.query(sql, &[&ids]).await?;
+            let commands = rows.iter().map(|row| {
+                Ok(Command {
+                    id: CommandId(id(row.get("id"))?),
+                    from: NodeId::from_bytes(id(row.get("sender"))?),
+                    to: NodeId::from_bytes(id(row.get("recipient"))?),
+                    topic: row.get("topic"),
+                    body: row.get("body"),
+                    reply: row.get("reply"),
+                })
+            });
+            commands.collect()
+        })
+    }
+
+    fn reply(&self, id: CommandId, reply: Vec<u8>) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "UPDATE anthill.commands SET reply = coalesce(reply, $2) WHERE id = $1";
+            self.database
+                .execute(sql, &[&id.0.as_slice(), &reply])
+                .await
+                .map(drop)
+        })
+    }
+
+    fn forget(&self, id: CommandId) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "DELETE FROM anthill.commands WHERE id = $1";
+            self.database.execute(sql, &[&id.0.as_slice()]).await.map(drop)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -17,6 +17,7 @@ pub mod cases;
 pub mod control;
 pub mod files;
 pub mod knowledge;
+pub mod ownership;
 pub mod reading;
 pub mod removal;
 pub mod samples;

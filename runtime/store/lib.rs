@@ -23,6 +23,7 @@ pub mod metrics;
 mod node_directory;
 pub mod packing;
 pub mod recent;
+pub mod ownership;
 mod sqlite;
 pub mod tail;
 #[cfg(test)]

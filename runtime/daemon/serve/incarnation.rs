@@ -44,6 +44,7 @@ use crate::policy::LivePolicy;
 use crate::reload::Startup;
 use crate::reload::{Reloader, RuledParts};
 use crate::services::bundles::PushedBundles;
+use crate::services::cluster::Cluster;
 use crate::services::colony::{LiveGate, LocalGate};
 use crate::services::fleet::{FleetParts, FleetService};
 use crate::services::gc::{Collector, CollectorArguments};
@@ -159,6 +160,10 @@ impl Ground {
 
 /// A node at work, and the services that lead to it.
 pub(super) struct Incarnation {
+    /// Its membership in the cluster.
+    pub(super) cluster: Cluster,
+    /// The handle of the cluster's patient coordinator.
+    patient: Option<Database>,
     own: OwnNode,
     jobs: JobService,
     fleet: FleetService,
@@ -171,17 +176,27 @@ pub(super) struct Incarnation {
 impl Incarnation {
     /// Opens the data directory, goes on with the jobs that are open there, and leads callers to them.
     pub(super) async fn begin(ground: &Ground) -> Result<Self, UserError> {
+        let config = ground.reloader.hold().await.config.clone();
+        let patient = ground.database.as_ref().map(Database::patient);
+        let database = ground.database.as_ref().zip(patient.as_ref());
+        let cluster = super::membership::join(&config, database, Arc::clone(&ground.clock)).await?;
+        let begun = Self::begin_in(ground, &cluster).await;
+        if begun.is_err() {
+            patient.iter().for_each(Database::close);
+            cluster.leave().await;
+        }
+        Ok(Self { patient, ..begun? })
+    }
+
+    async fn begin_in(ground: &Ground, cluster: &Cluster) -> Result<Self, UserError> {
         let mut ruled = ground.reloader.hold().await;
         let config = &ruled.config;
         let mut shares = None;
-        let identity = (
-            Arc::clone(&ground.policy) as _,
-            crate::boot::new_node_id(&*ground.clock),
-        );
+        let identity = (Arc::clone(&ground.policy) as _, cluster.node_id());
         let shared = ground.shared_stores(config);
         let starting = OwnNode::start_under(identity, shared, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
-            shares.insert(Arc::new(made)).gate()
+            shares.insert(Arc::new(made)).gate(cluster.trust())
         });
         let own = starting.await?;
         let parts = RuledParts {
@@ -191,7 +206,7 @@ impl Incarnation {
             policy: Arc::clone(&ground.policy),
             own,
         };
-        let opened = Self::open(ground, config, &parts).await;
+        let opened = Self::open(ground, config, &parts, cluster).await;
         if opened.is_ok() {
             ruled.parts = Some(parts);
         } else {
@@ -201,7 +216,12 @@ impl Incarnation {
         opened
     }
 
-    async fn open(ground: &Ground, config: &Config, parts: &RuledParts) -> Result<Self, UserError> {
+    async fn open(
+        ground: &Ground,
+        config: &Config,
+        parts: &RuledParts,
+        cluster: &Cluster,
+    ) -> Result<Self, UserError> {
         let RuledParts {
             own, shares, jobs, ..
         } = parts;
@@ -229,6 +249,8 @@ impl Incarnation {
             disk: Arc::clone(&shares.disk),
             clock: Arc::clone(&own.clock),
         }));
+        // A change that was confirmed before its follower was registered must apply to the first job.
+        cluster.apply_changes().await?;
         let open_jobs = jobs.open().await?;
         let fleet = fleet(ground, (config, own));
         let tenants = TenantService {
@@ -271,6 +293,8 @@ impl Incarnation {
             .await
             .map_err(|error| UserError::new(&codes::DEFECT, error))?;
         Ok(Self {
+            cluster: cluster.clone(),
+            patient: None,
             own: own.clone(),
             jobs: jobs.clone(),
             fleet,
@@ -305,8 +329,11 @@ impl Incarnation {
 
     /// Takes leave of the fleet, stops the node and gives the data directory back.
     pub(super) async fn close(&self) -> Result<(), UserError> {
+        self.patient.iter().for_each(Database::close);
         self.fleet.end().await;
-        self.own.close().await
+        let closed = self.own.close().await;
+        self.cluster.leave().await;
+        closed
     }
 }
 

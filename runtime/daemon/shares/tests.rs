@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anthill_actors::gate::Origin;
+use anthill_actors::gate::lease::Trust;
 use anthill_contracts::id::{JobId, ModelName};
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, Models as _};
@@ -68,7 +69,7 @@ impl Way {
             Arc::new(anthill_brief::extract::answer),
         );
         Self {
-            gate: Shares::new(&config, store, clock).gate(),
+            gate: Shares::new(&config, store, clock).gate(Trust::default()),
             models: models.expect("the configuration is good"),
             _folder: folder,
         }

@@ -1,0 +1,298 @@
+//! A node's membership in its cluster: its lease, its view of the other nodes, control changes and commands.
+//!
+//! Four tasks share the work, so that nothing delays a renewal: one polls, one expires silent nodes, one applies control changes and
+//! one exchanges commands. A single daemon runs none of them: its tables are in memory and its lease is the directory lock.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_actors::gate::lease::Trust;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::cluster::{Coordinator, Departure, NodeCard, Polled};
+use anthill_policy::lease::NodeLease;
+use anthill_store::ownership::MemoryCoordinator;
+use futures::FutureExt as _;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+mod changes;
+mod commands;
+mod polling;
+
+/// How long a node tries to remove its row when it leaves. After that, the others expire it.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The arguments of [`Cluster::join`].
+pub struct ClusterArguments {
+    /// An id that was never used.
+    pub node_id: NodeId,
+    /// The node's card, which states its lease period.
+    pub card: NodeCard,
+    /// A handle that reports an outage.
+    pub prompt: Arc<dyn Coordinator>,
+    /// A handle that waits through an outage.
+    pub patient: Arc<dyn Coordinator>,
+    /// The clock.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// One membership, from joining until the node leaves or loses its lease. Clones share it.
+#[derive(Clone)]
+pub struct Cluster(Arc<Membership>);
+
+struct Membership {
+    node_id: NodeId,
+    is_shared: bool,
+    prompt: Arc<dyn Coordinator>,
+    patient: Arc<dyn Coordinator>,
+    clock: Arc<dyn Clock>,
+    trust: Trust,
+    state: Mutex<State>,
+    polls: watch::Sender<Arc<Polled>>,
+    is_lost: watch::Sender<bool>,
+    wake: Notify,
+    jobs: AtomicU64,
+    /// Held while the card is written.
+    card_turn: tokio::sync::Mutex<()>,
+    changes: changes::Changes,
+    commands: commands::Commands,
+    tasks: Mutex<JoinSet<()>>,
+}
+
+struct State {
+    lease: NodeLease,
+    card: NodeCard,
+    cards: Arc<BTreeMap<NodeId, NodeCard>>,
+    /// The nodes that the last poll found silent for a whole period.
+    silent: Vec<(NodeId, Departure)>,
+    /// When the last successful poll was sent.
+    polled_at: Duration,
+    /// When the node last had a reason to poll faster.
+    hurried_at: Option<Duration>,
+}
+
+impl Cluster {
+    /// Returns the membership of a node that has its store to itself.
+    pub fn alone(node_id: NodeId, clock: Arc<dyn Clock>) -> Self {
+        let (tables, card) = (Arc::new(MemoryCoordinator::default()), NodeCard::default());
+        let joined = tables.tables().join(node_id, card.clone());
+        joined.expect("nobody has departed from new tables");
+        let cluster = Self(Arc::new(Membership::new(ClusterArguments {
+            node_id,
+            card,
+            prompt: Arc::clone(&tables) as _,
+            patient: tables,
+            clock,
+        })));
+        cluster.poll_now();
+        cluster
+    }
+
+    /// Joins the nodes of a shared store, and renews the lease until [`Self::leave`].
+    pub async fn join(arguments: ClusterArguments) -> Result<Self, UserError> {
+        let (node_id, card) = (arguments.node_id, arguments.card.clone());
+        arguments.prompt.join(node_id, card).await?;
+        let cluster = Self(Arc::new(Membership {
+            is_shared: true,
+            trust: Trust::new(Arc::clone(&arguments.clock)),
+            ..Membership::new(arguments)
+        }));
+        if let Err(error) = cluster.poll().await {
+            cluster.leave().await;
+            return Err(error.into());
+        }
+        cluster.spawn(cluster.clone().keep_polling());
+        cluster.spawn(cluster.clone().keep_expiring());
+        cluster.spawn(cluster.clone().keep_applying());
+        cluster.spawn(cluster.clone().keep_exchanging());
+        info!(%node_id, nodes = cluster.cards().len(), "joined the cluster");
+        Ok(cluster)
+    }
+
+    /// Stops trusting the lease, drops the handlers and removes the node, which frees its jobs without blaming them.
+    pub async fn leave(&self) {
+        self.end();
+        let mut tasks = std::mem::take(&mut *lock(&self.0.tasks));
+        tasks.shutdown().await;
+        self.0.changes.clear();
+        self.0.commands.clear();
+        let leaving = timeout(
+            LEAVE_TIMEOUT,
+            self.0.prompt.depart(self.0.node_id, Departure::Left),
+        );
+        if !matches!(leaving.await, Ok(Ok(_))) {
+            warn!("cannot leave the cluster; other nodes take over when this node's lease expires");
+        }
+    }
+
+    /// Returns the id of this node.
+    pub fn node_id(&self) -> NodeId {
+        self.0.node_id
+    }
+
+    /// Returns the coordinator for callers' requests, which reports an outage.
+    pub fn coordinator(&self) -> &Arc<dyn Coordinator> {
+        &self.0.prompt
+    }
+
+    /// Returns the coordinator for background work, which waits through an outage.
+    pub fn patient(&self) -> &Arc<dyn Coordinator> {
+        &self.0.patient
+    }
+
+    /// Whether other nodes can join.
+    pub fn is_shared(&self) -> bool {
+        self.0.is_shared
+    }
+
+    /// Subscribes to the result of each successful poll. A single daemon polls only on [`Self::poll_now`].
+    pub fn polls(&self) -> watch::Receiver<Arc<Polled>> {
+        self.0.polls.subscribe()
+    }
+
+    /// Returns the cards of the nodes of the last poll.
+    pub fn cards(&self) -> Arc<BTreeMap<NodeId, NodeCard>> {
+        Arc::clone(&self.state().cards)
+    }
+
+    /// Returns this node's card.
+    pub fn card(&self) -> NodeCard {
+        self.state().card.clone()
+    }
+
+    /// Changes this node's card. The lease period stays as it is.
+    pub async fn update_card(&self, change: impl FnOnce(&mut NodeCard)) -> Result<(), UserError> {
+        let _turn = self.0.card_turn.lock().await;
+        let old = self.card();
+        let mut card = old.clone();
+        change(&mut card);
+        card.lease_ms = old.lease_ms;
+        if card != old || self.cards().get(&self.0.node_id) != Some(&card) {
+            self.0.prompt.update_card(self.0.node_id, card.clone()).await?;
+            self.state().card = card;
+            self.poll_now();
+        }
+        Ok(())
+    }
+
+    /// Sets the number of running jobs that the next poll reports.
+    pub fn report_jobs(&self, jobs: u64) {
+        self.0.jobs.store(jobs, Ordering::Relaxed);
+    }
+
+    /// Returns the trust in the lease, for the gate.
+    pub fn trust(&self) -> Trust {
+        self.0.trust.clone()
+    }
+
+    /// Whether the lease is trusted now.
+    pub fn is_trusted(&self) -> bool {
+        self.0.trust.holds()
+    }
+
+    /// Waits until the lease is trusted.
+    pub async fn trusted(&self) {
+        self.0.trust.wait().await;
+    }
+
+    /// Whether the membership has ended: the lease was expired, or the node has left.
+    pub fn is_lost(&self) -> bool {
+        *self.0.is_lost.borrow()
+    }
+
+    /// Waits until the membership has ended.
+    pub async fn lost(&self) {
+        // The sender lives in `self`.
+        let _ = self.0.is_lost.subscribe().wait_for(|is_lost| *is_lost).await;
+    }
+
+    /// Whether a node is live and renews its lease on time.
+    pub fn is_responsive(&self, node_id: NodeId) -> bool {
+        let state = self.state();
+        state.cards.contains_key(&node_id) && !state.lease.is_overdue(node_id)
+    }
+
+    /// Returns the live node with the lowest rank; `None` while this node does not trust its lease.
+    pub fn leader(&self) -> Option<NodeId> {
+        let first = self.0.polls.borrow().nodes.first().map(|node| node.node_id);
+        first.filter(|_| self.is_trusted())
+    }
+
+    /// Whether this node does the work that only one may do.
+    pub fn is_leader(&self) -> bool {
+        self.leader() == Some(self.0.node_id)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0.state)
+    }
+
+    /// Changes the lease and passes its trust on to the gate.
+    fn with_lease<T>(&self, change: impl FnOnce(&mut NodeLease) -> T) -> T {
+        let lease = &mut self.state().lease;
+        let outcome = change(lease);
+        self.0.trust.set(lease.trusted_until());
+        outcome
+    }
+
+    fn end(&self) {
+        self.with_lease(NodeLease::end);
+        self.0.is_lost.send_replace(true);
+    }
+
+    /// Runs a task until the membership ends. A panic ends the membership, so the daemon joins again.
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let cluster = self.clone();
+        lock(&self.0.tasks).spawn(async move {
+            tokio::select! {
+                _ = AssertUnwindSafe(task).catch_unwind() => cluster.end(),
+                () = cluster.lost() => {}
+            }
+        });
+    }
+}
+
+impl Membership {
+    /// Returns a membership that is not shared.
+    fn new(arguments: ClusterArguments) -> Self {
+        let state = State {
+            lease: NodeLease::new(arguments.node_id, Duration::from_millis(arguments.card.lease_ms)),
+            card: arguments.card,
+            cards: Arc::default(),
+            silent: Vec::new(),
+            polled_at: Duration::ZERO,
+            hurried_at: None,
+        };
+        Self {
+            node_id: arguments.node_id,
+            is_shared: false,
+            prompt: arguments.prompt,
+            patient: arguments.patient,
+            clock: arguments.clock,
+            trust: Trust::default(),
+            state: Mutex::new(state),
+            polls: watch::Sender::default(),
+            is_lost: watch::Sender::default(),
+            wake: Notify::new(),
+            jobs: AtomicU64::new(0),
+            card_turn: tokio::sync::Mutex::default(),
+            changes: changes::Changes::default(),
+            commands: commands::Commands::default(),
+            tasks: Mutex::default(),
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,142 @@
+//! Control changes: applying those of any node here, and waiting until all nodes have applied them.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::cluster::{Poll, Polled};
+use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::store::StoreError;
+use anthill_policy::lease::{control_version, is_applied_everywhere};
+use futures::future::{BoxFuture, join_all};
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::{Cluster, lock};
+
+/// How much longer than the longest lease a change may take to reach all nodes.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The caches of a node that follow the control version.
+#[derive(Default)]
+pub(super) struct Changes {
+    followers: Mutex<Vec<Arc<Follower>>>,
+    /// The version that all followers have applied. It is locked while they run.
+    applied: tokio::sync::Mutex<u64>,
+}
+
+struct Follower {
+    spaces: Vec<ControlSpace>,
+    apply: Box<dyn Fn() -> BoxFuture<'static, Result<(), UserError>> + Send + Sync>,
+    /// The newest version of its spaces when it last succeeded.
+    seen: Mutex<Option<u64>>,
+}
+
+impl Changes {
+    pub(super) fn clear(&self) {
+        lock(&self.followers).clear();
+    }
+}
+
+impl Follower {
+    async fn follow(&self, polled: &Polled) -> Result<(), UserError> {
+        let versions = self.spaces.iter().filter_map(|space| polled.versions.get(space));
+        let version = Some(versions.copied().max().unwrap_or_default());
+        if *lock(&self.seen) != version {
+            (self.apply)().await?;
+            *lock(&self.seen) = version;
+        }
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// Calls `apply` once soon, and after every change in these spaces, until it succeeds. A single daemon never calls it.
+    pub fn on_change(
+        &self,
+        spaces: &[ControlSpace],
+        apply: impl Fn() -> BoxFuture<'static, Result<(), UserError>> + Send + Sync + 'static,
+    ) {
+        if self.0.is_shared {
+            lock(&self.0.changes.followers).push(Arc::new(Follower {
+                spaces: spaces.to_vec(),
+                apply: Box::new(apply),
+                seen: Mutex::default(),
+            }));
+        }
+    }
+
+    /// Applies the changes of the last poll. A node calls this before it starts jobs.
+    pub async fn apply_changes(&self) -> Result<(), UserError> {
+        let mut applied = self.0.changes.applied.lock().await;
+        let polled = Arc::clone(&self.0.polls.borrow());
+        let followers = lock(&self.0.changes.followers).clone();
+        // One that fails must not keep another from applying a `kill`.
+        let outcomes = join_all(followers.iter().map(|follower| follower.follow(&polled))).await;
+        outcomes.into_iter().collect::<Result<(), _>>()?;
+        let version = control_version(&polled);
+        if std::mem::replace(&mut *applied, version) != version {
+            self.with_lease(|lease| lease.on_applied(version));
+            self.poll_now();
+        }
+        Ok(())
+    }
+
+    /// Waits until every node, this one included, has applied all changes that are stored now, or has departed.
+    pub async fn applied_everywhere(&self) -> Result<(), UserError> {
+        if !self.0.is_shared {
+            return Ok(());
+        }
+        let longest = self.cards().values().map(|card| card.lease_ms).max();
+        // An observation may be restarted once.
+        let patience = 2 * Duration::from_millis(longest.unwrap_or_default()) + GRACE;
+        let waiting = async {
+            let (node_id, renewal) = (self.0.node_id, None);
+            let version = control_version(&self.0.prompt.poll(Poll { node_id, renewal }).await?);
+            self.hurry();
+            // The sender lives in `self`.
+            let _ = self
+                .polls()
+                .wait_for(|polled| is_applied_everywhere(polled, version))
+                .await;
+            Ok(())
+        };
+        tokio::select! {
+            outcome = timeout(patience, waiting) => outcome.unwrap_or_else(|_| Err(self.unconfirmed())),
+            () = self.lost() => Err(StoreError::LeaseLost.into()),
+        }
+    }
+
+    /// Applies the changes of every poll.
+    pub(super) async fn keep_applying(self) {
+        let (mut polls, mut is_failing) = (self.polls(), false);
+        polls.mark_changed();
+        while polls.changed().await.is_ok() {
+            let outcome = self.apply_changes().await;
+            match &outcome {
+                Ok(()) if is_failing => info!("applied the cluster's changes"),
+                Err(error) if !is_failing => warn!(%error, "cannot apply a change of the cluster; retrying"),
+                _ => {}
+            }
+            is_failing = outcome.is_err();
+        }
+    }
+
+    fn unconfirmed(&self) -> UserError {
+        let (cards, polled) = (self.cards(), Arc::clone(&self.0.polls.borrow()));
+        let behind = polled
+            .nodes
+            .iter()
+            .filter(|node| node.applied < control_version(&polled));
+        let names: Vec<_> = behind
+            .filter_map(|node| Some(cards.get(&node.node_id)?.name.as_str()))
+            .collect();
+        let who = match names.as_slice() {
+            [] => "the nodes".to_owned(),
+            names => format!("`{}`", names.join("`, `")),
+        };
+        let message = format!("the change is stored, but {who} did not confirm it in time");
+        UserError::new(&codes::DATABASE_UNAVAILABLE, message)
+    }
+}

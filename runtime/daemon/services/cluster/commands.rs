@@ -1,0 +1,231 @@
+//! Requests between nodes, through the command table. A command is handled at most once, and its sender removes it.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::cluster::{Command, CommandId};
+use anthill_contracts::ports::store::StoreError;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use super::{Cluster, lock};
+
+/// How long a command waits for its handler, which a node that is starting may not have registered yet.
+const HANDLER_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the id of a handled command is remembered, in case a delayed attempt stores it again.
+const MEMORY: Duration = Duration::from_secs(60);
+
+/// How often a waiting sender checks its own lease.
+const LEASE_CHECK: Duration = Duration::from_secs(1);
+
+/// Turns a request in JSON into its reply.
+type Handler = Arc<dyn Fn(&[u8]) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
+
+/// The handlers of a node, and its commands that await a reply.
+#[derive(Default)]
+pub(super) struct Commands {
+    handlers: watch::Sender<BTreeMap<&'static str, Handler>>,
+    sent: Mutex<BTreeMap<CommandId, Sent>>,
+}
+
+struct Sent {
+    to: NodeId,
+    at: Duration,
+    /// Dropped if the recipient departs without a reply.
+    reply: oneshot::Sender<Vec<u8>>,
+}
+
+impl Commands {
+    pub(super) fn clear(&self) {
+        self.handlers.send_replace(BTreeMap::new());
+    }
+}
+
+impl Cluster {
+    /// Handles the requests of a topic until the node leaves.
+    pub fn serve<Q: DeserializeOwned, A: Serialize + 'static>(
+        &self,
+        topic: &'static str,
+        handle: impl Fn(Q) -> BoxFuture<'static, Result<A, UserError>> + Send + Sync + 'static,
+    ) {
+        let handler: Handler = Arc::new(move |body| {
+            let handling = serde_json::from_slice(body).map(&handle).map_err(incompatible);
+            async move { encode(&async { handling?.await }.await) }.boxed()
+        });
+        self.0.commands.handlers.send_modify(|handlers| {
+            handlers.insert(topic, handler);
+        });
+    }
+
+    /// Sends a request to a node and returns its reply. After an error of the cluster, the request may have been handled.
+    pub async fn ask<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        node_id: NodeId,
+        topic: &'static str,
+        request: &Q,
+    ) -> Result<A, UserError> {
+        let body = serde_json::to_vec(request).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        let reply = if node_id == self.0.node_id {
+            self.handle(topic, &body).await
+        } else if self.0.is_shared {
+            tokio::select! {
+                reply = self.send(node_id, topic, body) => reply?,
+                error = self.distrusted() => return Err(error),
+            }
+        } else {
+            return Err(departed(node_id));
+        };
+        serde_json::from_slice(&reply).map_err(incompatible)?
+    }
+
+    /// Starts the handlers of new commands and delivers replies, after every poll.
+    pub(super) async fn keep_exchanging(self) {
+        let (mut polls, mut seen, mut tasks) = (self.polls(), BTreeMap::new(), JoinSet::new());
+        while polls.changed().await.is_ok() {
+            while tasks.try_join_next().is_some() {}
+            if let Err(error) = self.exchange(&mut seen, &mut tasks).await {
+                debug!(%error, "cannot read commands; retrying");
+            }
+        }
+    }
+
+    /// `seen` holds the commands whose handler was started, with the time at which each was last open.
+    async fn exchange(
+        &self,
+        seen: &mut BTreeMap<CommandId, Duration>,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<(), StoreError> {
+        // In this order, the poll is at least as new as its time.
+        let polled_at = self.state().polled_at;
+        let polled = Arc::clone(&self.0.polls.borrow());
+        let mut wanted: Vec<_> = lock(&self.0.commands.sent).keys().copied().collect();
+        for id in &polled.commands {
+            match seen.get_mut(id) {
+                Some(at) => *at = polled_at,
+                None => wanted.push(*id),
+            }
+        }
+        seen.retain(|_, at| polled_at < *at + MEMORY);
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let mut replies = BTreeMap::new();
+        for command in self.0.prompt.commands(wanted).await? {
+            if let Some(reply) = command.reply {
+                replies.insert(command.id, reply);
+            } else if command.to == self.0.node_id {
+                seen.insert(command.id, polled_at);
+                tasks.spawn(self.clone().answer(command));
+                self.hurry();
+            }
+        }
+        // A recipient may have joined after a poll that is older than the command.
+        let is_gone =
+            |sent: &Sent| sent.at < polled_at && polled.nodes.iter().all(|node| node.node_id != sent.to);
+        let is_over = |id: &CommandId, sent: &mut Sent| {
+            replies.contains_key(id) || sent.reply.is_closed() || is_gone(sent)
+        };
+        let over: Vec<_> = lock(&self.0.commands.sent).extract_if(.., is_over).collect();
+        for (id, sent) in over {
+            if let Some(reply) = replies.remove(&id) {
+                // The caller may have given up.
+                let _ = sent.reply.send(reply);
+            }
+            let patient = Arc::clone(&self.0.patient);
+            // A command that stays is removed with this node's row.
+            tasks.spawn(async move { drop(patient.forget(id).await) });
+        }
+        Ok(())
+    }
+
+    async fn send(&self, to: NodeId, topic: &str, body: Vec<u8>) -> Result<Vec<u8>, UserError> {
+        let id = CommandId(crate::boot::random().to_le_bytes());
+        let ((reply, replied), at) = (oneshot::channel(), self.0.clock.mono());
+        lock(&self.0.commands.sent).insert(id, Sent { to, at, reply });
+        let command = Command {
+            id,
+            from: self.0.node_id,
+            to,
+            topic: topic.to_owned(),
+            body,
+            reply: None,
+        };
+        self.0.prompt.send(command).await?;
+        self.hurry();
+        replied.await.map_err(|_| departed(to))
+    }
+
+    async fn answer(self, command: Command) {
+        let reply = self.handle(&command.topic, &command.body).await;
+        if let Err(error) = self.0.patient.reply(command.id, reply).await {
+            warn!(topic = command.topic, %error, "cannot store the reply to another node");
+        }
+    }
+
+    async fn handle(&self, topic: &str, body: &[u8]) -> Vec<u8> {
+        let mut handlers = self.0.commands.handlers.subscribe();
+        let registered = async {
+            let handlers = handlers
+                .wait_for(|handlers| handlers.contains_key(topic))
+                .await
+                .ok()?;
+            handlers.get(topic).cloned()
+        };
+        let failure = match timeout(HANDLER_WAIT, registered).await {
+            Ok(Some(handler)) => match AssertUnwindSafe(async { handler(body).await })
+                .catch_unwind()
+                .await
+            {
+                Ok(reply) => return reply,
+                Err(_) => UserError::new(&codes::DEFECT, format!("the handler of `{topic}` panicked")),
+            },
+            _ => incompatible(format!("it has no handler for `{topic}`")),
+        };
+        encode(&Err::<(), _>(failure))
+    }
+
+    /// Waits until a reply cannot be expected any more.
+    async fn distrusted(&self) -> UserError {
+        loop {
+            sleep(LEASE_CHECK).await;
+            if self.is_lost() {
+                return StoreError::LeaseLost.into();
+            }
+            if !self.is_trusted() {
+                let detail =
+                    "another node's reply cannot be read, and the request may have been handled".to_owned();
+                return StoreError::Unavailable { detail }.into();
+            }
+        }
+    }
+}
+
+fn encode<A: Serialize>(reply: &Result<A, UserError>) -> Vec<u8> {
+    let unwritable = |error| serde_json::to_vec(&Err::<(), _>(UserError::new(&codes::DEFECT, error)));
+    serde_json::to_vec(reply)
+        .or_else(unwritable)
+        .expect("an error is JSON")
+}
+
+fn departed(node_id: NodeId) -> UserError {
+    let message = format!("node {node_id} left the cluster before it replied");
+    UserError::new(&codes::OWNER_CHANGED, message)
+}
+
+fn incompatible(detail: impl std::fmt::Display) -> UserError {
+    let message =
+        format!("another node cannot take part in this request; it may run a different version: {detail}");
+    UserError::new(&codes::DEFECT, message)
+}

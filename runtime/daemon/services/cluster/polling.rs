@@ -1,0 +1,147 @@
+//! The poll that renews the lease, and the expiry of silent nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anthill_contracts::ports::cluster::Polled;
+use anthill_contracts::ports::store::StoreError;
+use anthill_policy::lease::{Contact, NodeLease};
+use futures::FutureExt as _;
+use metrics::{counter, gauge};
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info, warn};
+
+use super::Cluster;
+use crate::metrics::{CLUSTER_NODES, LEASE_REMAINING_SECONDS, LEASES_EXPIRED, LEASES_LOST};
+
+/// The shortest pause between two polls.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+
+impl Cluster {
+    /// Polls without waiting for the interval.
+    pub fn poll_now(&self) {
+        if self.0.is_shared {
+            self.0.wake.notify_one();
+        } else {
+            // Tables in memory respond at once, and a poll of them cannot fail.
+            let _ = self.poll().now_or_never();
+        }
+    }
+
+    /// Polls at once, and then at growing intervals, because more is likely to follow.
+    pub(super) fn hurry(&self) {
+        self.state().hurried_at = Some(self.0.clock.mono());
+        self.poll_now();
+    }
+
+    /// Polls once, reads the cards if they have changed, and publishes both.
+    pub(super) async fn poll(&self) -> Result<(), StoreError> {
+        let (sent, jobs) = (self.0.clock.mono(), self.0.jobs.load(Ordering::Relaxed));
+        let poll = self.state().lease.poll(sent, jobs);
+        let polled = self.0.prompt.poll(poll).await?;
+        let mut cards = self.cards();
+        if !has_same_cards(&self.0.polls.borrow(), &polled) {
+            cards = Arc::new(self.0.prompt.cards().await?);
+        }
+        let contact = Contact {
+            poll,
+            sent,
+            received: self.0.clock.mono(),
+            polled: &polled,
+            cards: &cards,
+        };
+        let silent = self.with_lease(|lease| lease.on_contact(contact));
+        let mut state = self.state();
+        (state.cards, state.silent, state.polled_at) = (cards, silent, sent);
+        self.0.polls.send_replace(Arc::new(polled));
+        Ok(())
+    }
+
+    /// Polls until the lease is lost.
+    pub(super) async fn keep_polling(self) {
+        counter!(LEASES_EXPIRED).increment(0);
+        counter!(LEASES_LOST).increment(0);
+        let mut is_failing = false;
+        while !self.state().lease.is_over() {
+            self.measure();
+            sleep(PAUSE_MIN).await;
+            // The timeout is the usual way out.
+            let _ = timeout(self.pause(), self.0.wake.notified()).await;
+            let outcome = self.poll_hedged().await;
+            match &outcome {
+                Ok(()) if is_failing => info!("polling the cluster works again"),
+                Err(error) if !is_failing => warn!(%error, "cannot poll the cluster; retrying"),
+                _ => {}
+            }
+            is_failing = outcome.is_err();
+            if is_failing {
+                self.with_lease(NodeLease::on_failure);
+            }
+        }
+        self.measure();
+        counter!(LEASES_LOST).increment(1);
+        warn!(node_id = %self.0.node_id, "this node's lease was expired; other nodes continue its jobs");
+    }
+
+    /// Removes the nodes that have been silent for a whole period.
+    pub(super) async fn keep_expiring(self) {
+        let mut polls = self.polls();
+        while polls.changed().await.is_ok() {
+            let silent = std::mem::take(&mut self.state().silent);
+            for (node_id, departure) in silent {
+                let name = self.cards().get(&node_id).map(|card| card.name.clone());
+                match self.0.prompt.depart(node_id, departure).await {
+                    Ok(true) => {
+                        counter!(LEASES_EXPIRED).increment(1);
+                        warn!(%node_id, name, "expired the lease of a silent node");
+                        self.poll_now();
+                    }
+                    Ok(false) => {}
+                    Err(error) => debug!(%node_id, %error, "cannot expire a lease; retrying"),
+                }
+            }
+        }
+    }
+
+    /// Polls, with further attempts beside a slow one. A dead connection must not cost the lease, and a timeout would keep a node from
+    /// ever reaching a slow database.
+    async fn poll_hedged(&self) -> Result<(), StoreError> {
+        let patience = Duration::from_millis(self.state().card.lease_ms) / 3;
+        let others = async {
+            sleep(patience).await;
+            loop {
+                self.measure();
+                if let Ok(outcome) = timeout(patience, self.poll()).await {
+                    return outcome;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = self.poll() => outcome,
+            outcome = others => outcome,
+        }
+    }
+
+    /// Returns the rest of the pause after [`PAUSE_MIN`].
+    fn pause(&self) -> Duration {
+        let (state, now) = (self.state(), self.0.clock.mono());
+        let calm = state
+            .hurried_at
+            .map_or(Duration::MAX, |at| now.saturating_sub(at) / 4);
+        calm.min(state.lease.interval()).saturating_sub(PAUSE_MIN)
+    }
+
+    fn measure(&self) {
+        let state = self.state();
+        gauge!(CLUSTER_NODES).set(state.cards.len() as f64);
+        gauge!(LEASE_REMAINING_SECONDS).set(state.lease.trusted_until().saturating_sub(self.0.clock.mono()));
+    }
+}
+
+fn has_same_cards(before: &Polled, after: &Polled) -> bool {
+    let [before, after] =
+        [before, after].map(|polled| polled.nodes.iter().map(|node| (node.node_id, node.card_version)));
+    before.eq(after)
+}

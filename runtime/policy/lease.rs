@@ -1,0 +1,199 @@
+//! A node's lease: when to renew it, until when to trust it, and whose lease to expire.
+//!
+//! All times are readings of the node's own monotonic clock. A renewal is trusted from the moment it was *sent*, and a peer is observed
+//! from the moment its count was *received*. So a node has stopped trusting its lease before any other node can expire it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::cluster::{Departure, NodeCard, Poll, Polled, Renewal};
+
+/// The pause between the polls of an idle node, unless its lease is very short.
+const INTERVAL: Duration = Duration::from_millis(300);
+
+/// The most that the time between two polls counts as contact. The rest may have been a short outage.
+const CONTACT_MAX: Duration = Duration::from_secs(1);
+
+/// Returns the control version of a cluster.
+pub fn control_version(polled: &Polled) -> u64 {
+    polled.versions.values().copied().max().unwrap_or_default()
+}
+
+/// Whether every node has applied a control version or departed. A node that joins later applies it before it trusts its lease.
+pub fn is_applied_everywhere(polled: &Polled, version: u64) -> bool {
+    control_version(polled) >= version && polled.nodes.iter().all(|node| node.applied >= version)
+}
+
+/// A poll and its result.
+#[derive(Debug, Clone, Copy)]
+pub struct Contact<'a> {
+    /// The request.
+    pub poll: Poll,
+    /// A time before the request was sent.
+    pub sent: Duration,
+    /// A time after the response arrived.
+    pub received: Duration,
+    /// The response.
+    pub polled: &'a Polled,
+    /// The cards of the nodes, which state their lease periods.
+    pub cards: &'a BTreeMap<NodeId, NodeCard>,
+}
+
+/// The lease of one node, and its observation of the others.
+#[derive(Debug, Clone)]
+pub struct NodeLease {
+    node_id: NodeId,
+    period: Duration,
+    /// The last renewal and when it was sent; `None` after a failed poll.
+    renewed: Option<(Renewal, Duration)>,
+    applied: u64,
+    trusted_until: Duration,
+    /// The end of trust that takes effect once this control version is applied.
+    pending: Option<(u64, Duration)>,
+    is_over: bool,
+    received: Duration,
+    peers: BTreeMap<NodeId, Observation>,
+}
+
+/// The time for which a peer has not renewed.
+#[derive(Debug, Clone, Copy)]
+struct Observation {
+    renewals: u64,
+    period: Duration,
+    silence: Duration,
+    /// Whether a gap has restarted it. Only the first does, or slow polls would prevent a failover.
+    has_restarted: bool,
+}
+
+impl NodeLease {
+    /// Returns the lease of a node that has joined and not yet polled.
+    pub const fn new(node_id: NodeId, period: Duration) -> Self {
+        Self {
+            node_id,
+            period,
+            renewed: None,
+            applied: 0,
+            trusted_until: Duration::ZERO,
+            pending: None,
+            is_over: false,
+            received: Duration::ZERO,
+            peers: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the longest pause between two polls.
+    pub fn interval(&self) -> Duration {
+        INTERVAL.min(self.period / 4)
+    }
+
+    /// Returns the next poll. It renews the lease after a fifth of the period, or if there is something new to report.
+    pub fn poll(&self, now: Duration, jobs: u64) -> Poll {
+        let renewal = Renewal {
+            applied: self.applied,
+            jobs,
+        };
+        let is_fresh = |(last, sent)| last == renewal && now < sent + self.period / 5;
+        Poll {
+            node_id: self.node_id,
+            renewal: (!self.renewed.is_some_and(is_fresh)).then_some(renewal),
+        }
+    }
+
+    /// Takes in a successful poll, and returns the nodes to expire.
+    pub fn on_contact(&mut self, contact: Contact<'_>) -> Vec<(NodeId, Departure)> {
+        let nodes = &contact.polled.nodes;
+        if self.is_over || nodes.iter().all(|node| node.node_id != self.node_id) {
+            self.end();
+            return Vec::new();
+        }
+        if let Some(renewal) = contact.poll.renewal {
+            self.renewed = Some((renewal, contact.sent));
+            // The margin covers clocks that run at different rates, and the time between a check and the call that it allows.
+            let until = contact.sent + self.period.saturating_sub(self.period / 10);
+            match control_version(contact.polled) {
+                version if version <= self.applied => self.trusted_until = self.trusted_until.max(until),
+                // The oldest is kept, so that a stream of changes cannot starve the node.
+                version if self.pending.is_some_and(|(older, _)| older < version) => {}
+                version => self.pending = Some((version, until)),
+            }
+        }
+        self.observe(contact);
+        let silent = self.peers.iter().filter(|(_, peer)| peer.silence >= peer.period);
+        silent
+            .map(|(node_id, &Observation { renewals, .. })| (*node_id, Departure::Expired { renewals }))
+            .collect()
+    }
+
+    /// Takes in a failed poll. Trust is neither extended nor ended, and every peer gets a whole period again.
+    pub fn on_failure(&mut self) {
+        self.renewed = None;
+        self.peers.clear();
+    }
+
+    /// Notes that the node has applied a control version.
+    pub fn on_applied(&mut self, version: u64) {
+        self.applied = version;
+        if let Some((_, until)) = self.pending.take_if(|(needed, _)| *needed <= version) {
+            self.trusted_until = self.trusted_until.max(until);
+        }
+    }
+
+    /// Ends the lease for good.
+    pub fn end(&mut self) {
+        (self.is_over, self.trusted_until, self.pending) = (true, Duration::ZERO, None);
+    }
+
+    /// Whether the lease was expired or ended.
+    pub const fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Returns the time before which the node may start calls.
+    pub const fn trusted_until(&self) -> Duration {
+        self.trusted_until
+    }
+
+    /// Whether a peer has not renewed for half of its period.
+    pub fn is_overdue(&self, node_id: NodeId) -> bool {
+        let peer = self.peers.get(&node_id);
+        peer.is_some_and(|peer| peer.silence > peer.period / 2)
+    }
+
+    fn observe(&mut self, contact: Contact<'_>) {
+        let elapsed = contact.received.saturating_sub(self.received);
+        let peers = contact
+            .polled
+            .nodes
+            .iter()
+            .filter(|node| node.node_id != self.node_id);
+        let peers = peers.filter_map(|node| {
+            let mut peer = Observation {
+                renewals: node.renewals,
+                period: Duration::from_millis(contact.cards.get(&node.node_id)?.lease_ms),
+                silence: Duration::ZERO,
+                has_restarted: false,
+            };
+            match self.peers.get(&node.node_id) {
+                Some(last) if last.renewals != node.renewals => {}
+                Some(last) if elapsed <= peer.period / 2 => {
+                    peer.silence = last.silence + elapsed.min(CONTACT_MAX);
+                    peer.has_restarted = last.has_restarted;
+                }
+                Some(last) => {
+                    if last.has_restarted {
+                        peer.silence = last.silence + self.interval().min(peer.period / 4);
+                    }
+                    peer.has_restarted = true;
+                }
+                None => {}
+            }
+            Some((node.node_id, peer))
+        });
+        self.peers = peers.collect();
+        self.received = contact.received;
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,269 @@
+//! Node leases, job owners and commands in memory: the pure [`Tables`], and the [`MemoryCoordinator`] of a single daemon.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::{JobId, NodeId, TenantId};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::{
+    Acquired, Acquisition, Assignment, Claim, Command, CommandId, Departure, Heartbeat, NodeCard, Poll,
+    Polled, Resources,
+};
+use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::store::StoreError;
+
+mod memory;
+
+pub use memory::MemoryCoordinator;
+
+/// The state behind a [`Coordinator`](anthill_contracts::ports::cluster::Coordinator). Each method is one transaction of that port.
+#[derive(Debug, Clone, Default)]
+pub struct Tables {
+    nodes: BTreeMap<NodeId, (Heartbeat, NodeCard)>,
+    departed: BTreeSet<NodeId>,
+    jobs: BTreeMap<JobId, Assignment>,
+    tenants: BTreeMap<TenantId, TenantIndex>,
+    versions: BTreeMap<ControlSpace, u64>,
+    commands: Vec<Command>,
+}
+
+/// The jobs of one tenant, so that a tenant at its limit costs a claim nothing.
+#[derive(Debug, Clone, Default)]
+struct TenantIndex {
+    owned: BTreeSet<JobId>,
+    waking: BTreeSet<(Timestamp, JobId)>,
+}
+
+impl TenantIndex {
+    fn due(&self, now: Timestamp) -> impl Iterator<Item = &(Timestamp, JobId)> {
+        self.waking.iter().take_while(move |(wake_at, _)| *wake_at <= now)
+    }
+}
+
+/// Returns the rows of an `assign` as they are stored: the last one of each job, in the order of the ids.
+pub fn normalized(node_id: NodeId, rows: Vec<Assignment>) -> Vec<Assignment> {
+    let rows = rows.into_iter().map(|mut row| {
+        if row.owner.is_some() {
+            (row.owner, row.wake_at) = (Some(node_id), None);
+        } else if is_blank(&row) {
+            row = Assignment::new(row.job_id, row.tenant);
+        }
+        (row.job_id, row)
+    });
+    rows.collect::<BTreeMap<_, _>>().into_values().collect()
+}
+
+/// Whether a row is equivalent to none.
+pub const fn is_blank(row: &Assignment) -> bool {
+    row.owner.is_none() && row.wake_at.is_none() && row.deaths == 0
+}
+
+impl Tables {
+    /// Adds a live node.
+    pub fn join(&mut self, node_id: NodeId, card: NodeCard) -> Result<(), StoreError> {
+        if self.departed.contains(&node_id) {
+            return Err(StoreError::LeaseLost);
+        }
+        let heartbeat = Heartbeat {
+            node_id,
+            rank: (self.nodes.len() + self.departed.len()) as u64 + 1,
+            renewals: 0,
+            applied: 0,
+            jobs: 0,
+            card_version: 1,
+        };
+        self.nodes.entry(node_id).or_insert((heartbeat, card));
+        Ok(())
+    }
+
+    /// Replaces the card of a live node.
+    pub fn update_card(&mut self, node_id: NodeId, card: NodeCard) -> Result<(), StoreError> {
+        let (heartbeat, stored) = self.nodes.get_mut(&node_id).ok_or(StoreError::LeaseLost)?;
+        heartbeat.card_version += 1;
+        *stored = card;
+        Ok(())
+    }
+
+    /// Returns the cards of the live nodes.
+    pub fn cards(&self) -> BTreeMap<NodeId, NodeCard> {
+        let nodes = self.nodes.iter();
+        nodes
+            .map(|(node_id, (_, card))| (*node_id, card.clone()))
+            .collect()
+    }
+
+    /// Fails unless a node is live.
+    pub fn check_live(&self, node_id: NodeId) -> Result<(), StoreError> {
+        self.nodes.get(&node_id).map(|_| ()).ok_or(StoreError::LeaseLost)
+    }
+
+    /// Raises the control version for a change in a space, and returns it.
+    pub fn touch(&mut self, space: ControlSpace) -> u64 {
+        let version = self.versions.values().max().map_or(1, |last| last + 1);
+        self.versions.insert(space, version);
+        version
+    }
+
+    /// Renews a lease if asked to, and returns the state of the cluster.
+    pub fn poll(&mut self, poll: Poll) -> Polled {
+        if let Some(((heartbeat, _), renewal)) = self.nodes.get_mut(&poll.node_id).zip(poll.renewal) {
+            heartbeat.renewals += 1;
+            (heartbeat.applied, heartbeat.jobs) = (renewal.applied, renewal.jobs);
+        }
+        let mut nodes: Vec<_> = self.nodes.values().map(|(heartbeat, _)| *heartbeat).collect();
+        nodes.sort_by_key(|node| node.rank);
+        let wakes = self.tenants.values().filter_map(|tenant| tenant.waking.first());
+        let is_open = |command: &&Command| command.to == poll.node_id && command.reply.is_none();
+        Polled {
+            nodes,
+            versions: self.versions.clone(),
+            next_wake: wakes.map(|(wake_at, _)| *wake_at).min(),
+            commands: self.commands.iter().filter(is_open).map(|open| open.id).collect(),
+        }
+    }
+
+    /// Removes a node, and returns the jobs whose journals are to be fenced; `None` if it stays or was gone already.
+    pub fn depart(&mut self, node_id: NodeId, departure: Departure) -> Option<Vec<JobId>> {
+        let (heartbeat, _) = self.nodes.get(&node_id)?;
+        let deaths = match departure {
+            Departure::Left => 0,
+            Departure::Expired { renewals } if renewals == heartbeat.renewals => 1,
+            Departure::Expired { .. } => return None,
+        };
+        self.nodes.remove(&node_id);
+        self.departed.insert(node_id);
+        self.commands.retain(|command| command.from != node_id);
+        let rows = self.owned().into_iter().filter(|row| row.owner == Some(node_id));
+        let freed = rows.map(|mut row| {
+            let job_id = row.job_id;
+            (row.owner, row.wake_at) = (None, Some(Timestamp(0)));
+            row.deaths += deaths;
+            self.put(row);
+            job_id
+        });
+        Some(freed.collect())
+    }
+
+    /// Makes a node the owner of a job, unless another node owns it.
+    pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
+        let (node_id, job_id, tenant) = (acquisition.node_id, acquisition.job_id, &acquisition.tenant);
+        self.check_live(node_id)?;
+        let owned = self.tenants.get(tenant).map_or(0, |tenant| tenant.owned.len());
+        let row = self.jobs.get(&job_id).cloned();
+        let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
+        Ok(match row.owner {
+            Some(owner) if owner == node_id => Acquired::Granted(row),
+            Some(owner) => Acquired::Owned(owner),
+            None if acquisition.tenant_jobs_max.is_some_and(|most| owned >= most) => Acquired::TenantFull,
+            None => {
+                let tenant = tenant.clone();
+                Acquired::Granted(self.grant(node_id, Assignment { tenant, ..row }))
+            }
+        })
+    }
+
+    /// Returns the number of due jobs by their needs.
+    pub fn unclaimed(&self, now: Timestamp) -> BTreeMap<Resources, u64> {
+        let mut counts = BTreeMap::<&Resources, u64>::new();
+        for (_, job_id) in self.tenants.values().flat_map(|tenant| tenant.due(now)) {
+            *counts.entry(&self.jobs[job_id].needs).or_default() += 1;
+        }
+        counts
+            .into_iter()
+            .map(|(needs, count)| (needs.clone(), count))
+            .collect()
+    }
+
+    /// Makes a node the owner of due jobs, and returns them.
+    pub fn claim(&mut self, claim: &Claim) -> Result<Vec<Assignment>, StoreError> {
+        self.check_live(claim.node_id)?;
+        let mut due = Vec::new();
+        for (name, tenant) in &self.tenants {
+            let most = claim.tenant_jobs_max.get(name);
+            let room = most.map_or(usize::MAX, |most| most.saturating_sub(tenant.owned.len()));
+            let woken = tenant.due(claim.now);
+            let suitable = woken.filter(|(_, job_id)| self.jobs[job_id].needs.is_subset(&claim.offers));
+            due.extend(suitable.take(room.min(claim.jobs_max)).copied());
+        }
+        due.sort_unstable();
+        due.truncate(claim.jobs_max);
+        let grant = |(_, job_id)| self.grant(claim.node_id, self.jobs[&job_id].clone());
+        Ok(due.into_iter().map(grant).collect())
+    }
+
+    /// Stores the rows of jobs that a node owns.
+    pub fn assign(&mut self, node_id: NodeId, rows: Vec<Assignment>) {
+        for row in normalized(node_id, rows) {
+            if self
+                .row(row.job_id)
+                .is_some_and(|stored| stored.owner == Some(node_id))
+            {
+                self.put(row);
+            }
+        }
+    }
+
+    /// Returns the row of a job.
+    pub fn row(&self, job_id: JobId) -> Option<&Assignment> {
+        self.jobs.get(&job_id)
+    }
+
+    /// Returns the rows of all jobs that have an owner.
+    pub fn owned(&self) -> Vec<Assignment> {
+        let owned = self.tenants.values().flat_map(|tenant| &tenant.owned);
+        owned.map(|job_id| self.jobs[job_id].clone()).collect()
+    }
+
+    /// Stores a command, unless one with its id exists.
+    pub fn send(&mut self, command: Command) -> Result<(), StoreError> {
+        self.check_live(command.from)?;
+        if self.commands.iter().all(|stored| stored.id != command.id) {
+            self.commands.push(command);
+        }
+        Ok(())
+    }
+
+    /// Returns those of these commands that exist, oldest first.
+    pub fn commands(&self, ids: &[CommandId]) -> Vec<Command> {
+        let found = self.commands.iter().filter(|command| ids.contains(&command.id));
+        found.cloned().collect()
+    }
+
+    /// Stores the first reply to a command.
+    pub fn reply(&mut self, id: CommandId, reply: Vec<u8>) {
+        if let Some(command) = self.commands.iter_mut().find(|command| command.id == id) {
+            command.reply.get_or_insert(reply);
+        }
+    }
+
+    /// Removes a command.
+    pub fn forget(&mut self, id: CommandId) {
+        self.commands.retain(|command| command.id != id);
+    }
+
+    fn grant(&mut self, node_id: NodeId, mut row: Assignment) -> Assignment {
+        (row.owner, row.wake_at) = (Some(node_id), None);
+        self.put(row.clone());
+        row
+    }
+
+    /// Replaces a row and its index entries.
+    fn put(&mut self, row: Assignment) {
+        let job_id = row.job_id;
+        if let Some(old) = self.jobs.remove(&job_id)
+            && let Some(tenant) = self.tenants.get_mut(&old.tenant)
+        {
+            tenant.owned.remove(&job_id);
+            tenant.waking.remove(&(old.wake_at.unwrap_or_default(), job_id));
+        }
+        if is_blank(&row) {
+            return;
+        }
+        let tenant = self.tenants.entry(row.tenant.clone()).or_default();
+        tenant.owned.extend(row.owner.map(|_| job_id));
+        tenant.waking.extend(row.wake_at.map(|wake_at| (wake_at, job_id)));
+        self.jobs.insert(job_id, row);
+    }
+}
+
+#[cfg(test)]
+mod tests;
