@@ -1,1 +1,243 @@
-//! Control rows and the audit log.
+//! Control rows and the operators' audit log in `PostgreSQL`.
+//!
+//! Every write is one statement, so a frozen node holds no lock. It carries a random id that is committed with it, so sending it
+//! again after an unknown commit returns the first outcome.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::Stored;
+use anthill_contracts::ports::control::{
+    AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
+};
+use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::store::{StoreError, TrailReport};
+use anthill_store::control::trail::{Sealed, StoredEntry};
+use anthill_store::control::{StoredRow, hash_of, is_version, successor};
+use tokio::sync::Mutex;
+use tokio_postgres::Row;
+
+use crate::Database;
+use crate::parameter::Parameter;
+
+mod import;
+mod trail;
+
+/// Changes a row and the audit log, if `anthill.control_write` allows it.
+const WRITE: &str = "
+    WITH attempt AS MATERIALIZED (SELECT anthill.control_write($1, $2, $3, $4, $5, $6, $7, $8) AS outcome),
+    written AS (SELECT FROM attempt WHERE outcome = 'written'),
+    chains AS (
+        INSERT INTO anthill.audit_chains SELECT new.* FROM unnest($9, $10, $11) new, written
+        ON CONFLICT (name) DO UPDATE SET state = excluded.state, seal = excluded.seal),
+    removed AS (DELETE FROM anthill.audit USING written WHERE number = ANY ($12)),
+    added AS (
+        INSERT INTO anthill.audit SELECT new.* FROM unnest($13, $14, $15, $16, $17, $18, $19, $20, $21) new, written)
+    SELECT outcome FROM attempt";
+
+/// The control store of a cluster.
+pub struct PgControl {
+    db: Database,
+    /// Held by a write to the audit log, so that the writers of one node do not invalidate each other's reads.
+    logging: Mutex<()>,
+}
+
+/// The change of a row.
+#[derive(Debug)]
+struct RowChange {
+    space: ControlSpace,
+    name: Vec<u8>,
+    known_version: i64,
+    /// The new value and its hash; `None` removes the row.
+    new: Option<(Vec<u8>, [u8; 32])>,
+}
+
+/// The change of the audit log.
+#[derive(Debug, Default)]
+struct LogChange {
+    /// The revision of the log from which it was computed.
+    revision: Option<i64>,
+    chains: Vec<Sealed>,
+    removed: Vec<i64>,
+    added: Vec<StoredEntry>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Written,
+    /// The row has another version.
+    Conflict,
+    /// The audit log has another revision.
+    Stale,
+}
+
+impl RowChange {
+    /// Returns `None` if no stored row can have the version that the change expects.
+    fn new(change: ControlChange) -> Result<Option<Self>, StoreError> {
+        Ok(match change {
+            ControlChange::Swap(space, row) => successor(row)?.map(|row| {
+                let hash = hash_of(space, &row);
+                Self {
+                    space,
+                    name: row.name.into_bytes(),
+                    known_version: row.version.cast_signed() - 1,
+                    new: Some((row.value, hash)),
+                }
+            }),
+            ControlChange::Remove(space, name, version) => is_version(version).then(|| Self {
+                space,
+                name: name.into_bytes(),
+                known_version: version.cast_signed(),
+                new: None,
+            }),
+        })
+    }
+}
+
+impl PgControl {
+    /// Returns the store on a database, which is as patient as the handle.
+    pub fn new(db: Database) -> Self {
+        Self {
+            db,
+            logging: Mutex::default(),
+        }
+    }
+
+    async fn change(&self, change: ControlChange, entry: Option<AuditEntry>) -> Result<bool, StoreError> {
+        match (RowChange::new(change)?, entry) {
+            (None, _) => Ok(false),
+            (Some(row), Some(entry)) => self.append(&entry, Some(&row)).await,
+            (Some(row), None) => Ok(self.write(Some(&row), &LogChange::default()).await? == Outcome::Written),
+        }
+    }
+
+    async fn write(&self, row: Option<&RowChange>, log: &LogChange) -> Result<Outcome, StoreError> {
+        // Each `RandomState` has a new random key.
+        let id = RandomState::new().hash_one(0).cast_signed();
+        let new = row.and_then(|row| row.new.as_ref());
+        let (chains, added) = (&log.chains, &log.added);
+        let text = |index: usize| column(added, |entry| entry.texts[index].as_bytes());
+        let parameters: [&dyn Parameter; 21] = [
+            &id,
+            &log.revision,
+            &row.map(|row| row.space.as_str()),
+            &row.map(|row| &row.name[..]),
+            &row.map(|row| row.known_version),
+            &new.map(|(value, _)| &value[..]),
+            &new.map(|(_, hash)| &hash[..]),
+            &row.is_some_and(|row| row.space.is_watched()),
+            &column(chains, |chain| chain.name.as_str()),
+            &column(chains, |chain| chain.state.as_str()),
+            &column(chains, |chain| &chain.seal[..]),
+            &log.removed,
+            &column(added, |entry| entry.number),
+            &column(added, |entry| entry.at),
+            &column(added, |entry| entry.tenant.as_deref()),
+            &text(0),
+            &text(1),
+            &text(2),
+            &text(3),
+            &column(added, |entry| &entry.hash[..]),
+            &column(added, |entry| &entry.link[..]),
+        ];
+        let rows = self.db.query(WRITE, &parameters).await?;
+        Ok(match rows.first().map(|row| row.get(0)) {
+            Some("written" | "repeated") => Outcome::Written,
+            Some("stale") => Outcome::Stale,
+            _ => Outcome::Conflict,
+        })
+    }
+}
+
+impl ControlStore for PgControl {
+    fn get(&self, space: ControlSpace, name: String) -> Stored<'_, Option<ControlRow>> {
+        Box::pin(async move {
+            let sql = "SELECT name, version, value, hash FROM anthill.control WHERE space = $1 AND name = $2";
+            let rows = self.db.query(sql, &[&space.as_str(), &name.as_bytes()]).await?;
+            let found = rows.first().map(stored);
+            found.map(|row| row.checked(space, "anthill.control")).transpose()
+        })
+    }
+
+    fn list(&self, space: ControlSpace, after: String, rows_max: usize) -> Stored<'_, Vec<ControlRow>> {
+        Box::pin(async move {
+            let sql = "SELECT name, version, value, hash FROM anthill.control WHERE space = $1 AND name > $2
+                       ORDER BY name LIMIT $3";
+            let rows = self
+                .db
+                .query(sql, &[&space.as_str(), &after.as_bytes(), &signed(rows_max)])
+                .await?;
+            Ok(rows.iter().map(|row| stored(row).listed(space)).collect())
+        })
+    }
+
+    fn swap(&self, space: ControlSpace, row: ControlRow) -> Stored<'_, bool> {
+        Box::pin(self.change(ControlChange::Swap(space, row), None))
+    }
+
+    fn remove(&self, space: ControlSpace, name: String, version: u64) -> Stored<'_, bool> {
+        Box::pin(self.change(ControlChange::Remove(space, name, version), None))
+    }
+
+    fn record(&self, entry: AuditEntry, change: Option<ControlChange>) -> Stored<'_, bool> {
+        Box::pin(async move {
+            match change {
+                Some(change) => self.change(change, Some(entry)).await,
+                None => self.append(&entry, None).await,
+            }
+        })
+    }
+
+    fn verify_trail(&self) -> Stored<'_, TrailReport> {
+        Box::pin(self.verify())
+    }
+}
+
+impl AuditedControl for PgControl {
+    fn trail(
+        &self,
+        tenant: Option<TenantId>,
+        before: Option<u64>,
+        rows_max: usize,
+    ) -> Stored<'_, Vec<AuditEntry>> {
+        Box::pin(self.newest(tenant, before.map_or(i64::MAX, signed), signed(rows_max)))
+    }
+
+    fn forget_trail(&self, before: Timestamp) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "DELETE FROM anthill.control_writes WHERE at < now() - interval '1 day'";
+            self.db.execute(sql, &[]).await?;
+            self.expire(before).await
+        })
+    }
+}
+
+fn stored(row: &Row) -> StoredRow {
+    StoredRow {
+        row: ControlRow {
+            name: text(row, 0),
+            version: row.get::<_, i64>(1).cast_unsigned(),
+            value: row.get(2),
+        },
+        hash: row.get(3),
+    }
+}
+
+/// Reads a text from a `bytea` column. One that damage has made invalid then fails its hash.
+fn text(row: &Row, column: usize) -> String {
+    String::from_utf8_lossy(row.get(column)).into_owned()
+}
+
+/// Returns one field of each item, as an array parameter.
+fn column<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Vec<F> {
+    items.iter().map(field).collect()
+}
+
+/// Converts a limit, saturating.
+fn signed(limit: impl TryInto<i64>) -> i64 {
+    limit.try_into().unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests;

@@ -43,11 +43,13 @@ pub enum ControlSpace {
     Accounts,
     /// The authority, members and revocations of a cluster's fleet.
     Fleet,
+    /// The time of each key's last use, by its id. It is apart from the key, so that a use changes no watched row.
+    KeyUses,
 }
 
 impl ControlSpace {
     /// Every space.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Keys,
         Self::Submissions,
         Self::Probes,
@@ -62,6 +64,7 @@ impl ControlSpace {
         Self::Settings,
         Self::Accounts,
         Self::Fleet,
+        Self::KeyUses,
     ];
 
     /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
@@ -89,6 +92,7 @@ impl ControlSpace {
             Self::Settings => "settings",
             Self::Accounts => "accounts",
             Self::Fleet => "fleet",
+            Self::KeyUses => "key_uses",
         }
     }
 }

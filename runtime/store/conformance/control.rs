@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::control::{AuditedControl, ControlChange, ControlRow, ControlSpace};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{StoreError, TrailReport};
@@ -16,7 +16,7 @@ const WRITERS: u64 = 4;
 const COUNTS: u64 = 12;
 
 /// A way into the facts. Each call opens them once more, beside those that are open, as another process would.
-pub type Open = Box<dyn Fn() -> Arc<dyn ControlStore> + Send>;
+pub type Open = Box<dyn Fn() -> Arc<dyn AuditedControl> + Send>;
 
 /// Runs every case, each on a store without facts.
 pub async fn run(make: impl Fn() -> Open) {
@@ -25,11 +25,80 @@ pub async fn run(make: impl Fn() -> Open) {
     rows_are_listed_by_their_names(make()).await;
     what_is_too_long_is_refused(make()).await;
     concurrent_writers_keep_the_audit_log_verifiable(make()).await;
+    a_change_and_its_entry_are_stored_together(make()).await;
+    entries_are_listed_by_tenant_and_expire(make()).await;
+}
+
+fn entry(tenant: Option<&str>, at: u64) -> AuditEntry {
+    AuditEntry {
+        tenant: tenant.map(|tenant| tenant.parse().expect("a tenant")),
+        ..AuditEntry::new(
+            (&Caller::owner(), Timestamp(at)),
+            "pause",
+            "a\0ä'",
+            AuditEntry::DONE,
+        )
+    }
+}
+
+/// A conflict logs nothing, and an entry is returned as it was written.
+pub async fn a_change_and_its_entry_are_stored_together(open: Open) {
+    let store = open();
+    let swap = |version| Some(ControlChange::Swap(Keys, row("a", version, b"value")));
+    let remove = |version| Some(ControlChange::Remove(Keys, "a".to_owned(), version));
+    let mut expected = Vec::new();
+    for (at, change, number) in [
+        (1, swap(0), Some(1)),
+        (2, swap(0), None),
+        (3, remove(7), None),
+        (4, remove(1), Some(2)),
+        (5, None, Some(3)),
+    ] {
+        let entry = entry(None, at);
+        assert_eq!(
+            store.record(entry.clone(), change).await,
+            Ok(number.is_some()),
+            "{at}"
+        );
+        expected.extend(number.map(|number| AuditEntry { number, ..entry }));
+    }
+    expected.reverse();
+    assert_eq!(store.trail(None, None, 9).await, Ok(expected));
+    assert_eq!(get(&store, "a").await, None);
+}
+
+/// Retention removes the oldest entries, keeps the chains verifiable, and reuses no number.
+pub async fn entries_are_listed_by_tenant_and_expire(open: Open) {
+    let store = open();
+    for (at, tenant) in (1..).zip([Some("web"), Some("shop"), None, Some("web")]) {
+        assert_eq!(store.record(entry(tenant, at), None).await, Ok(true));
+    }
+    let numbers = async |tenant: Option<&str>, before| {
+        let tenant = tenant.map(|tenant| tenant.parse().expect("a tenant"));
+        let entries = store.trail(tenant, before, 2).await.expect("a read");
+        entries.iter().map(|entry| entry.number).collect::<Vec<_>>()
+    };
+    assert_eq!(numbers(None, None).await, [4, 3]);
+    assert_eq!(numbers(None, Some(3)).await, [2, 1]);
+    assert_eq!(numbers(Some("web"), Some(u64::MAX)).await, [4, 1]);
+    assert_eq!(numbers(Some("web"), Some(4)).await, [1]);
+    let head = store.verify_trail().await.expect("a read").head;
+    for (before, entries) in [(1, 4), (3, 2), (9, 0)] {
+        store.forget_trail(Timestamp(before)).await.expect("a write");
+        let flaws = Vec::new();
+        assert_eq!(
+            store.verify_trail().await,
+            Ok(TrailReport { entries, head, flaws })
+        );
+    }
+    assert_eq!(store.record(entry(Some("web"), 9), None).await, Ok(true));
+    assert_eq!(numbers(None, None).await, [5]);
+    assert_eq!(store.verify_trail().await.expect("a read").flaws, [""; 0]);
 }
 
 /// Writers with their own connections append to the same chains.
 pub async fn concurrent_writers_keep_the_audit_log_verifiable(open: Open) {
-    let append = async |store: Arc<dyn ControlStore>| {
+    let append = async |store: Arc<dyn AuditedControl>| {
         for count in 0..COUNTS {
             let mut entry = AuditEntry::new(
                 (&Caller::owner(), Timestamp(count)),
@@ -56,11 +125,11 @@ fn row(name: &str, version: u64, value: &[u8]) -> ControlRow {
     }
 }
 
-async fn get(store: &Arc<dyn ControlStore>, name: &str) -> Option<ControlRow> {
+async fn get(store: &Arc<dyn AuditedControl>, name: &str) -> Option<ControlRow> {
     store.get(Keys, name.to_owned()).await.expect("a read")
 }
 
-async fn swap(store: &Arc<dyn ControlStore>, row: ControlRow) -> bool {
+async fn swap(store: &Arc<dyn AuditedControl>, row: ControlRow) -> bool {
     store.swap(Keys, row).await.expect("a write")
 }
 
@@ -116,7 +185,7 @@ pub async fn of_writers_at_the_same_time_one_wins(open: Open) {
 /// Names are unique within a space, and are listed in their order, some at a time.
 pub async fn rows_are_listed_by_their_names(open: Open) {
     let store = open();
-    for name in ["b", "ä", "a/2", "a", "B"] {
+    for name in ["b", "ä", "a/2", "a", "B", "B\0"] {
         assert!(swap(&store, row(name, 0, name.as_bytes())).await);
     }
     assert_eq!(store.swap(Submissions, row("a", 0, b"elsewhere")).await, Ok(true));
@@ -130,8 +199,8 @@ pub async fn rows_are_listed_by_their_names(open: Open) {
         }
         rows.into_iter().map(|row| row.name).collect::<Vec<_>>()
     };
-    assert_eq!(listed("", 9).await, ["B", "a", "a/2", "b", "ä"]);
-    assert_eq!(listed("", 2).await, ["B", "a"]);
+    assert_eq!(listed("", 9).await, ["B", "B\0", "a", "a/2", "b", "ä"]);
+    assert_eq!(listed("", 2).await, ["B", "B\0"]);
     assert_eq!(listed("a", 2).await, ["a/2", "b"]);
     assert_eq!(listed("ä", 2).await, [""; 0]);
     let elsewhere = store.list(Submissions, String::new(), 9).await;

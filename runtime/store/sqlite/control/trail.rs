@@ -1,29 +1,16 @@
-//! The operators' audit log: who changed what. Each entry is written in the transaction of the change that it records.
-//!
-//! Entries are removed by age and by a cap for each tenant, so a busy caller costs no other tenant its entries and does not fill
-//! the disk. Rejecting changes at the cap is no option: a key must always be revocable.
-//!
-//! The entries of each tenant form a hash chain, as do those without a tenant. A writer continues a chain from its sealed
-//! [state](chains), never from the rows, and verifies the rows that it removes. So no write repairs a chain that was tampered with.
+//! The [audit log](crate::control::trail) in `SQLite`. Each entry is written in the transaction of the change that it records.
 
-use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::operations::AuditEntry;
-use rusqlite::{Connection, OptionalExtension as _, Row, Transaction, TransactionBehavior, params};
+use rusqlite::{Connection, OptionalExtension as _, Row, ToSql, Transaction, TransactionBehavior, params};
 
-use chains::{Chain, Root};
-pub use verification::verify_trail;
+use crate::control::trail::{COUNTED_EVERY, ENTRIES_MAX, Ends, ROOT, Sealed, StoredEntry, Walk};
 
-mod chains;
 mod retention;
 mod verification;
 
-/// Maximum number of entries in a chain at the time that they are counted.
-pub(super) const ENTRIES_MAX: u32 = 100_000;
-
-/// Entries between two counts. A count walks over all entries of a tenant, and the change waits for it.
-pub(super) const COUNTED_EVERY: i64 = 1_000;
+pub use verification::verify_trail;
 
 /// The table as of format 2.
 const TABLE: &str = "
@@ -41,7 +28,14 @@ const TABLE: &str = "
     CREATE INDEX IF NOT EXISTS audit_of_tenants ON audit (tenant, number);
 ";
 
-/// The columns that [`stored`] reads.
+const CHAINS_TABLE: &str = "
+    -- `name` is a tenant, '' for entries without one, or '*' for the root. `state` is JSON; `seal` is a hash over both.
+    CREATE TABLE IF NOT EXISTS audit_chains (
+        name TEXT PRIMARY KEY, state TEXT NOT NULL, seal BLOB NOT NULL
+    ) STRICT, WITHOUT ROWID;
+";
+
+/// The columns that [`stored`] reads, before the link.
 const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, hash";
 
 /// Creates the tables and chains the entries of format 2, within the caller's transaction.
@@ -49,27 +43,24 @@ const COLUMNS: &str = "number, at, tenant, principal, command, object, outcome, 
 /// A link covers the stored hash of its row, so a row that was damaged before remains damaged.
 pub(super) fn set_up(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(TABLE)?;
-    conn.execute_batch(chains::TABLE)?;
+    conn.execute_batch(CHAINS_TABLE)?;
     if has_column(conn, "audit", "link")? {
         // Another process has migrated it, or its format number was reset. Chaining it again would hide tampering.
         return Ok(());
     }
     conn.execute_batch("ALTER TABLE audit ADD COLUMN link BLOB NOT NULL DEFAULT x''")?;
-    let (mut root, mut all) = (Root::default(), chains::Chains::new());
-    let mut links = Vec::new();
-    let mut query = conn.prepare("SELECT number, tenant, hash FROM audit ORDER BY number")?;
-    let mut rows = query.query([])?;
-    while let Some(row) = rows.next()? {
-        let (number, hash): (i64, Vec<u8>) = (row.get(0)?, row.get(2)?);
-        let chain = all.entry(chain_name(row, 1)?).or_default();
-        links.push((number, root.append(chain, number, &hash)));
+    let (mut ends, mut links) = (Ends::default(), Vec::new());
+    let mut query = conn.prepare(&format!("SELECT {COLUMNS}, link FROM audit ORDER BY number"))?;
+    for entry in query.query_map([], stored)? {
+        let mut entry = entry?;
+        ends.link(&mut entry);
+        links.push((entry.number, entry.link));
     }
     let mut update = conn.prepare("UPDATE audit SET link = ?2 WHERE number = ?1")?;
     for (number, link) in links {
-        update.execute(params![number, link.as_bytes()])?;
+        update.execute(params![number, link])?;
     }
-    all.iter().try_for_each(|(name, chain)| chain.save(conn, name))?;
-    root.save(conn)
+    save(conn, &ends)
 }
 
 /// Runs a statement, and adds an entry if it changed a row: both or neither.
@@ -92,30 +83,30 @@ pub(super) fn with_entry(
 }
 
 fn add(conn: &Connection, entry: &AuditEntry) -> rusqlite::Result<()> {
-    let tenant = entry.tenant.as_ref().map(TenantId::as_str);
-    let name = tenant.unwrap_or_default();
-    let (mut root, mut chain) = (Root::load(conn)?, Chain::load(conn, name)?);
+    let mut entry = StoredEntry::new(entry);
+    let own = sealed_where(conn, "name IN (?1, ?2)", params![ROOT, entry.chain()])?;
+    let mut ends = Ends::open(&own);
+    if ends.is_root_lost() {
+        ends = Ends::open(&sealed(conn)?);
+    }
     let mut query = conn.prepare_cached("SELECT coalesce(max(number), 0) FROM audit")?;
-    let highest: i64 = query.query_row([], |row| row.get(0))?;
-    let (number, hash) = (highest.max(root.number).saturating_add(1), hash_of(entry));
-    let link = root.append(&mut chain, number, &hash);
+    ends.append(&mut entry, query.query_row([], |row| row.get(0))?);
+    let [by, command, object, outcome] = &entry.texts;
     let sql = format!("INSERT INTO audit ({COLUMNS}, link) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)");
     conn.prepare_cached(&sql)?.execute(params![
-        number,
-        entry.at.0,
-        tenant,
-        entry.by,
-        entry.command,
-        entry.object,
-        entry.outcome,
-        hash,
-        link.as_bytes()
+        entry.number,
+        entry.at,
+        entry.tenant,
+        by,
+        command,
+        object,
+        outcome,
+        entry.hash,
+        entry.link
     ])?;
-    root.date_findings(entry.at);
-    chain.save(conn, name)?;
-    root.save(conn)?;
-    if number % COUNTED_EVERY == 0 {
-        retention::cap(conn, tenant, ENTRIES_MAX)?;
+    save(conn, &ends)?;
+    if entry.number % COUNTED_EVERY == 0 {
+        retention::cap(conn, entry.tenant.as_deref(), ENTRIES_MAX)?;
     }
     Ok(())
 }
@@ -131,20 +122,22 @@ pub(super) fn list(
     } else {
         "?1 IS NULL"
     };
-    let sql =
-        format!("SELECT {COLUMNS} FROM audit WHERE {is_meant} AND number < ?2 ORDER BY number DESC LIMIT ?3");
+    let sql = format!(
+        "SELECT {COLUMNS}, x'' FROM audit WHERE {is_meant} AND number < ?2 ORDER BY number DESC LIMIT ?3"
+    );
     let tenant = tenant.map(TenantId::as_str);
     let before = before.map_or(i64::MAX, |number| i64::try_from(number).unwrap_or(i64::MAX));
     let rows_max = i64::try_from(rows_max).unwrap_or(i64::MAX);
     let mut query = conn.prepare_cached(&sql)?;
-    let rows = query.query_map(params![tenant, before, rows_max], |row| {
-        let (mut entry, is_intact) = stored(row)?;
-        if !is_intact {
-            "this entry is damaged".clone_into(&mut entry.outcome);
-        }
-        Ok(entry)
-    })?;
-    rows.collect()
+    let rows = query.query_map(params![tenant, before, rows_max], stored)?;
+    rows.map(|entry| Ok(entry?.listed())).collect()
+}
+
+/// Returns at most `rows_max` entries with numbers above `after`, the oldest first.
+pub(super) fn page(conn: &Connection, after: i64, rows_max: u32) -> rusqlite::Result<Vec<StoredEntry>> {
+    let sql = format!("SELECT {COLUMNS}, link FROM audit WHERE number > ?1 ORDER BY number LIMIT ?2");
+    let mut query = conn.prepare_cached(&sql)?;
+    query.query_map(params![after, rows_max], stored)?.collect()
 }
 
 /// Removes the entries from before a time, in a transaction of its own. Returns their number.
@@ -155,41 +148,65 @@ pub(super) fn forget(conn: &Connection, before: Timestamp) -> rusqlite::Result<u
     Ok(removed)
 }
 
-/// Reads an entry, and whether it matches its hash.
-fn stored(row: &Row<'_>) -> rusqlite::Result<(AuditEntry, bool)> {
-    let tenant: Option<String> = row.get(2)?;
-    let entry = AuditEntry {
-        number: row.get(0)?,
-        at: Timestamp(row.get(1)?),
-        tenant: tenant.as_ref().and_then(|tenant| tenant.parse().ok()),
-        by: row.get(3)?,
-        command: row.get(4)?,
-        object: row.get(5)?,
-        outcome: row.get(6)?,
-    };
-    let is_intact =
-        tenant.is_some() == entry.tenant.is_some() && row.get::<_, Vec<u8>>(7)? == hash_of(&entry);
-    Ok((entry, is_intact))
+/// Returns the stored states of the root and of all chains.
+pub(super) fn sealed(conn: &Connection) -> rusqlite::Result<Vec<Sealed>> {
+    sealed_where(conn, "true", &[])
 }
 
-/// Reads a tenant column as the name of a chain, which is empty for entries without a tenant.
-fn chain_name(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
-    let name = row.get_ref(column)?.as_bytes().unwrap_or_default();
-    Ok(String::from_utf8_lossy(name).into_owned())
+fn sealed_where(conn: &Connection, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<Vec<Sealed>> {
+    let mut query = conn.prepare_cached(&format!(
+        "SELECT name, state, seal FROM audit_chains WHERE {condition}"
+    ))?;
+    let rows = query.query_map(values, |row| {
+        Ok(Sealed {
+            name: text(row, 0)?.unwrap_or_default(),
+            state: text(row, 1)?.unwrap_or_default(),
+            seal: row.get(2).unwrap_or_default(),
+        })
+    })?;
+    rows.collect()
+}
+
+fn save(conn: &Connection, ends: &Ends) -> rusqlite::Result<()> {
+    let mut write = conn.prepare_cached("INSERT OR REPLACE INTO audit_chains VALUES (?1, ?2, ?3)")?;
+    for Sealed { name, state, seal } in ends.changes() {
+        write.execute(params![name, state, seal])?;
+    }
+    Ok(())
+}
+
+/// Verifies the entries that meet an SQL condition, which must select the oldest ones of each chain.
+fn walk(conn: &Connection, ends: &Ends, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<Walk> {
+    let mut walk = ends.walk();
+    let sql = format!("SELECT {COLUMNS}, link FROM audit WHERE {condition} ORDER BY number");
+    for entry in conn.prepare_cached(&sql)?.query_map(values, stored)? {
+        walk.visit(&entry?);
+    }
+    Ok(walk)
+}
+
+fn stored(row: &Row<'_>) -> rusqlite::Result<StoredEntry> {
+    let texts = [text(row, 3)?, text(row, 4)?, text(row, 5)?, text(row, 6)?];
+    Ok(StoredEntry {
+        number: row.get(0)?,
+        at: row.get(1).unwrap_or_default(),
+        tenant: text(row, 2)?,
+        texts: texts.map(Option::unwrap_or_default),
+        hash: row.get(7)?,
+        link: row.get(8).unwrap_or_default(),
+    })
+}
+
+/// Reads a text that damage may have made invalid. It then fails its hash.
+fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<String>> {
+    let bytes = row.get_ref(column)?.as_bytes().ok();
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 
 fn has_column(conn: &Connection, table: &str, column: &str) -> rusqlite::Result<bool> {
     let sql = "SELECT 1 FROM pragma_table_info(?1) WHERE name = ?2";
     let found = conn.query_row(sql, [table, column], |_| Ok(())).optional()?;
     Ok(found.is_some())
-}
-
-fn hash_of(entry: &AuditEntry) -> [u8; 32] {
-    let at = entry.at.0.to_le_bytes();
-    let texts = [&entry.by, &entry.command, &entry.object, &entry.outcome];
-    let tenant = entry.tenant.as_ref().map_or("", TenantId::as_str);
-    let parts = [&at[..], tenant.as_bytes()].into_iter();
-    *Digest::of_parts(parts.chain(texts.map(String::as_bytes))).as_bytes()
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 use anthill_contracts::ports::clock::Timestamp;
 use rusqlite::{Connection, OptionalExtension as _, ToSql, params};
 
-use super::chains::{self, Chain, Root};
-use super::verification::{Walk, missing_chains, missing_end};
+use super::{save, sealed, text, walk};
+use crate::control::trail::Ends;
 
 /// Removes all but the newest `entries_max` entries of a tenant.
 pub(super) fn cap(conn: &Connection, tenant: Option<&str>, entries_max: u32) -> rusqlite::Result<()> {
@@ -24,45 +24,19 @@ pub(super) fn expire(conn: &Connection, before: Timestamp) -> rusqlite::Result<u
     let condition =
         "number < coalesce((SELECT number FROM audit WHERE at >= ?1 ORDER BY number LIMIT 1), ?2)";
     let removed = remove(conn, condition, params![before.0, i64::MAX])?;
-    let (found, all) = (Root::load(conn)?, Chain::load_all(conn)?);
-    let mut root = found.clone();
-    root.findings
-        .retain(|finding| finding.until.is_none_or(|until| until >= before));
-    // These two flaws are in no row that could expire, so they become findings, which do.
-    if let Some(flaw) = missing_chains(&root, &all) {
-        root.record(flaw);
-        root.length = chains::total_length(&all);
-    }
-    let mut has_entries = conn.prepare_cached("SELECT 1 FROM audit WHERE tenant IS nullif(?1, '')")?;
-    for (name, mut chain) in all {
-        if chain.anchor != chain.head && !has_entries.exists([&name])? {
-            root.record(missing_end(&name));
-            chain.anchor = chain.head;
-            chain.save(conn, &name)?;
-        }
-    }
-    if root != found {
-        root.save(conn)?;
-    }
+    let mut query = conn.prepare_cached("SELECT DISTINCT tenant FROM audit")?;
+    let occupied = query.query_map([], |row| Ok(text(row, 0)?.unwrap_or_default()))?;
+    let mut ends = Ends::open(&sealed(conn)?);
+    ends.expire(before, &occupied.collect::<Result<_, _>>()?);
+    save(conn, &ends)?;
     Ok(removed)
 }
 
 /// Verifies and removes the entries that meet an SQL condition, which must select the oldest ones of each chain.
 fn remove(conn: &Connection, condition: &str, values: &[&dyn ToSql]) -> rusqlite::Result<usize> {
-    let all = Chain::load_all(conn)?;
-    let walk = Walk::over(conn, &all, condition, values)?;
-    for (name, anchor) in walk.ends {
-        if let Some(chain) = all.get(&name) {
-            Chain { anchor, ..*chain }.save(conn, &name)?;
-        }
-    }
-    if !walk.flaws.is_empty() {
-        let mut root = Root::load(conn)?;
-        for flaw in walk.flaws {
-            root.record(flaw);
-        }
-        root.save(conn)?;
-    }
+    let mut ends = Ends::open(&sealed(conn)?);
+    ends.remove(walk(conn, &ends, condition, values)?);
+    save(conn, &ends)?;
     conn.prepare_cached(&format!("DELETE FROM audit WHERE {condition}"))?
         .execute(values)
 }

@@ -97,7 +97,13 @@ impl Log {
         for (number, tenant) in (1..).zip(TENANTS) {
             let entry = entry(tenant, 10 * number);
             let sql = "INSERT INTO audit VALUES (?1, ?2, ?3, ?4, 'key create', 'a', 'done', ?5)";
-            let values = params![number, entry.at.0, tenant, entry.by, hash_of(&entry)];
+            let values = params![
+                number,
+                entry.at.0,
+                tenant,
+                entry.by,
+                StoredEntry::new(&entry).hash
+            ];
             log.conn.execute(sql, values).expect("it is written");
         }
         log

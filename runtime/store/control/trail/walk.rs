@@ -1,0 +1,72 @@
+//! Verification of audit entries, each against its hash and its predecessor.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::store::TrailReport;
+
+use super::{StoredEntry, owner};
+use crate::journal::GENESIS;
+
+/// Maximum number of flawed entries that are described.
+const FLAWS_MAX: usize = 100;
+
+/// A verification of the oldest entries of some chains, in the order of their numbers.
+#[derive(Debug, Default)]
+pub struct Walk {
+    /// The anchors of the known chains.
+    pub(super) anchors: BTreeMap<String, Digest>,
+    /// The link of the last entry seen, by chain.
+    pub(super) ends: BTreeMap<String, Digest>,
+    /// The number of entries seen, and their flaws.
+    pub(super) report: TrailReport,
+}
+
+impl Walk {
+    /// Verifies the next entry.
+    pub fn visit(&mut self, entry: &StoredEntry) {
+        let name = entry.chain();
+        let anchor = self.anchors.get(name);
+        let previous = self.ends.get(name).or(anchor).copied().unwrap_or(GENESIS);
+        let link = entry.link.as_slice().try_into().ok().map(Digest::from_bytes);
+        let is_linked = anchor.is_some() && link == Some(entry.link_after(previous));
+        let broken = (!is_linked).then(|| {
+            format!(
+                "entry {} does not continue the chain {}: it was inserted, moved or rewritten, or entries before it \
+                 were removed",
+                entry.number,
+                owner(name)
+            )
+        });
+        self.count(damage(entry).or(broken));
+        // Continuing from the stored link confines a flaw to the place where it is.
+        self.ends.insert(name.to_owned(), link.unwrap_or(previous));
+    }
+
+    /// Verifies entries that have no links against their own hashes.
+    pub(crate) fn unchained<E>(
+        entries: impl Iterator<Item = Result<StoredEntry, E>>,
+    ) -> Result<TrailReport, E> {
+        let mut walk = Self::default();
+        for entry in entries {
+            walk.count(damage(&entry?));
+        }
+        Ok(walk.report)
+    }
+
+    fn count(&mut self, flaw: Option<String>) {
+        let TrailReport { entries, flaws, .. } = &mut self.report;
+        *entries += 1;
+        match flaws.len() {
+            ..FLAWS_MAX => flaws.extend(flaw),
+            FLAWS_MAX => flaws.extend(flaw.map(|_| "further flawed entries are not listed".to_owned())),
+            _ => {}
+        }
+    }
+}
+
+/// Describes an entry that does not match its own hash.
+fn damage(entry: &StoredEntry) -> Option<String> {
+    let number = entry.number;
+    (!entry.is_intact()).then(|| format!("entry {number} is damaged: it does not match its hash"))
+}
