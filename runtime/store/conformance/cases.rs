@@ -129,7 +129,8 @@ pub async fn frames_come_back_in_order(subject: Subject) {
     let job_id = samples::job_id();
     let mut lead = Lead::take(&subject.store, job_id).await;
     for event in samples::events() {
-        lead.append(vec![event], Vec::new()).await;
+        // One of the events reuses this output, which must exist.
+        lead.append(vec![event], vec![samples::body("findings 2")]).await;
     }
     drop(lead);
     let subject = subject.reopen();
