@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_actors::gate::accounts::{Accounts, Budgets};
+use anthill_actors::gate::accounts::{Accounts, Budgets, SharedStore};
 use anthill_actors::gate::disk::{Disk, DiskQuotas};
 use anthill_actors::gate::holds::Holds;
 use anthill_actors::gate::lease::Trust;
@@ -14,10 +14,12 @@ use anthill_actors::gate::under_way::UnderWay;
 use anthill_actors::gate::{Gate, GateParts};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::operations::Scope;
-use anthill_contracts::ports::store::Store;
+use anthill_contracts::ports::store::{Store, StoreError};
 
 use crate::config::{Config, ServeConfig};
+use crate::services::cluster::Cluster;
 
 /// The parts of the gate of a daemon's node.
 pub(crate) struct Shares {
@@ -69,6 +71,24 @@ impl Shares {
             models: Arc::clone(&self.models),
             under_way: Arc::clone(&self.under_way),
         })
+    }
+
+    /// Opens the accounts before any job resumes: from the journals, or in a cluster from its account rows.
+    pub(crate) async fn open_accounts(
+        &self,
+        cluster: &Cluster,
+        control: Arc<dyn ControlStore>,
+        journals: Arc<dyn Store>,
+    ) -> Result<(), StoreError> {
+        if cluster.is_shared() {
+            self.accounts.share(SharedStore {
+                node_id: cluster.node_id(),
+                control,
+                coordinator: Arc::clone(cluster.coordinator()),
+                journals,
+            });
+        }
+        self.accounts.open().await
     }
 
     /// Goes by another configuration from now on.

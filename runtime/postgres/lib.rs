@@ -8,6 +8,7 @@ pub mod facts;
 mod failure;
 pub mod files;
 pub mod metrics;
+pub mod migration;
 mod parameter;
 mod schema;
 pub mod store;

@@ -15,6 +15,7 @@ const MIGRATIONS: [&[&str]; 1] = [&[
     include_str!("schema/control.sql"),
     include_str!("schema/files.sql"),
     include_str!("schema/facts.sql"),
+    include_str!("schema/migration.sql"),
 ]];
 
 /// The name of the schema's version among the formats.

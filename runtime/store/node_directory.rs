@@ -1,5 +1,6 @@
 //! The data directory of a cluster's node. Its jobs are in the database, so a marker keeps commands from starting a second store here.
 
+use std::fs;
 use std::path::Path;
 
 use anthill_contracts::ports::store::StoreError;
@@ -27,18 +28,30 @@ impl NodeDirectory {
                 );
                 return Err(StoreError::Unusable { detail });
             }
-            Self::mark(dir)?;
+            Self::mark(dir, "")?;
         }
         claim.sign()?;
         Ok(Self { _claim: claim })
     }
 
-    /// Marks a directory as a node's, durably.
-    pub fn mark(dir: &Path) -> Result<(), StoreError> {
-        let text = b"The jobs of this directory are in a PostgreSQL database.\n";
-        let file = dir.join(NODE_MARKER);
-        directory::write_synced(&file, text).map_err(|error| io_failure(&file, &error))?;
+    /// Marks a locked directory as a node's, durably, or replaces the marker's note.
+    pub fn mark(dir: &Path, note: &str) -> Result<(), StoreError> {
+        let text = format!("The jobs of this directory are in a PostgreSQL database.\n{note}");
+        let (draft, file) = (dir.join(format!(".tmp-{NODE_MARKER}")), dir.join(NODE_MARKER));
+        let written =
+            directory::write_synced(&draft, text.as_bytes()).and_then(|()| fs::rename(&draft, &file));
+        written.map_err(|error| io_failure(&file, &error))?;
         directory::sync(dir)
+    }
+
+    /// Returns the note of a directory's marker, or `None` if the directory is not marked.
+    pub fn note(dir: &Path) -> Result<Option<String>, StoreError> {
+        if !Self::is_marked(dir) {
+            return Ok(None);
+        }
+        let file = dir.join(NODE_MARKER);
+        let text = fs::read_to_string(&file).map_err(|error| io_failure(&file, &error))?;
+        Ok(Some(text.lines().nth(1).unwrap_or_default().to_owned()))
     }
 
     /// Whether a directory is marked as a node's.

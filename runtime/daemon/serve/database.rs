@@ -36,5 +36,6 @@ pub(super) async fn open(
             migrated => break migrated?,
         }
     }
+    anthill_postgres::migration::check_finished(&database).await?;
     Ok(Some((database, NodeDirectory::claim(&config.data.dir)?)))
 }

@@ -11,7 +11,7 @@
 //! daemon
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
-//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, levels
+//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -225,9 +225,9 @@ impl Incarnation {
         let RuledParts {
             own, shares, jobs, ..
         } = parts;
-        // Before any job goes on: what its calls may cost is not to be taken for what earlier ones may have cost.
-        shares.accounts.open().await?;
-        // The same: what is held back stays so.
+        let (control, store) = (Arc::clone(&ground.control), Arc::clone(&own.store));
+        shares.open_accounts(cluster, control, store).await?;
+        // Before any job resumes, so that held work stays held.
         let holds = HoldService::open(HoldServiceArguments {
             control: Arc::clone(&ground.control) as _,
             holds: Arc::clone(&shares.holds),
@@ -259,6 +259,7 @@ impl Incarnation {
             accounts: Arc::clone(&shares.accounts),
             disk: Arc::clone(&shares.disk),
             levels: Arc::clone(&shares.levels),
+            cluster: cluster.clone(),
         };
         ground.gate.open(LocalGate {
             jobs: jobs.clone(),
@@ -360,6 +361,9 @@ fn services(
         .with("fleet", fleet, FleetService::follow)
         .with("census", census, |(tenants, keys, clock)| {
             tenants.watch(keys, clock)
+        })
+        .with("budgets", Arc::clone(&shares.accounts), |accounts| async move {
+            accounts.keep_chunks().await;
         })
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)

@@ -17,8 +17,11 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{TenantReads, TenantRow};
 use tokio::sync::watch;
 
+use super::cluster::Cluster;
 use super::jobs::JobService;
+use activity::Activity;
 
+mod activity;
 mod census;
 
 /// The tenants of a node for its callers, over what knows them. Clones are the same service.
@@ -34,11 +37,16 @@ pub struct TenantService {
     pub disk: Arc<Disk>,
     /// With how much less than usual their work goes on.
     pub levels: Arc<Levels>,
+    /// The other nodes.
+    pub cluster: Cluster,
 }
 
 impl TenantService {
     /// Tells as metrics, for as long as the node is at work, what all tenants do; those with `keys` are known before their first job.
     pub async fn watch(self, keys: watch::Receiver<BTreeSet<TenantId>>, clock: Arc<dyn Clock>) {
+        if self.cluster.is_shared() {
+            activity::serve(&self.cluster, self.jobs.clone(), Arc::clone(&self.turns));
+        }
         census::keep(self, keys, clock).await;
     }
 
@@ -50,13 +58,12 @@ impl TenantService {
         })
     }
 
-    async fn row(&self, (tenant, jobs): (TenantId, usize), statement: &Statement) -> TenantRow {
-        let turns = self.turns.counts(&tenant);
+    async fn row(&self, tenant: TenantId, activity: Activity, statement: &Statement) -> TenantRow {
         let (bytes, bytes_max) = self.disk.usage(&tenant).await;
         TenantRow {
-            jobs: jobs as u64,
-            agents: turns.working,
-            waiting: turns.waiting,
+            jobs: activity.jobs,
+            agents: activity.agents,
+            waiting: activity.waiting,
             hour: statement.hour,
             today: statement.today,
             month: statement.month,
@@ -81,15 +88,25 @@ impl TenantReads for Reads {
     fn tenants(&self) -> Answer<'_, Vec<TenantRow>> {
         Box::pin(async move {
             let mut statements = self.service.accounts.statements().await?;
-            let jobs = self.service.jobs.running();
-            for tenant in jobs.keys() {
+            let TenantService {
+                jobs, turns, cluster, ..
+            } = &self.service;
+            let mut active = activity::local(jobs, turns);
+            if cluster.is_shared() {
+                let owned = cluster.coordinator().owned().await?.into_iter();
+                let owners = owned
+                    .filter(|row| self.caller.sees(&row.tenant))
+                    .filter_map(|row| row.owner);
+                activity::add_remote(&mut active, cluster, owners.collect::<BTreeSet<_>>()).await;
+            }
+            for tenant in active.keys() {
                 statements.entry(tenant.clone()).or_default();
             }
             statements.retain(|tenant, _| self.caller.sees(tenant));
             let mut rows = Vec::new();
             for (tenant, statement) in statements {
-                let running = jobs.get(&tenant).copied().unwrap_or_default();
-                rows.push(self.service.row((tenant, running), &statement).await);
+                let activity = active.get(&tenant).copied().unwrap_or_default();
+                rows.push(self.service.row(tenant, activity, &statement).await);
             }
             Ok(rows)
         })

@@ -162,10 +162,12 @@ fn title(told: &Told) -> String {
     } = &told.report.health;
     let tenants = told.report.tenants.as_deref().unwrap_or_default();
     let today: u64 = tenants.iter().map(|row| row.today.usd_micro).sum();
+    // In a cluster the health report counts one node's jobs, and the tenants' rows count all.
+    let jobs = (*jobs).max(tenants.iter().map(|row| row.jobs).sum());
     format!(
         "anthill {version}  up {}  {} running  {} today  {} UTC",
         words::time(*up_ms),
-        words::counted(*jobs, "job"),
+        words::counted(jobs, "job"),
         cost(today),
         words::moment(told.at).split_off(11),
     )

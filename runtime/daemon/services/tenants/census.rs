@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_actors::gate::accounts::Statement;
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
 use anthill_contracts::ports::calls::OpenCalls;
@@ -22,11 +22,15 @@ use tokio::time::{self, MissedTickBehavior};
 use tracing::debug;
 
 use super::TenantService;
+use super::activity::{self, Activities};
 use anthill_supervisors::metrics::{self, Doing};
 use anthill_supervisors::node::LedJob;
 
 /// How often the tenants are looked at.
 const ROUND: Duration = Duration::from_secs(2);
+
+/// How often the leader of a cluster queries the store while no node has a job.
+const IDLE_ROUND: Duration = Duration::from_secs(10);
 
 /// Time without progress after which a job is stuck. The alert `AnthillJobStuck` uses the same.
 const STUCK_AFTER: Duration = Duration::from_mins(30);
@@ -39,46 +43,69 @@ pub(super) async fn keep(
 ) {
     let mut rounds = time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut census = Census::default();
+    let (mut census, mut seen) = (Census::default(), Seen::default());
+    // The time of the last count, if the cluster was idle then.
+    let mut idle_at = None;
     loop {
         rounds.tick().await;
         service.turns.tell_longest_waits();
-        let mut tenants = keys.borrow().clone();
-        tenants.insert(TenantId::default());
-        match look(&service, tenants, clock.now()).await {
-            Ok(seen) => tell(&mut census, &seen, clock.mono()),
-            // The probes of the daemon say so, and the next round tries again.
-            Err(error) => debug!(%error, "cannot count the open jobs"),
+        seen.tenants.clone_from(&keys.borrow());
+        seen.tenants.insert(TenantId::default());
+        (seen.at, seen.led) = (clock.now(), service.jobs.led());
+        let cluster = &service.cluster;
+        let polled = Arc::clone(&cluster.polls().borrow());
+        let busy = polled.nodes.iter().filter(|node| node.jobs > 0);
+        let busy: Vec<NodeId> = busy.map(|node| node.node_id).collect();
+        let is_idle = cluster.is_shared() && busy.is_empty() && seen.led.is_empty();
+        if cluster.is_shared() && !cluster.is_leader() {
+            (seen.totals, idle_at) = (Totals::default(), None);
+        } else if !is_idle || idle_at.is_none_or(|at| clock.mono() >= at + IDLE_ROUND) {
+            match count(&service, busy).await {
+                Ok(totals) => (seen.totals, idle_at) = (totals, is_idle.then(|| clock.mono())),
+                // The probes of the daemon say so, and the next round tries again.
+                Err(error) => debug!(%error, "cannot count the open jobs"),
+            }
         }
+        tell(&mut census, &seen, clock.mono());
     }
 }
 
 /// What a round has found.
+#[derive(Default)]
 struct Seen {
     /// Tenants that there are, whatever they do.
     tenants: BTreeSet<TenantId>,
     /// The time of the round.
     at: Timestamp,
+    /// The jobs on this node.
+    led: Vec<LedJob>,
+    totals: Totals,
+}
+
+/// The figures of the whole cluster. They are empty on all nodes but the leader, so that a sum over the nodes is right.
+#[derive(Default)]
+struct Totals {
     open: OpenJobs,
     calls: BTreeMap<TenantId, OpenCalls>,
-    led: Vec<LedJob>,
+    active: Activities,
     statements: BTreeMap<TenantId, Statement>,
     common: Statement,
 }
 
-async fn look(
-    service: &TenantService,
-    tenants: BTreeSet<TenantId>,
-    at: Timestamp,
-) -> Result<Seen, StoreError> {
-    Ok(Seen {
-        led: service.jobs.led(),
+async fn count(service: &TenantService, busy: Vec<NodeId>) -> Result<Totals, StoreError> {
+    let mut active = activity::local(&service.jobs, &service.turns);
+    activity::add_remote(&mut active, &service.cluster, busy).await;
+    let (common, statements) = if service.cluster.is_shared() && !service.accounts.has_budgets() {
+        Default::default()
+    } else {
+        service.accounts.all_statements().await?
+    };
+    Ok(Totals {
         open: service.jobs.open_jobs().await?,
         calls: service.jobs.open_calls().await?,
-        statements: service.accounts.statements().await?,
-        common: service.accounts.common_statement().await?,
-        tenants,
-        at,
+        active,
+        statements,
+        common,
     })
 }
 
@@ -94,7 +121,7 @@ fn tell(census: &mut Census, seen: &Seen, now: Duration) {
         metrics::waiting_approvals(tenant, figures.approvals, figures.approval_age);
         tell_budget(tenant, figures.used);
     }
-    tell_budget(&Arc::from(""), used(&seen.common));
+    tell_budget(&Arc::from(""), used(&seen.totals.common));
 }
 
 fn tell_budget(tenant: &Arc<str>, used: [f64; 3]) {
@@ -140,10 +167,10 @@ impl Census {
         for tenant in &seen.tenants {
             self.of(tenant);
         }
-        for ((tenant, reason), jobs) in &seen.open {
+        for ((tenant, reason), jobs) in &seen.totals.open {
             self.of(tenant).jobs[doing(*reason) as usize] += jobs;
         }
-        for (tenant, calls) in &seen.calls {
+        for (tenant, calls) in &seen.totals.calls {
             let figures = self.of(tenant);
             let age_ms = calls
                 .waiting_since
@@ -161,13 +188,16 @@ impl Census {
             let figures = self.of(&job.tenant);
             figures.still = figures.still.max(now.saturating_sub(since));
             figures.stuck += u64::from(now.saturating_sub(since) > STUCK_AFTER);
-            if !job.only_waits {
-                let [running, waiting, ..] = &mut figures.jobs;
-                // The tables may not know yet that it has begun.
-                (*running, *waiting) = (*running + 1, waiting.saturating_sub(1));
-            }
         }
-        for (tenant, statement) in &seen.statements {
+        for (tenant, activity) in &seen.totals.active {
+            let [running, waiting, ..] = &mut self.of(tenant).jobs;
+            // The tables may not know yet that a job has started.
+            (*running, *waiting) = (
+                *running + activity.running,
+                waiting.saturating_sub(activity.running),
+            );
+        }
+        for (tenant, statement) in &seen.totals.statements {
             let figures = self.of(tenant);
             for (most, share) in figures.used.iter_mut().zip(used(statement)) {
                 *most = most.max(share);

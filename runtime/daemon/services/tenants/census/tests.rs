@@ -22,14 +22,20 @@ fn seen(open: &[(Option<ReasonCode>, u64)], led: Vec<LedJob>) -> Seen {
     let open = open
         .iter()
         .map(|(reason, jobs)| ((tenant("census"), *reason), *jobs));
+    let running = led.iter().filter(|job| !job.only_waits).count() as u64;
+    let activity = activity::Activity {
+        running,
+        ..Default::default()
+    };
     Seen {
         tenants: BTreeSet::from([tenant("idle")]),
         at: Timestamp(9_000),
-        open: open.collect(),
-        calls: BTreeMap::new(),
         led,
-        statements: BTreeMap::new(),
-        common: Statement::default(),
+        totals: Totals {
+            open: open.collect(),
+            active: [(tenant("census"), activity)].into(),
+            ..Totals::default()
+        },
     }
 }
 
@@ -73,10 +79,8 @@ fn calls_that_wait_for_a_person_are_counted_until_they_are_settled() {
         (Some(ReasonCode::AwaitingApproval), 1),
         (Some(ReasonCode::EffectInDoubt), 1),
     ];
-    let round = Seen {
-        calls: BTreeMap::from([(tenant("census"), calls)]),
-        ..seen(&open, Vec::new())
-    };
+    let mut round = seen(&open, Vec::new());
+    round.totals.calls.insert(tenant("census"), calls);
     let mut census = Census::default();
     census.take(&round, seconds(0));
     let figures = census.figures["census"];
@@ -132,10 +136,8 @@ fn the_fullest_budget_counts_of_tenants_with_one_label() {
         ..Statement::default()
     };
     let mut census = Census::default();
-    let round = Seen {
-        statements: BTreeMap::from([(tenant("census"), statement)]),
-        ..seen(&[], Vec::new())
-    };
+    let mut round = seen(&[], Vec::new());
+    round.totals.statements.insert(tenant("census"), statement);
     census.take(&round, seconds(0));
     let used = census.figures["census"].used;
     assert_eq!(format!("{used:.2?}"), "[0.00, 0.75, 0.10]");

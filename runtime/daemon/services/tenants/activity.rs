@@ -1,0 +1,76 @@
+//! The current work of each tenant, summed over the nodes of a cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_actors::gate::turns::Turns;
+use anthill_contracts::id::{NodeId, TenantId};
+use futures::future::{join_all, ready};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::services::cluster::Cluster;
+use crate::services::jobs::JobService;
+
+const TOPIC: &str = "activity";
+
+/// The time after which a node that has not replied is left out.
+const REPLY_WAIT: Duration = Duration::from_secs(2);
+
+/// The current work of one tenant.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Activity {
+    /// Jobs that count against `jobs_max`.
+    pub(super) jobs: u64,
+    /// Jobs that do more than wait.
+    pub(super) running: u64,
+    /// Agents that have a slot.
+    pub(super) agents: u64,
+    /// Agents that wait for one.
+    pub(super) waiting: u64,
+}
+
+/// The tenants that have jobs, with their work.
+pub(super) type Activities = BTreeMap<TenantId, Activity>;
+
+/// Makes this node report its work to the others.
+pub(super) fn serve(cluster: &Cluster, jobs: JobService, turns: Arc<Turns>) {
+    cluster.serve(TOPIC, move |(): ()| Box::pin(ready(Ok(local(&jobs, &turns)))));
+}
+
+/// Returns the work on this node.
+pub(super) fn local(jobs: &JobService, turns: &Turns) -> Activities {
+    let mut all = Activities::new();
+    for (tenant, jobs) in jobs.running() {
+        all.entry(tenant).or_default().jobs = jobs as u64;
+    }
+    for job in jobs.led() {
+        all.entry(job.tenant).or_default().running += u64::from(!job.only_waits);
+    }
+    for (tenant, activity) in &mut all {
+        let counts = turns.counts(tenant);
+        (activity.agents, activity.waiting) = (counts.working, counts.waiting);
+    }
+    all
+}
+
+/// Adds the work on those of these nodes that respond, apart from this node's.
+pub(super) async fn add_remote(
+    all: &mut Activities,
+    cluster: &Cluster,
+    nodes: impl IntoIterator<Item = NodeId>,
+) {
+    let nodes = nodes
+        .into_iter()
+        .filter(|node| *node != cluster.node_id() && cluster.is_responsive(*node));
+    let replies = nodes.map(|node| timeout(REPLY_WAIT, cluster.ask::<(), Activities>(node, TOPIC, &())));
+    for (tenant, more) in join_all(replies).await.into_iter().flatten().flatten().flatten() {
+        let sum = all.entry(tenant).or_default();
+        sum.jobs += more.jobs;
+        sum.running += more.running;
+        sum.agents += more.agents;
+        sum.waiting += more.waiting;
+    }
+}

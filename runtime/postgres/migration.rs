@@ -1,0 +1,75 @@
+//! The progress of moving a data directory into the database. No node starts while a move is unfinished.
+
+use anthill_contracts::ports::cluster::Assignment;
+use anthill_contracts::ports::store::StoreError;
+
+use crate::database::Database;
+use crate::failure::unusable;
+
+/// The state of a database as the target of a move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// The id of the move that was started here.
+    pub origin: Option<String>,
+    /// Its summary, once it is finished.
+    pub summary: Option<String>,
+    /// The number of nodes that have joined and not departed.
+    pub nodes: u64,
+    /// Whether a node or a move has stored anything.
+    pub has_data: bool,
+}
+
+/// Reads the state of the database.
+pub async fn target(database: &Database) -> Result<Target, StoreError> {
+    let sql = "SELECT (SELECT origin FROM anthill.migration), (SELECT summary FROM anthill.migration),
+                      (SELECT count(*) FROM anthill.nodes),
+                      EXISTS (SELECT FROM anthill.jobs) OR EXISTS (SELECT FROM anthill.control)
+                          OR EXISTS (SELECT FROM anthill.audit) OR EXISTS (SELECT FROM anthill.departed)";
+    let rows = database.query(sql, &[]).await?;
+    let row = rows.first().ok_or_else(|| unusable("a query returned no row"))?;
+    Ok(Target {
+        origin: row.get(0),
+        summary: row.get(1),
+        nodes: row.get::<_, i64>(2).cast_unsigned(),
+        has_data: row.get(3),
+    })
+}
+
+/// Fails if a move into the database is unfinished.
+pub async fn check_finished(database: &Database) -> Result<(), StoreError> {
+    let sql = "SELECT FROM anthill.migration WHERE summary IS NULL";
+    if database.query(sql, &[]).await?.is_empty() {
+        return Ok(());
+    }
+    Err(unusable(
+        "a data directory is only partly moved into it: let `anthill migrate` finish, or run it again",
+    ))
+}
+
+/// Records the start of a move, unless one is recorded.
+pub async fn start(database: &Database, origin: &str) -> Result<(), StoreError> {
+    let sql = "INSERT INTO anthill.migration (origin) VALUES ($1) ON CONFLICT DO NOTHING";
+    database.execute(sql, &[&origin]).await.map(drop)
+}
+
+/// Stores the tenant, the wake time and the needs of an imported job.
+pub async fn schedule(database: &Database, row: &Assignment) -> Result<(), StoreError> {
+    let sql =
+        "UPDATE anthill.jobs SET tenant = $2, wake_at = $3, needs = $4 WHERE job_id = $1 AND owner IS NULL";
+    let job_id = row.job_id.as_bytes().to_vec();
+    let wake_at = row.wake_at.map(|at| i64::try_from(at.0).unwrap_or(i64::MAX));
+    let needs: Vec<String> = row.needs.iter().cloned().collect();
+    match database
+        .execute(sql, &[&job_id, &row.tenant.as_str(), &wake_at, &needs])
+        .await?
+    {
+        0 => Err(StoreError::NoJob { job_id: row.job_id }),
+        _ => Ok(()),
+    }
+}
+
+/// Records the end of a move, after which nodes may start.
+pub async fn finish(database: &Database, summary: &str) -> Result<(), StoreError> {
+    let sql = "UPDATE anthill.migration SET summary = $1";
+    database.execute(sql, &[&summary]).await.map(drop)
+}
