@@ -1,12 +1,15 @@
-# A fleet of three daemons with Prometheus and Grafana, on one machine. From the repository root:
+# A cluster of three daemons on PostgreSQL, with a load balancer, Prometheus and Grafana, on one machine. From the
+# repository root:
 #
+#   (umask 077 && echo "ANTHILL_DATABASE_PASSWORD=$(openssl rand -hex 24)" > config/container/.env)
 #   docker compose --file config/container/compose.yml up --build --detach
 #   docker compose --file config/container/compose.yml exec one anthill node list
+#   docker compose --file config/container/compose.yml exec one anthill key create ci --role developer --tenant web
 #
-# Dashboards are at http://127.0.0.1:3000, and the daemons serve the API on ports 7700, 7710 and 7720. The
-# daemons have no TLS certificate, so all services use the host network and listen only on loopback; in Docker
-# Desktop, enable host networking. To use a provider key, set ANTHROPIC_API_KEY_FILE to the absolute path of a
-# key file that user 65532 can read.
+# Create the password only once: the database keeps its first one. The API is at http://127.0.0.1:7700, and
+# dashboards are at http://127.0.0.1:3000. The daemons have no TLS certificate, so all services use the host network
+# and listen only on loopback; in Docker Desktop, enable host networking. To use a provider key, set
+# ANTHROPIC_API_KEY_FILE to the absolute path of a key file that user 65532 can read.
 name: anthill
 
 x-daemon: &daemon
@@ -24,8 +27,12 @@ x-daemon: &daemon
   healthcheck:
     start_period: 10m
     start_interval: 1s
+  # The first daemon to start writes the first admin key, so it is always in the volume `one`.
+  depends_on:
+    one: { condition: service_healthy }
 
 x-environment: &environment
+  ANTHILL_STORE: postgres://anthill:${ANTHILL_DATABASE_PASSWORD:?see compose.yml}@127.0.0.1:7740/anthill
   ANTHROPIC_API_KEY_FILE: /run/secrets/anthropic
 
 services:
@@ -37,6 +44,8 @@ services:
       dockerfile: config/container/Dockerfile
     environment: { <<: *environment, ANTHILL_CONFIG: /etc/anthill/one.toml }
     volumes: ["./one.toml:/etc/anthill/one.toml:ro", "one:/data"]
+    depends_on:
+      postgres: { condition: service_healthy }
 
   two:
     <<: *daemon
@@ -48,27 +57,31 @@ services:
     environment: { <<: *environment, ANTHILL_CONFIG: /etc/anthill/three.toml }
     volumes: ["./three.toml:/etc/anthill/three.toml:ro", "three:/data"]
 
-  # Joins the daemons into a fleet and exits; each daemon detects its membership automatically. The CA key is
-  # stored in the volume `one`.
-  fleet:
-    <<: *daemon
-    environment: { ANTHILL_CONFIG: /etc/anthill/one.toml }
-    volumes: ["./:/etc/anthill:ro", "one:/data", "two:/two", "three:/three"]
-    # The first daemon accepts links shortly after the CA is created, so an early attempt can fail.
-    restart: on-failure
-    healthcheck: { disable: true }
-    depends_on:
-      one: { condition: service_healthy }
-      two: { condition: service_healthy }
-      three: { condition: service_healthy }
-    entrypoint: ["tini-static", "--", "sh", "-ec"]
-    command:
-      - |
-        [ -e /data/fleet/node.pem ] || anthill node ca init --name one
-        for name in two three; do
-            [ -e "/$$name/fleet/node.pem" ] || anthill node join 127.0.0.1:7702 "$$(anthill node join-token --quiet)" \
-                --name "$$name" --data-dir "/$$name" --config "/etc/anthill/$$name.toml"
-        done
+  postgres:
+    image: postgres:17
+    network_mode: host
+    command: ["postgres", "-c", "listen_addresses=127.0.0.1"]
+    environment:
+      PGPORT: "7740"
+      POSTGRES_USER: anthill
+      POSTGRES_PASSWORD: ${ANTHILL_DATABASE_PASSWORD:?see compose.yml}
+      # By default the image trusts loopback, which here is every user of the host.
+      POSTGRES_INITDB_ARGS: --auth-host=scram-sha-256
+    volumes: ["postgres:/var/lib/postgresql/data"]
+    healthcheck:
+      # While the image initializes the database, it accepts connections only on its socket.
+      test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=anthill"]
+      start_period: 1m
+      start_interval: 1s
+    restart: unless-stopped
+
+  balancer:
+    image: haproxy:3.2
+    network_mode: host
+    read_only: true
+    cap_drop: [ALL]
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
+    restart: unless-stopped
 
   prometheus:
     image: prom/prometheus:v3.13.4
@@ -105,5 +118,6 @@ volumes:
   one:
   two:
   three:
+  postgres:
   prometheus:
   grafana:
