@@ -122,6 +122,12 @@ impl History {
         self.books().settled
     }
 
+    /// Returns the recorded costs plus the worst case of the calls that were lost in flight.
+    pub(crate) fn charged(&self) -> Amount {
+        let books = self.books();
+        books.settled.plus(books.lost)
+    }
+
     #[track_caller]
     fn check_numbers(&self) {
         let mut last = 0;

@@ -4,6 +4,7 @@
 //! step was paid for twice. Each test prints its seed; `CHAOS_SEED` plays the same moments again.
 
 mod big_folder;
+mod cluster;
 mod colony;
 mod fleet;
 mod full_disk;

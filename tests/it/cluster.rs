@@ -3,6 +3,7 @@
 mod budgets;
 mod control;
 mod database;
+mod example;
 mod files;
 mod fleet;
 mod jobs;

@@ -34,3 +34,9 @@ pub fn wait_up_to<T>(time: Duration, mut look: impl FnMut() -> Option<T>) -> Opt
         std::thread::park_timeout(pause.min(left));
     }
 }
+
+/// Lets time pass where that is the point: a fault lasts, or a server is slow. Use [`wait_for`] to wait for something.
+#[expect(clippy::disallowed_methods, reason = "no condition ends this wait")]
+pub fn pause(time: Duration) {
+    std::thread::sleep(time);
+}

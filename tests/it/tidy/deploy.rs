@@ -6,7 +6,8 @@ use std::fs;
 use std::process::{Command, Output};
 
 use anthill::config::{Config, Overrides};
-use anthill_kit::counterparts::missing;
+use anthill_kit::cli::Workplace;
+use anthill_kit::counterparts::{installed, missing};
 use serde_json::Value;
 
 use super::workspace::root;
@@ -22,6 +23,11 @@ fn path(name: &str) -> String {
 
 fn read(name: &str) -> String {
     fs::read_to_string(path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+fn load(name: &str) -> Config {
+    let config = Config::load(Some(path(name).as_ref()), Overrides::default());
+    config.unwrap_or_else(|problem| panic!("{name}: {problem}"))
 }
 
 /// What a tool answers; nothing where it is not installed.
@@ -80,15 +86,62 @@ fn what_is_open_in_the_service_is_little_and_has_its_reason_there() {
 }
 
 #[test]
-fn compose_takes_the_fleet_of_containers() {
-    let name = path("container/compose.yml");
-    if let Some(answer) = ask("docker-compose", &["--file", &name, "config", "--quiet"]) {
-        assert!(
-            answer.status.success(),
-            "{}",
-            String::from_utf8_lossy(&answer.stderr)
+fn compose_needs_a_password_and_gives_every_daemon_its_database() {
+    let (place, name) = (workplace(), path("container/compose.yml"));
+    let compose = |variables: &str| {
+        let file = place.write("variables", variables).display().to_string();
+        ask(
+            "docker-compose",
+            &["--env-file", &file, "--file", &name, "config", "--format=json"],
+        )
+    };
+    let Some(refused) = compose("") else { return };
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("ANTHILL_DATABASE_PASSWORD is missing"));
+    let answer = compose("ANTHILL_DATABASE_PASSWORD=chosen").expect("it is installed");
+    assert!(
+        answer.status.success(),
+        "{}",
+        String::from_utf8_lossy(&answer.stderr)
+    );
+    let project: Value = serde_json::from_slice(&answer.stdout).expect("it is JSON");
+    let database = &project["services"]["postgres"]["environment"];
+    assert_eq!(database["POSTGRES_PASSWORD"], "chosen");
+    let port = database["PGPORT"].as_str().expect("a port");
+    for daemon in ["one", "two", "three"] {
+        let url = &project["services"][daemon]["environment"]["ANTHILL_STORE"];
+        assert_eq!(
+            *url,
+            format!("postgres://anthill:chosen@127.0.0.1:{port}/anthill")
         );
     }
+}
+
+#[test]
+fn the_manifests_fit_the_schemas_of_kubernetes_and_their_configuration() {
+    let (manifests, config) = (read("kubernetes/anthill.yml"), load("kubernetes/anthill.toml"));
+    let health = config
+        .telemetry
+        .metrics_addr
+        .expect("the probes need a fixed address");
+    assert_eq!(manifests.matches(&format!("\"http://{health}/")).count(), 3);
+    let (_, rest) = manifests
+        .split_once("terminationGracePeriodSeconds: ")
+        .expect("a grace period");
+    let grace: u64 = rest
+        .lines()
+        .next()
+        .and_then(|text| text.parse().ok())
+        .expect("seconds");
+    assert!(
+        grace * 1000 >= 2 * config.serve.drain.0,
+        "the drain must end before the pod is killed"
+    );
+    let Some(validator) = installed("kubernetes-validate") else {
+        return missing("`kubernetes-validate`: install tests/counterparts/requirements.txt");
+    };
+    Workplace::new(validator)
+        .run(["--strict", &path("kubernetes/anthill.yml")])
+        .ok();
 }
 
 /// An engine makes an empty folder of a path that is not there.
@@ -108,12 +161,10 @@ fn all_that_containers_are_given_is_there() {
 }
 
 #[test]
-fn each_daemon_of_the_fleet_of_containers_is_watched() {
-    let watched = read("container/nodes.yml");
+fn each_daemon_of_the_containers_is_watched_and_balanced() {
+    let (watched, balanced) = (read("container/nodes.yml"), read("container/haproxy.cfg"));
     for name in ["one", "two", "three"] {
-        let file = path(&format!("container/{name}.toml"));
-        let config = Config::load(Some(file.as_ref()), Overrides::default());
-        let config = config.unwrap_or_else(|problem| panic!("{file}: {problem}"));
+        let config = load(&format!("container/{name}.toml"));
         let address = config
             .telemetry
             .metrics_addr
@@ -121,6 +172,12 @@ fn each_daemon_of_the_fleet_of_containers_is_watched() {
         assert!(
             watched.contains(&format!("\"{address}\"]\n  labels: {{instance: {name}}}")),
             "{address}: {watched}"
+        );
+        let api = config.serve.listen.expect("each has an address of its own");
+        let (_, port) = address.split_once(':').expect("a port");
+        assert!(
+            balanced.contains(&format!("server {name} {api} port {port}\n")),
+            "{balanced}"
         );
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! A real Prometheus scrapes the daemons by the shipped configuration, only more often. There an alert begins as its fault does,
 //! but the rules demand that it lasts for minutes. So what Prometheus has seen is [stretched] to hours, and judged once more.
-//! The alerts that are left out here fire in [every] and in [slow].
+//! The alerts that are left out here fire in [every], in [cluster] and in [slow].
 
+mod cluster;
 mod every;
 mod open_calls;
 mod slow;

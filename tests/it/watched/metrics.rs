@@ -268,6 +268,21 @@ const UNMOVED: [(&str, &str, &str); 28] = [
     ),
 ];
 
+/// The metrics that only a cluster moves. The test of its alerts checks each through its panel.
+const MOVED_IN_CLUSTER: &str = "
+anthill_cluster_failovers_total
+anthill_cluster_jobs_unclaimed
+anthill_cluster_lease_remaining_seconds
+anthill_cluster_leases_expired_total
+anthill_cluster_leases_lost_total
+anthill_cluster_nodes
+anthill_cluster_settings_differing
+anthill_database_queries_total
+anthill_database_query_duration_seconds
+anthill_database_retries_total
+anthill_database_up
+";
+
 /// Labels whose values come with configurations and jobs; all other counters are there from the start.
 const LEARNED: [&str; 4] = ["provider", "role", "tenant", "tool"];
 
@@ -458,7 +473,7 @@ pub(super) fn demand_moved(daemons: &Watched, before: &[String; 2]) {
 #[test]
 fn each_metric_is_moved_by_a_test() {
     let metrics = described();
-    let moved = [MOVED, MOVED_AT_TWO]
+    let moved = [MOVED, MOVED_AT_TWO, MOVED_IN_CLUSTER]
         .into_iter()
         .flat_map(|list| list.trim().lines());
     let mut tested: BTreeSet<&str> = moved.map(|series| parts(series, &metrics).0).collect();

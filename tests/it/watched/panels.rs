@@ -151,10 +151,45 @@ pub(super) fn watch(daemons: &Watched) -> Option<Prometheus> {
     Some(prometheus)
 }
 
-/// Demands that the panels show the work of the daemons, and would miss each metric.
+/// Demands that the panels show the work of daemons without a database, and would miss each of their metrics.
 #[track_caller]
 pub(super) fn demand_filled(prometheus: &Prometheus) {
-    let dashboards = table::dashboards();
+    let [dashboards @ .., _] = table::dashboards();
+    for values in choices() {
+        assert!(
+            !prometheus.query(&values).is_empty(),
+            "nothing to choose: {values}"
+        );
+    }
+    let metrics = metric_names().into_iter().filter(|metric| !is_of_cluster(metric));
+    assert_eq!(
+        demand_shown(prometheus, &dashboards, metrics),
+        UNCHARTED.map(|(metric, _)| metric),
+        "give a metric its panel, or say in the list why it needs none"
+    );
+}
+
+/// The same for the dashboard of a cluster.
+#[track_caller]
+pub(super) fn demand_cluster_filled(prometheus: &Prometheus) {
+    let metrics = metric_names().into_iter().filter(|metric| is_of_cluster(metric));
+    assert_eq!(demand_shown(prometheus, &[table::cluster()], metrics), [""; 0]);
+}
+
+/// Whether the dashboard of a cluster shows a metric.
+fn is_of_cluster(metric: &str) -> bool {
+    let (dashboard, metric) = (table::cluster(), BTreeSet::from([metric]));
+    let mut series = dashboard.panels().flat_map(|panel| &panel.series);
+    series.any(|series| without(&series.filled(), &metric).is_some())
+}
+
+/// Demands that every series shows something, and returns those of `metrics` that no panel would miss.
+#[track_caller]
+fn demand_shown(
+    prometheus: &Prometheus,
+    dashboards: &[Dashboard],
+    metrics: impl Iterator<Item = String>,
+) -> Vec<String> {
     let panels = dashboards.iter().flat_map(Dashboard::panels);
     let series: Vec<&Series> = panels.flat_map(|panel| &panel.series).collect();
     let mut empty = series.clone();
@@ -163,24 +198,12 @@ pub(super) fn demand_filled(prometheus: &Prometheus) {
         empty.retain(|series| !is_shown(prometheus, series, &series.filled()));
         empty.is_empty().then_some(())
     });
-    eprintln!("{}", page(prometheus, &dashboards));
+    eprintln!("{}", page(prometheus, dashboards));
     let empty: Vec<String> = empty.iter().map(|series| series.filled()).collect();
     assert!(empty.is_empty(), "nothing is shown by:\n{}", empty.join("\n"));
-    for values in choices() {
-        assert!(
-            !prometheus.query(&values).is_empty(),
-            "nothing to choose: {values}"
-        );
-    }
-
-    let known = metric_names().into_iter();
-    let uncharted = known.filter(|metric| !is_missed(prometheus, &series, metric));
-    let uncharted: Vec<String> = uncharted.collect();
-    let listed = UNCHARTED.map(|(metric, _)| metric);
-    assert_eq!(
-        uncharted, listed,
-        "give a metric its panel, or say in the list why it needs none"
-    );
+    metrics
+        .filter(|metric| !is_missed(prometheus, &series, metric))
+        .collect()
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl Response {
         for part in &self.parts {
             match part {
                 Part::Bytes(bytes) => out.write_all(bytes)?,
-                Part::Pause(pause) => pause_for(*pause),
+                Part::Pause(pause) => crate::wait::pause(*pause),
             }
             out.flush()?;
         }
@@ -126,14 +126,6 @@ impl Response {
         text.push_str("\r\n");
         text
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the pause is what the client under test must stand; nothing else waits for it"
-)]
-fn pause_for(pause: Duration) {
-    std::thread::sleep(pause);
 }
 
 /// A tool call in an answer.

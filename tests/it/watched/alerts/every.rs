@@ -24,7 +24,7 @@ use anthill_kit::wait::wait_for;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
-use super::{Daemons, FAULTS, configure, open_calls, slow};
+use super::{Daemons, FAULTS, cluster, configure, open_calls, slow};
 use crate::cli::workplace;
 use crate::served::rig::Served;
 use crate::served::tls::{TLS, install, issue};
@@ -477,6 +477,7 @@ fn the_manual_lists_what_fires_each_alert() {
     let drilled = drilled.map(|fault| (fault.alert, "see the drill".to_owned()));
     let fired = FIRED
         .iter()
+        .chain(&cluster::FIRED)
         .map(|[alert, _, fault]| (*alert, (*fault).to_owned()));
     let slow = slow::FIRED.iter();
     let slow = slow.map(|[alert, _, fault]| (*alert, format!("{fault}; with `ANTHILL_TESTS=long`")));

@@ -9,7 +9,7 @@ use super::dashboard::Unit::{
 use super::dashboard::{Dashboard, Panel};
 
 /// All of them; the first one is where to begin.
-pub(super) fn dashboards() -> [Dashboard; 6] {
+pub(super) fn dashboards() -> [Dashboard; 7] {
     [
         Dashboard {
             name: "fleet",
@@ -57,7 +57,18 @@ pub(super) fn dashboards() -> [Dashboard; 6] {
             about: "Connectivity and knowledge replication between nodes.",
             rows: vec![("Links", links()), ("Gossip", exchange())],
         },
+        cluster(),
     ]
+}
+
+/// The dashboard that only daemons with a database fill.
+pub(super) fn cluster() -> Dashboard {
+    Dashboard {
+        name: "cluster",
+        title: "Cluster",
+        about: "Leases, failovers and the database of a cluster.",
+        rows: vec![("Leases and failovers", leases()), ("Database", database())],
+    }
 }
 
 fn figures() -> Vec<Panel> {
@@ -717,6 +728,64 @@ fn exchange() -> Vec<Panel> {
                 &["instance", "direction"],
                 "anthill_actors_knowledge_gossip_bytes_total{instance}",
             )
+            .moves(),
+    ]
+}
+
+fn leases() -> Vec<Panel> {
+    vec![
+        Panel::lines("Live nodes", Count)
+            .about("Nodes with a lease, as each node last saw them. `anthill node list` names them.")
+            .max(&["instance"], "anthill_cluster_nodes{instance}")
+            .moves(),
+        Panel::lines("Remaining lease", Seconds)
+            .about("A node starts no call at 0. Dips mean that it stalls or that the database is slow.")
+            .max(&["instance"], "anthill_cluster_lease_remaining_seconds{instance}")
+            .moves(),
+        Panel::lines("Ended leases", Count)
+            .about("Per hour: leases of others that a node expired, and its own that it lost while running.")
+            .bad_from(1.0)
+            .hourly(&["instance"], "anthill_cluster_leases_expired_total{instance}")
+            .named("expired")
+            .moves()
+            .hourly(&["instance"], "anthill_cluster_leases_lost_total{instance}")
+            .named("lost")
+            .moves(),
+        Panel::lines("Failovers", Count)
+            .about("Jobs per hour that a node took over. See `anthill explain AnthillJobsFailedOver`.")
+            .hourly(&["instance"], "anthill_cluster_failovers_total{instance}")
+            .moves(),
+        Panel::lines("Unclaimed jobs", Count)
+            .about("Due jobs that no node has room or resources for. See `anthill explain AnthillJobsUnclaimed`.")
+            .bad_from(1.0)
+            .shows("jobs", "max(anthill_cluster_jobs_unclaimed{instance})")
+            .moves(),
+        Panel::lines("Differing settings", Count)
+            .about("Limits and prices that are not equal on all nodes. `anthill doctor --server` names them.")
+            .bad_from(1.0)
+            .max(&["instance"], "anthill_cluster_settings_differing{instance}")
+            .moves(),
+    ]
+}
+
+fn database() -> Vec<Panel> {
+    vec![
+        Panel::lines("Database up", Count)
+            .about("1 while a node reaches the database. See `anthill explain AnthillDatabaseDown`.")
+            .bad_below(1.0)
+            .max(&["instance"], "anthill_database_up{instance}")
+            .moves(),
+        Panel::lines("Queries", PerSecond)
+            .about("An idle node makes at most five per second.")
+            .rate(&["instance"], "anthill_database_queries_total{instance}")
+            .moves(),
+        Panel::lines("Query latency (p95)", Seconds)
+            .about("If it rises on all nodes, check the database's disk and its synchronous replica.")
+            .p95(&["instance"], "anthill_database_query_duration_seconds{instance}")
+            .moves(),
+        Panel::lines("Retries", PerMinute)
+            .about("Operations that were sent again after a lost connection or a deadlock.")
+            .rate(&["instance"], "anthill_database_retries_total{instance}")
             .moves(),
     ]
 }

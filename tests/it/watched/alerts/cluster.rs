@@ -1,0 +1,95 @@
+//! The alerts and the dashboard of a cluster, on two real nodes of which one is cut off from the database.
+
+use anthill_kit::cluster::Cluster;
+use anthill_kit::postgres::{Postgres, with_hosts};
+use anthill_kit::prometheus::{Prometheus, program};
+use anthill_kit::stretched::{self, Alert, Episode};
+use anthill_kit::tcp_proxy::TcpProxy;
+use anthill_kit::wait::wait_for;
+use serde_json::json;
+
+use super::configure;
+use super::every::Fired;
+use crate::cli::workplace;
+use crate::watched::panels;
+
+/// The alerts that fire here: three while node `one` is cut off, and two afterwards.
+pub(super) const FIRED: [Fired; 5] = [
+    [
+        "AnthillDatabaseDown",
+        "one",
+        "a node's connections to the database are cut",
+    ],
+    [
+        "AnthillJobsFailedOver",
+        "two",
+        "the other node takes over its job",
+    ],
+    [
+        "AnthillJobsUnclaimed",
+        "two",
+        "only the node that is cut off has a job's folder",
+    ],
+    ["AnthillLeaseLost", "one", "the node that was cut off reconnects"],
+    [
+        "AnthillSettingsDiffer",
+        "two",
+        "a budget is raised on one of two nodes",
+    ],
+];
+
+const SHARED: &str = "[serve.budget]\nday = { usd = 5.0 }\n[serve.folders]\nshared = \"docs\"\n";
+
+#[test]
+fn a_node_that_is_cut_off_fires_the_alerts_and_moves_the_panels_of_a_cluster() {
+    let (Some(place), Some(promtool), Some(postgres)) =
+        (Prometheus::place(), program("promtool"), Postgres::start())
+    else {
+        return;
+    };
+    let folder = || {
+        let place = workplace();
+        place.write("docs/ants.md", "# Ants\n\nAnts follow trails.\n");
+        place.write("script.toml", "[[rules]]\nlatency = \"4m\"\nextract = true\n");
+        place
+    };
+    let link = TcpProxy::start([postgres.address()]);
+    let mut nodes = Cluster::start(&postgres.url(), 0, "");
+    let linked = with_hosts(&postgres.url(), &[link.address()]);
+    let one = nodes.add_via(&linked, folder(), &format!("{SHARED}own = \"docs\"\n"));
+    for path in ["shared", "own"] {
+        let job = json!({ "name": path, "goal": "Why?", "model": "scripted/script.toml", "inputs": [{ "path": path }] });
+        let reply = one.admin(("POST", "/v1/jobs"), Some(&job));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+    }
+    nodes.add(folder(), SHARED);
+    let prometheus = Prometheus::watch(place, [("one", &*nodes[0].health), ("two", &*nodes[1].health)]);
+    let look = || stretched::look(&prometheus, (prometheus.now(), 2));
+    let well = look();
+    let episode = |fired: &[Fired]| {
+        let alerts: Vec<Alert> = fired.iter().map(|[alert, node, _]| [*alert, *node]).collect();
+        stretched::wait_for_begin(&prometheus, &alerts);
+        Episode {
+            well: well.clone(),
+            faulty: vec![look()],
+            minutes: 20,
+            alerts,
+        }
+    };
+
+    link.cut();
+    let cut = episode(&FIRED[..3]);
+    link.heal();
+    configure(&nodes[1], ["usd = 5.0", "usd = 6.0"]);
+    let healed = episode(&FIRED[3..]);
+    configure(&nodes[1], ["usd = 6.0", "usd = 5.0"]);
+    wait_for("two healthy nodes", || {
+        let faults = "anthill_cluster_settings_differing > 0 or anthill_cluster_jobs_unclaimed > 0";
+        let healthy = format!("sum(anthill_daemon_ready) == 2 unless on () ({faults})");
+        (!prometheus.query(&healthy).is_empty()).then_some(())
+    });
+    let mended = look();
+    panels::demand_cluster_filled(&prometheus);
+    drop(nodes);
+    stretched::judge(promtool, (&[cut, healed], &mended));
+}
