@@ -1,7 +1,6 @@
 //! The progress of moving a data directory into the database. No node starts while a move is unfinished.
 
-use anthill_contracts::ports::cluster::Assignment;
-use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::ports::store::{JobRow, StoreError};
 
 use crate::database::Database;
 use crate::failure::unusable;
@@ -52,18 +51,12 @@ pub async fn start(database: &Database, origin: &str) -> Result<(), StoreError> 
     database.execute(sql, &[&origin]).await.map(drop)
 }
 
-/// Stores the tenant, the wake time and the needs of an imported job.
-pub async fn schedule(database: &Database, row: &Assignment) -> Result<(), StoreError> {
-    let sql =
-        "UPDATE anthill.jobs SET tenant = $2, wake_at = $3, needs = $4 WHERE job_id = $1 AND owner IS NULL";
-    let job_id = row.job_id.as_bytes().to_vec();
-    let wake_at = row.wake_at.map(|at| i64::try_from(at.0).unwrap_or(i64::MAX));
-    let needs: Vec<String> = row.needs.iter().cloned().collect();
-    match database
-        .execute(sql, &[&job_id, &row.tenant.as_str(), &wake_at, &needs])
-        .await?
-    {
-        0 => Err(StoreError::NoJob { job_id: row.job_id }),
+/// Makes an imported job due. The node that claims it works out its needs and its real wake time.
+pub async fn make_due(database: &Database, job: &JobRow) -> Result<(), StoreError> {
+    let sql = "UPDATE anthill.jobs SET tenant = $2, wake_at = 0 WHERE job_id = $1 AND owner IS NULL";
+    let job_id = job.job_id.as_bytes().to_vec();
+    match database.execute(sql, &[&job_id, &job.tenant.as_str()]).await? {
+        0 => Err(StoreError::NoJob { job_id: job.job_id }),
         _ => Ok(()),
     }
 }
