@@ -248,6 +248,11 @@ impl Node {
         &self.knowledge
     }
 
+    /// Returns the id of this node.
+    pub const fn id(&self) -> NodeId {
+        self.arguments.node_id
+    }
+
     /// Returns the record of this node's database outages, which its daemon keeps.
     pub const fn outages(&self) -> &Outages {
         &self.services.outages

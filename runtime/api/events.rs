@@ -146,14 +146,21 @@ pub(crate) fn written(
     Ok(text)
 }
 
-/// What has stopped a job that goes on by itself: a daemon opens its stores anew as soon as it can.
+/// What has stopped a job that goes on by itself: a daemon opens its stores anew as soon as it can, and another node of a cluster
+/// continues the stream.
 fn delay_of(update: &Result<JobUpdate, UserError>) -> Option<String> {
     let problem = match update {
         Ok(JobUpdate::Ended(end)) => end.problem.as_ref()?,
         Ok(_) => return None,
         Err(problem) => problem,
     };
-    let passing = [&codes::DISK_FULL, &codes::JOURNAL_GONE, &codes::STORE_STOPPED];
+    let passing = [
+        &codes::DISK_FULL,
+        &codes::JOURNAL_GONE,
+        &codes::STORE_STOPPED,
+        &codes::DATABASE_UNAVAILABLE,
+        &codes::OWNER_CHANGED,
+    ];
     passing.contains(&problem.code).then(|| problem.message.clone())
 }
 

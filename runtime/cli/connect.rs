@@ -16,6 +16,7 @@ use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::ports::colony::{Colony, JobControl, JobReads, Uploads};
 use anthill_contracts::ports::identity::Caller;
+use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments, recorded};
 use anthill_supervisors::node::Node;
 
@@ -160,6 +161,7 @@ impl Workplace {
         let node = Box::new(OwnNode::start(config, boot::clock(), |_| Gate::open()).await?);
         let service = JobService::new(JobServiceArguments {
             node: node.node.clone(),
+            cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),
             store: Arc::clone(&node.store) as _,
             control: None,
             admission: Arc::new(Unrestricted),

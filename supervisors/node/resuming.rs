@@ -192,7 +192,8 @@ impl Node {
         Ok(row)
     }
 
-    async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
+    /// Returns the row of a job. In a cluster this waits through an outage of the database.
+    pub async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.arguments.store.job(job_id).await?;
         row.ok_or_else(|| UserError::new(&codes::JOB_NOT_FOUND, format!("no such job {job_id}")))
     }

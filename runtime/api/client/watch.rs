@@ -228,7 +228,14 @@ async fn next_event(exchange: &Exchange, connection: &mut Connection) -> Result<
     }
 }
 
-/// Whether the daemon may answer in a moment: it is started again, or has as many connections as it may.
+/// Whether the daemon may answer in a moment: it is started again, has as many connections as it may, or is a node of a
+/// cluster that waits for its database or its lease.
 fn is_passing(problem: &UserError) -> bool {
-    problem.code == &codes::SERVER_AWAY || problem.code == &codes::SERVER_BUSY
+    [
+        &codes::SERVER_AWAY,
+        &codes::SERVER_BUSY,
+        &codes::DATABASE_UNAVAILABLE,
+        &codes::OWNER_CHANGED,
+    ]
+    .contains(&problem.code)
 }

@@ -200,7 +200,7 @@ impl Incarnation {
         });
         let own = starting.await?;
         let parts = RuledParts {
-            jobs: jobs(ground, (config, &own)),
+            jobs: jobs(ground, (config, &own), cluster),
             shares: shares.expect("a node starts behind its gate"),
             identities: ground.identities.clone(),
             policy: Arc::clone(&ground.policy),
@@ -371,10 +371,11 @@ fn services(
 }
 
 /// The jobs of a node, for callers.
-fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode)) -> JobService {
+fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) -> JobService {
     let pushed = ground.bundles.clone();
-    JobService::new(JobServiceArguments {
+    let jobs = JobService::new(JobServiceArguments {
         node: own.node.clone(),
+        cluster: cluster.clone(),
         store: Arc::clone(&own.store) as _,
         control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
         admission: Arc::new(Intake {
@@ -385,7 +386,10 @@ fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode)) -> JobService {
         }),
         clock: Arc::clone(&own.clock),
         jobs_max: config.serve.jobs_max,
-    })
+    });
+    let live = ground.live.clone();
+    jobs.serve_drain(move || live.now().drain.duration());
+    jobs
 }
 
 /// The fleet of a node, if it belongs to one.

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::services::cluster::Cluster;
 use crate::services::jobs::{JobService, JobServiceArguments};
 use anthill_actors::gate::Gate;
 use anthill_actors::gate::disk::Disk;
@@ -562,6 +563,7 @@ pub async fn offline<T>(
         let bundles = bundles.await?;
         let jobs = JobService::new(JobServiceArguments {
             node: own.node.clone(),
+            cluster: Cluster::alone(own.node.id(), Arc::clone(&own.clock)),
             store: Arc::clone(&own.store) as _,
             control: Some(Arc::clone(&control) as Arc<dyn ControlStore>),
             admission: Arc::new(Unrestricted),

@@ -7,59 +7,70 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use acting::Acting;
 use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::OpenCalls;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::cluster::Assignment;
 use anthill_contracts::ports::colony::{Admission, JobControl, JobReads};
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::store::{JobRow, JobStatus, OpenJobs, Store, StoreError};
+use anthill_contracts::ports::store::{JobRow, OpenJobs, Store, StoreError};
 use anthill_text::line;
 use bodies::Bodies;
-use control::{Acting, Control};
+use claims::Claims;
+use control::Control;
 use futures::future::BoxFuture;
 use leads::Leads;
-use opening::Waiting;
-use places::{Place, Places};
+use ownership::{Held, Ownership};
+use places::{Full, Place, Places, Pool};
 use reads::Reads;
+use routing::Router;
 use starts::Starts;
 use submissions::Submissions;
 use tasks::Tasks;
-use timetable::Timetable;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use tokio::sync::{Notify, OwnedMutexGuard};
 use tracing::{info, warn};
 use turns::Turns;
 use wall::Wall;
 
+use crate::services::cluster::Cluster;
 use anthill_supervisors::node::{JobRun, LedJob, Node};
-use anthill_supervisors::watch::JobEnd;
 
+mod acting;
 mod audit;
 mod bodies;
 mod calls;
+mod claims;
+mod commands;
 mod comparing;
 mod control;
+mod draining;
 mod leads;
 mod opening;
+mod ownership;
+mod peers;
 mod places;
 mod reads;
+mod routing;
 mod starts;
 mod submissions;
+mod suspects;
 mod tasks;
 #[cfg(test)]
 pub(super) mod testing;
-mod timetable;
 mod turns;
 mod wall;
 mod watching;
 mod why;
+
+/// The end of the error for a tenant that has most of a node's slots.
+const RESERVED: &str = "the remaining slots are reserved for other tenants";
 
 /// Most characters of one text of a job, such as why a task has failed, where much is told of it at once.
 const TEXT_CHARS_MAX: usize = 300;
@@ -68,6 +79,8 @@ const TEXT_CHARS_MAX: usize = 300;
 pub struct JobServiceArguments {
     /// Who leads the jobs.
     pub node: Node,
+    /// The daemons that share the jobs, which may be this one alone.
+    pub cluster: Cluster,
     /// Where they are kept.
     pub store: Arc<dyn Store>,
     /// Where is written down which job was submitted under which key, how starts have ended, and who changes jobs. A daemon has
@@ -91,97 +104,91 @@ pub struct JobService {
 /// What the views of all callers have in common.
 struct Shared {
     node: Node,
+    cluster: Cluster,
     store: Arc<dyn Store>,
     control: Option<Arc<dyn ControlStore>>,
     submissions: Option<Submissions>,
     starts: Starts,
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
-    jobs_max: AtomicUsize,
-    /// One for each job that may run; closed when the service drains.
-    permits: Arc<Semaphore>,
-    /// One for each job that may run because the daemon goes on with it by itself: half as many.
-    own_permits: Arc<Semaphore>,
-    /// A few more of these, for tenants of which no job runs: the others may be held for days.
-    spare_permits: Arc<Semaphore>,
     places: Arc<Places>,
     turns: Turns,
-    waiting: Waiting,
-    timetable: Timetable,
+    ownership: Ownership,
+    /// Wakes the claim loop.
+    claiming: Notify,
+    /// Wakes the watchers of jobs without a run: a job has started, or was released.
+    changed: Notify,
+    /// Whether the service was opened and is not shutting down.
+    is_serving: AtomicBool,
     /// How often it has gone on with held jobs.
     liftings: AtomicU64,
     bodies: Arc<Bodies>,
 }
 
-/// Room for one run of a job: a place among those of its tenant, and one among all.
+/// Room for one run of a job.
 struct Room {
     shared: Arc<Shared>,
     /// How often held work had been let go on when it was taken, which is before the run begins.
     liftings: u64,
     place: Place,
-    permit: OwnedSemaphorePermit,
 }
 
 impl Room {
-    fn new(shared: &Arc<Shared>, place: Place, permit: OwnedSemaphorePermit) -> Self {
+    fn new(shared: &Arc<Shared>, place: Place) -> Self {
         Self {
             shared: Arc::clone(shared),
             liftings: shared.liftings.load(Ordering::SeqCst),
             place,
-            permit,
         }
     }
 
-    /// Waits for the end of a run, and notes when the daemon goes on with the job by itself.
+    /// Waits for the end of a run, and releases its job.
     async fn follow(self, JobRun { job_id, watch }: JobRun) {
-        let shared = &self.shared;
+        let (shared, tenant) = (&self.shared, self.place.tenant.clone());
+        shared.changed.notify_waiters();
         let end = watch.into_end().await;
         // Released at once: a command has room for one job, and may already be answering what this one paused for.
-        drop((self.place, self.permit));
-        if end.status != JobStatus::Paused {
+        drop(self.place);
+        if let Some(problem) = &end.problem {
+            return shared.release_failed(job_id, &tenant, problem).await;
+        }
+        shared.ownership.forgive(job_id);
+        let _turn = shared.turn_with(job_id).await;
+        if shared.node.is_leading(job_id) {
             return;
         }
+        if end.status.is_terminal() {
+            return shared.assign(Assignment::new(job_id, tenant)).await;
+        }
         // While its last calls ended, what it had met may have been lifted: it was not paused yet, and was passed over.
-        let is_missed =
-            end.reason == Some(ReasonCode::Held) && shared.liftings.load(Ordering::SeqCst) != self.liftings;
-        let at = if is_missed {
-            Some(shared.clock.now())
-        } else {
-            let job = shared.store.job(job_id).await;
-            job.ok().flatten().and_then(|job| job.until)
-        };
-        if let Some(at) = at {
-            shared.timetable.note(at, job_id);
+        let is_missed = shared.liftings.load(Ordering::SeqCst) != self.liftings;
+        let held = if is_missed { Held::MayResume } else { Held::Waits };
+        // A caller may have had its turn since the end, and released the job.
+        if shared.acquire(job_id, &tenant).await.is_ok() {
+            shared.release(job_id, &tenant, held).await;
         }
     }
-}
-
-/// How many permits there are where this many jobs may run: for all of them, for those that go on by themselves, and spare ones.
-fn permits_of(jobs_max: usize) -> [usize; 3] {
-    let all = jobs_max.clamp(1, Semaphore::MAX_PERMITS);
-    [all, (all / 2).max(1), all / 8]
 }
 
 impl JobService {
     /// A service over a node that has started.
     pub fn new(arguments: JobServiceArguments) -> Self {
-        let [jobs_max, own, spare] = permits_of(arguments.jobs_max);
+        let is_alone = !arguments.cluster.is_shared();
         let shared = Shared {
             node: arguments.node,
+            cluster: arguments.cluster,
             store: arguments.store,
             control: arguments.control.clone(),
             submissions: arguments.control.clone().map(Submissions::new),
-            starts: Starts::new(arguments.control),
+            starts: Starts::new(arguments.control.filter(|_| is_alone)),
             admission: arguments.admission,
-            timetable: Timetable::new(arguments.clock.now()),
             clock: arguments.clock,
-            jobs_max: AtomicUsize::new(jobs_max),
-            permits: Arc::new(Semaphore::new(jobs_max)),
-            own_permits: Arc::new(Semaphore::new(own)),
-            spare_permits: Arc::new(Semaphore::new(spare)),
-            places: Arc::default(),
+            places: Arc::new(Places::new(arguments.jobs_max)),
             turns: Turns::default(),
-            waiting: Waiting::default(),
+            ownership: Ownership::default(),
+            claiming: Notify::new(),
+            changed: Notify::new(),
+            is_serving: AtomicBool::default(),
             liftings: AtomicU64::default(),
             bodies: Arc::default(),
         };
@@ -193,54 +200,47 @@ impl JobService {
 
     /// Lets this many jobs run at once from now on. Where more do, they go on, and their places go when they end.
     pub fn set_jobs_max(&self, jobs_max: usize) {
-        let shared = &self.shared;
-        let wanted = permits_of(jobs_max);
-        let before = permits_of(shared.jobs_max.swap(wanted[0], Ordering::SeqCst));
-        let all = [&shared.permits, &shared.own_permits, &shared.spare_permits];
-        for ((permits, before), wanted) in all.into_iter().zip(before).zip(wanted) {
-            permits.add_permits(wanted.saturating_sub(before));
-            let surplus = before.saturating_sub(wanted);
-            let held = u32::try_from(surplus - permits.forget_permits(surplus)).unwrap_or(u32::MAX);
-            if held == 0 {
-                continue;
-            }
-            // A semaphore serves those who wait first, also with permits that a later change adds.
-            let taking = Arc::clone(permits).acquire_many_owned(held);
-            self.tasks.spawn(async move {
-                if let Ok(taken) = taking.await {
-                    taken.forget();
-                }
-            });
-        }
+        self.shared.places.set_jobs_max(jobs_max);
+        self.shared.claiming.notify_one();
     }
 
-    /// Finds the jobs that an earlier daemon has taken in and not ended, answers how many there are, and goes on with them
-    /// in the background. About half of the room at most is theirs, so that new jobs find some. What a person has to mend, or a
-    /// command carries out itself, is left alone. Where earlier daemons have died again and again, it goes on with the jobs
-    /// that may be why one part after the other, and leaves one with which they died to a person. From now on it also goes on
-    /// with paused jobs when their time comes.
+    /// Starts the claim loop, and returns the number of jobs that earlier daemons have left open.
+    ///
+    /// A single daemon finds these jobs in its journals, and resumes them within about half of its slots, so that new jobs find
+    /// room. If earlier daemons died repeatedly, it resumes the suspects in groups, and leaves the job with which they died to a
+    /// person. A node of a cluster looks for nothing and returns 0: the jobs of a node become due when it departs.
     pub async fn open(&self) -> Result<usize, UserError> {
-        let began = self.shared.clock.mono();
-        let jobs = opening::left_open(&self.shared).await?;
-        let (count, took) = (jobs.len(), self.shared.clock.mono().saturating_sub(began));
-        info!(jobs = count, ?took, "found the open jobs of earlier daemons");
-        self.shared.waiting.add(&jobs);
-        self.tasks.spawn(starts::go_on(Arc::clone(&self.shared), jobs));
-        self.tasks.spawn(timetable::keep(Arc::clone(&self.shared)));
+        let shared = &self.shared;
+        let mut count = 0;
+        if shared.cluster.is_shared() {
+            commands::serve(self);
+            shared.publish_card().await?;
+            self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
+            self.tasks.spawn(claims::record_outages(Arc::clone(shared)));
+        } else {
+            let began = shared.clock.mono();
+            let (jobs, admitting_groups) = starts::seed(Arc::clone(shared)).await?;
+            let took = shared.clock.mono().saturating_sub(began);
+            info!(jobs, ?took, "found the open jobs of earlier daemons");
+            self.tasks.spawn(admitting_groups);
+            count = jobs;
+        }
+        shared.is_serving.store(true, Ordering::SeqCst);
+        self.tasks.spawn(Claims::new(Arc::clone(shared)).run());
         Ok(count)
     }
 
     /// Goes on, in the background and with the same room, with the jobs that have paused over held work or a used-up budget
     /// of their tenant, and with those that wait because it had as many jobs as it might. Those that would only pause again
-    /// stay as they are.
+    /// stay as they are. Several nodes may call this for the same cause.
     pub fn go_on_with_held(&self) {
-        self.shared.places.look_again();
+        self.shared.claiming.notify_one();
         self.tasks.spawn(self.going_on_with_held());
     }
 
     /// The same as work that is yet to be done, and that may be done behind [other work](Self::carry_out).
     pub(super) fn going_on_with_held(&self) -> impl Future<Output = ()> + Send + use<> {
-        opening::go_on_with_held(Arc::clone(&self.shared))
+        opening::wake_held(Arc::clone(&self.shared))
     }
 
     /// The same for the jobs of a caller that have paused over a provider that failed; nothing where there are none.
@@ -253,7 +253,8 @@ impl JobService {
         if jobs.is_empty() {
             return Ok(None);
         }
-        let going_on = opening::go_on_with_wanted(Arc::clone(&self.shared), jobs);
+        let (shared, provider) = (Arc::clone(&self.shared), provider.to_owned());
+        let going_on = async move { opening::wake(&shared, jobs, Some(&provider)).await };
         Ok(Some(Box::pin(going_on)))
     }
 
@@ -303,8 +304,14 @@ impl JobService {
 
     /// The same jobs, to submit, resume, cancel and judge.
     pub fn control(&self, caller: &Caller) -> Arc<dyn JobControl> {
-        let acting = Acting::new(caller.clone(), Arc::clone(&self.shared));
-        Arc::new(Control::new(acting, self.tasks.clone()))
+        Arc::new(Control(self.router(caller.clone())))
+    }
+
+    fn router(&self, caller: Caller) -> Router {
+        Router {
+            acting: Arc::new(Acting::new(caller, Arc::clone(&self.shared))),
+            tasks: self.tasks.clone(),
+        }
     }
 
     /// Removes an ended job for good, unless it has gone on since this frame, and answers whether it did. One whose journal
@@ -312,11 +319,23 @@ impl JobService {
     pub async fn remove(&self, job_id: JobId, last_seq: u64) -> Result<bool, UserError> {
         let shared = &self.shared;
         // A person may call a part of its work wrong, and then it runs again.
-        let _turn = shared.turns.take(&job_id.to_string()).await;
-        if shared.node.is_leading(job_id) {
-            return Ok(false);
+        let _turn = shared.turn_with(job_id).await;
+        let tenant = match shared.store.job(job_id).await {
+            Ok(Some(row)) if !shared.node.is_leading(job_id) => row.tenant,
+            // The removal reports the damage.
+            Err(StoreError::Corrupt { .. }) => TenantId::default(),
+            other => return Ok(other.map(|_| false)?),
+        };
+        match shared.acquire(job_id, &tenant).await {
+            Err(problem) if problem.code == &codes::OWNER_CHANGED => return Ok(false),
+            acquired => acquired?,
+        };
+        let removed = shared.store.remove(job_id, last_seq).await;
+        match removed {
+            Err(StoreError::OutOfOrder { .. }) => shared.release(job_id, &tenant, Held::MayResume).await,
+            _ => shared.assign(Assignment::new(job_id, tenant)).await,
         }
-        match shared.store.remove(job_id, last_seq).await {
+        match removed {
             Ok(()) => Ok(true),
             Err(StoreError::OutOfOrder { .. } | StoreError::NoJob { .. }) => Ok(false),
             Err(error @ StoreError::Corrupt { .. }) => {
@@ -333,16 +352,6 @@ impl JobService {
             Some(submissions) => submissions.forget(&*self.shared.store, before).await,
             None => Ok(()),
         }
-    }
-
-    /// Begins no job any more, lets model and tool calls that are under way end for so long, and then pauses what still
-    /// runs. Answers how each run ended. Reading goes on, and the next daemon goes on with what has paused.
-    pub async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
-        self.shared.permits.close();
-        self.shared.waiting.clear();
-        let ends = self.shared.node.drain(patience).await;
-        self.shared.starts.forget().await;
-        ends
     }
 }
 
@@ -368,38 +377,50 @@ impl Shared {
         Wall::new(caller.clone(), held, Leads::Own(Arc::clone(self)))
     }
 
+    /// Waits for the turn to change a job or its ownership.
+    async fn turn_with(&self, job_id: JobId) -> OwnedMutexGuard<()> {
+        self.turns.take(&job_id.to_string()).await
+    }
+
+    /// Asks the admission something that blocks on the disk.
+    async fn ask_admission<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&dyn Admission) -> T + Send + 'static,
+    ) -> Result<T, UserError> {
+        let admission = Arc::clone(&self.admission);
+        let asking = tokio::task::spawn_blocking(move || question(&*admission));
+        asking
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))
+    }
+
     /// Room for one more job of a tenant. Callers of all tenants may fill the daemon; one that belongs to a tenant leaves room
     /// to others.
     fn room(self: &Arc<Self>, caller: &Caller, tenant: &TenantId) -> Result<Room, UserError> {
         let most = self.admission.jobs_max(tenant);
-        let place = self.places.try_take(tenant, most).ok_or_else(|| {
-            refused_action(tenant, "quota");
-            let most = most.unwrap_or_default();
-            let message = format!("tenant `{tenant}` has reached its limit of concurrent jobs: {most}");
-            UserError::new(&codes::TENANT_LIMIT, message)
-        })?;
-        let permit = Arc::clone(&self.permits).try_acquire_owned();
-        let permit = permit.map_err(|refused| {
-            let message = match refused {
-                TryAcquireError::Closed => "the node is stopping and accepts no new jobs".to_owned(),
-                TryAcquireError::NoPermits => {
-                    format!(
-                        "the limit of {} concurrent jobs is reached",
-                        self.jobs_max.load(Ordering::SeqCst)
-                    )
+        let place = self.places.take(Pool::All, tenant, most).map_err(|full| {
+            let message = match full {
+                Full::Tenant => {
+                    refused_action(tenant, "quota");
+                    return ownership::tenant_full(tenant, most);
                 }
+                Full::Closed => "the node is stopping and accepts no new jobs".to_owned(),
+                Full::Node => format!(
+                    "the limit of {} concurrent jobs is reached",
+                    self.places.jobs_max()
+                ),
             };
             UserError::new(&codes::SERVER_BUSY, message)
         })?;
-        if caller.tenant.is_some() && !places::leaves_room(place.number, self.permits.available_permits()) {
+        if caller.tenant.is_some() && !places::leaves_room(place.number, self.places.free(Pool::All)) {
             refused_action(tenant, "quota");
             let message = format!(
-                "tenant `{tenant}` is running {} jobs, and the remaining slots are reserved for other tenants",
+                "tenant `{tenant}` is running {} jobs, and {RESERVED}",
                 place.number - 1
             );
             return Err(UserError::new(&codes::TENANT_LIMIT, message));
         }
-        Ok(Room::new(self, place, permit))
+        Ok(Room::new(self, place))
     }
 }
 

@@ -17,6 +17,7 @@ use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::colony::{Admission, InvalidWork, JobControl, JobReads, Resumption};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{JobFilter, JobStatus};
+use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
 use anthill_kit::jobs::append_frames;
 use futures::{FutureExt as _, StreamExt as _};
@@ -141,6 +142,7 @@ async fn a_caller_that_goes_away_before_its_turn_is_forgotten() {
     });
     let service = JobService::new(JobServiceArguments {
         node: colony.node.clone(),
+        cluster: Cluster::alone(colony.node.id(), Arc::new(SystemClock::new())),
         store: Arc::clone(&colony.store),
         control: Some(Arc::new(Facts::default())),
         admission: Arc::clone(&admission) as _,

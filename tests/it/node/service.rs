@@ -11,6 +11,7 @@ use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace,
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::{StoreError, TrailReport};
+use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::jobs::{JobService, JobServiceArguments};
 use futures::future::{BoxFuture, ready};
 use serde_json::Value;
@@ -111,6 +112,7 @@ pub(super) fn service_by(
 ) -> JobService {
     JobService::new(JobServiceArguments {
         node: colony.node.clone(),
+        cluster: Cluster::alone(colony.node.id(), Arc::clone(&clock)),
         store: Arc::clone(&colony.store),
         control: Some(Arc::clone(facts) as Arc<dyn ControlStore>),
         admission: Arc::new(Admits),

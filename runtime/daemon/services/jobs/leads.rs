@@ -1,10 +1,14 @@
 //! Which jobs have a lead, as far as it can be known from here.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::cluster::Assignment;
 use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, Store, StoreError};
 
@@ -17,12 +21,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How many such looks there are for each one at whether it still runs, which costs a walk over its journal.
 const LOOKS_PER_STATUS: u32 = 10;
 
+/// The first wait for news of a job on another node. It doubles while the job is quiet.
+const REMOTE_WAIT: Duration = Duration::from_millis(25);
+
+/// How often it doubles.
+const REMOTE_DOUBLINGS: u32 = 4;
+
 /// Running jobs that are read at once.
 const PAGE_ROWS: usize = 1000;
 
 /// Who leads jobs.
 pub(super) enum Leads {
-    /// The node of this process, which knows each of them.
+    /// The node of this process, and the other nodes of its cluster.
     Own(Arc<Shared>),
     /// Another process, if this says that one holds the data directory. It carries out one job: any other one that says
     /// that it runs lost its process before it could say how it ended. The clock is that of this process.
@@ -46,19 +56,17 @@ impl Leads {
         store: &dyn Store,
         rows: Vec<JobRow>,
     ) -> Result<Vec<JobView>, StoreError> {
-        let mut led_elsewhere = None;
-        if let Self::Other(is_held, _) = self
-            && rows.iter().any(|row| row.status == JobStatus::Running)
-            && is_held()
-        {
-            led_elsewhere = newest_running(store).await?;
-        }
-        let is_led = |job_id| match self {
-            Self::Own(shared) => shared.waiting.has(job_id) || shared.node.is_leading(job_id),
-            Self::Other(..) => led_elsewhere == Some(job_id),
+        let led: BTreeSet<JobId> = match self {
+            Self::Own(shared) => led_among(shared, &rows).await?,
+            Self::Other(is_held, _)
+                if rows.iter().any(|row| row.status == JobStatus::Running) && is_held() =>
+            {
+                newest_running(store).await?.into_iter().collect()
+            }
+            Self::Other(..) => BTreeSet::new(),
         };
         let view = |row: JobRow| JobView {
-            is_led: is_led(row.job_id),
+            is_led: led.contains(&row.job_id),
             row,
         };
         Ok(rows.into_iter().map(view).collect())
@@ -84,9 +92,23 @@ impl Leads {
     /// How the last run of a job ended, where its journal does not tell it.
     pub(super) fn untold_end(&self, job_id: JobId) -> Option<JobEnd> {
         match self {
-            Self::Own(shared) => shared.node.untold_end(job_id),
-            Self::Other(..) => None,
+            // A cluster retries such a job, and in the end records the problem.
+            Self::Own(shared) if !shared.cluster.is_shared() => shared.node.untold_end(job_id),
+            _ => None,
         }
+    }
+
+    /// Whether the cluster continues a job whose run on this node has ended like this.
+    pub(super) fn continues_after(&self, end: &JobEnd) -> bool {
+        let is_cut_short = end.problem.is_some() || end.reason == Some(ReasonCode::Interrupted);
+        is_cut_short && matches!(self, Self::Own(shared) if shared.cluster.is_shared())
+    }
+
+    /// Whether this is a node of a cluster that is shutting down or has lost its lease, so that watchers should ask another.
+    pub(super) fn is_leaving(&self) -> bool {
+        let Self::Own(shared) = self else { return false };
+        let is_over = !shared.is_serving.load(Ordering::SeqCst) || shared.node.has_ended();
+        shared.cluster.is_shared() && (is_over || shared.cluster.is_lost())
     }
 
     /// Waits for what comes behind the last frame of a job; `next_seq` is the number of the next one, and `looks` says how
@@ -98,10 +120,7 @@ impl Leads {
         looks: u32,
     ) -> Result<Following, StoreError> {
         if let Self::Own(shared) = self {
-            // Before the run is looked for: a job leaves when its run has begun.
-            shared.waiting.left(job_id).await;
-            let run = self.run(job_id, next_seq);
-            return Ok(run.map_or(Following::Nothing, Following::Run));
+            return following(shared, (job_id, next_seq), looks).await;
         }
         if looks.is_multiple_of(LOOKS_PER_STATUS) {
             let row = store.job(job_id).await?;
@@ -112,6 +131,57 @@ impl Leads {
         }
         tokio::time::sleep(LOOK_EVERY).await;
         Ok(Following::More)
+    }
+}
+
+/// Returns the rows of those of these jobs that a node owns or is about to claim.
+pub(super) async fn active(shared: &Shared, jobs: Vec<JobId>) -> Result<Vec<Assignment>, StoreError> {
+    let is_claimed = shared.cluster.is_shared() || shared.is_serving.load(Ordering::SeqCst);
+    if jobs.is_empty() || !is_claimed {
+        return Ok(Vec::new());
+    }
+    let mut rows = shared.cluster.coordinator().assignments(jobs).await?;
+    let now = shared.clock.now();
+    rows.retain(|row| row.owner.is_some() || row.wake_at.is_some_and(|at| at <= now));
+    Ok(rows)
+}
+
+/// Returns those of these jobs that run or are about to.
+async fn led_among(shared: &Shared, jobs: &[JobRow]) -> Result<BTreeSet<JobId>, StoreError> {
+    let (here, others): (Vec<_>, Vec<_>) = jobs.iter().partition(|job| shared.node.is_leading(job.job_id));
+    // A job keeps its owner for a moment after it has ended or paused for a person.
+    let may_run =
+        |job: &&JobRow| shared.is_due(job) || job.status == JobStatus::Running && shared.cluster.is_shared();
+    let active = active(
+        shared,
+        others.into_iter().filter(may_run).map(|job| job.job_id).collect(),
+    )
+    .await?;
+    let here = here.into_iter().map(|job| job.job_id);
+    Ok(here.chain(active.into_iter().map(|row| row.job_id)).collect())
+}
+
+/// Waits for what follows the last frame of a job that this daemon or its cluster may run.
+async fn following(
+    shared: &Shared,
+    (job_id, next_seq): (JobId, u64),
+    looks: u32,
+) -> Result<Following, StoreError> {
+    let is_shared = shared.cluster.is_shared();
+    loop {
+        let changed = shared.changed.notified();
+        let run = shared.node.watch(job_id, next_seq);
+        if let Some(run) = run.filter(|_| !is_shared || shared.node.is_leading(job_id)) {
+            return Ok(Following::Run(run));
+        }
+        if active(shared, vec![job_id]).await?.is_empty() {
+            return Ok(Following::Nothing);
+        }
+        if is_shared {
+            tokio::time::sleep(REMOTE_WAIT * 2_u32.pow(looks.min(REMOTE_DOUBLINGS))).await;
+            return Ok(Following::More);
+        }
+        changed.await;
     }
 }
 

@@ -1,80 +1,144 @@
-//! How many jobs of each tenant run: one at its limit begins no further one, and others notice nothing.
+//! The job slots of a node, counted by tenant and by pool.
 //!
-//! A job has its place from before its run begins until it is over, whether a caller has submitted or resumed it or a daemon
-//! goes on with it. To count the jobs that have a lead was rejected: of two that begin at once, each would find room.
+//! A job has its place from before its run starts until it ends. Counting the jobs that have a lead would not do: two that start at
+//! once would each find room.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::id::TenantId;
-use tokio::sync::Notify;
 
 /// Jobs that a tenant may have for each place that it leaves free.
 const JOBS_PER_FREE_PLACE: usize = 8;
 
-/// The places that are taken.
+/// The share of the slots that a job may use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Pool {
+    /// Every slot.
+    All,
+    /// Half of them, for the jobs that a single daemon resumes by itself, so that new jobs find room.
+    Resumed,
+    /// An eighth more, for tenants without a running job, because the other slots may be held for days.
+    Spare,
+}
+
+/// The reason why a job gets no place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Full {
+    /// Its tenant is at its limit.
+    Tenant,
+    /// The node is draining.
+    Closed,
+    /// The node, or the pool, is at its limit.
+    Node,
+}
+
+/// The slots of a node.
+pub(super) struct Places(Mutex<Slots>);
+
 #[derive(Default)]
-pub(super) struct Places {
-    taken: Mutex<BTreeMap<TenantId, usize>>,
-    freed: Notify,
+struct Slots {
+    jobs_max: usize,
+    is_closed: bool,
+    by_tenant: BTreeMap<TenantId, usize>,
+    by_pool: [usize; 3],
 }
 
 /// The place of a job, until it is dropped.
 pub(super) struct Place {
     places: Arc<Places>,
-    tenant: TenantId,
+    pool: Pool,
+    /// The job's tenant.
+    pub(super) tenant: TenantId,
     /// How many jobs the tenant has with this one.
     pub(super) number: usize,
 }
 
+impl Slots {
+    fn free(&self, pool: Pool) -> usize {
+        let share = match pool {
+            _ if self.is_closed => 0,
+            Pool::All => self.jobs_max,
+            Pool::Resumed => (self.jobs_max / 2).max(1),
+            Pool::Spare => self.jobs_max / 8,
+        };
+        let free = self.jobs_max.saturating_sub(self.by_pool.iter().sum());
+        free.min(share.saturating_sub(self.by_pool[pool as usize]))
+    }
+}
+
 impl Places {
-    /// A place for one more job of a tenant that may have this many; nothing where there is none.
-    pub(super) fn try_take(self: &Arc<Self>, tenant: &TenantId, jobs_max: Option<usize>) -> Option<Place> {
-        let mut taken = self.taken();
-        if !has_room(&taken, tenant, jobs_max) {
-            return None;
+    /// Creates this many slots, at least one.
+    pub(super) fn new(jobs_max: usize) -> Self {
+        let places = Self(Mutex::default());
+        places.set_jobs_max(jobs_max);
+        places
+    }
+
+    /// Changes the number of slots. Jobs above it keep their places.
+    pub(super) fn set_jobs_max(&self, jobs_max: usize) {
+        self.slots().jobs_max = jobs_max.max(1);
+    }
+
+    /// Returns the number of slots.
+    pub(super) fn jobs_max(&self) -> usize {
+        self.slots().jobs_max
+    }
+
+    /// Takes a place for a tenant that may have this many.
+    pub(super) fn take(
+        self: &Arc<Self>,
+        pool: Pool,
+        tenant: &TenantId,
+        tenant_jobs_max: Option<usize>,
+    ) -> Result<Place, Full> {
+        let mut slots = self.slots();
+        let number = slots.by_tenant.get(tenant).copied().unwrap_or_default() + 1;
+        if tenant_jobs_max.is_some_and(|most| number > most) {
+            return Err(Full::Tenant);
         }
-        let jobs = taken.entry(tenant.clone()).or_default();
-        *jobs += 1;
-        let number = *jobs;
-        drop(taken);
-        Some(Place {
+        if slots.free(pool) == 0 {
+            return Err(if slots.is_closed { Full::Closed } else { Full::Node });
+        }
+        slots.by_tenant.insert(tenant.clone(), number);
+        slots.by_pool[pool as usize] += 1;
+        drop(slots);
+        Ok(Place {
             places: Arc::clone(self),
+            pool,
             tenant: tenant.clone(),
             number,
         })
     }
 
-    /// Waits until there is a place for a tenant. How many there may be is asked anew each time that one is given back.
-    pub(super) async fn free(&self, tenant: &TenantId, jobs_max: impl Fn() -> Option<usize> + Send) {
-        loop {
-            // Before there is a look for one: what is given back after it is heard of.
-            let freed = self.freed.notified();
-            if has_room(&self.taken(), tenant, jobs_max()) {
-                return;
-            }
-            freed.await;
-        }
+    /// Returns the number of free places in a pool.
+    pub(super) fn free(&self, pool: Pool) -> usize {
+        self.slots().free(pool)
     }
 
-    /// Has those that wait look again: a tenant may have more places by now.
-    pub(super) fn look_again(&self) {
-        self.freed.notify_waiters();
+    /// Gives out no more places.
+    pub(super) fn close(&self) {
+        self.slots().is_closed = true;
     }
 
-    /// How many jobs of each tenant have one.
+    /// Whether [`Self::close`] was called.
+    pub(super) fn is_closed(&self) -> bool {
+        self.slots().is_closed
+    }
+
+    /// Returns the number of places that each tenant has.
     pub(super) fn counts(&self) -> BTreeMap<TenantId, usize> {
-        self.taken().clone()
+        self.slots().by_tenant.clone()
     }
 
-    fn taken(&self) -> MutexGuard<'_, BTreeMap<TenantId, usize>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns the number of places that are taken.
+    pub(super) fn taken(&self) -> usize {
+        self.slots().by_pool.iter().sum()
     }
-}
 
-fn has_room(taken: &BTreeMap<TenantId, usize>, tenant: &TenantId, jobs_max: Option<usize>) -> bool {
-    let jobs = taken.get(tenant).copied().unwrap_or_default();
-    jobs_max.is_none_or(|most| jobs < most)
+    fn slots(&self) -> MutexGuard<'_, Slots> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Whether a tenant that would have this many jobs leaves enough places free for others. However much some ask for, one that
@@ -85,13 +149,12 @@ pub(super) const fn leaves_room(jobs: usize, free: usize) -> bool {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut taken = self.places.taken();
-        if let Some(jobs) = taken.get_mut(&self.tenant) {
+        let mut slots = self.places.slots();
+        slots.by_pool[self.pool as usize] -= 1;
+        if let Some(jobs) = slots.by_tenant.get_mut(&self.tenant) {
             *jobs -= 1;
         }
-        taken.retain(|_, jobs| *jobs > 0);
-        drop(taken);
-        self.places.look_again();
+        slots.by_tenant.retain(|_, jobs| *jobs > 0);
     }
 }
 

@@ -13,22 +13,23 @@
 //! to end the daemon was never found.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::store::JobRow;
 use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::Shared;
 use super::opening::{self, Open};
-use anthill_supervisors::metrics;
+use super::{Shared, suspects};
 
 /// The name of the row.
 const ROW: &str = "open";
@@ -166,12 +167,16 @@ fn next_look(lived: Duration) -> Duration {
     lived.saturating_mul(2).max(FIRST_LOOK)
 }
 
-/// The record of this start. Without a store for it, each start is the first one.
+/// The record of this start. Without a store for it, each start is the first one. Nodes of a cluster keep none; see [`suspects`].
 pub(super) struct Starts {
     control: Option<Arc<dyn ControlStore>>,
     record: Mutex<Record>,
     /// Jobs that are about to go on, and are not written down yet.
     coming: std::sync::Mutex<Vec<Mark>>,
+    /// The deaths of the jobs that have some, or that are not to be marked, until each starts.
+    deaths: std::sync::Mutex<BTreeMap<JobId, Option<u32>>>,
+    /// The number of the last group that may run.
+    group: AtomicUsize,
 }
 
 /// What the row says, or will with the next write.
@@ -189,12 +194,16 @@ impl Starts {
             control,
             record: Mutex::default(),
             coming: std::sync::Mutex::default(),
+            deaths: std::sync::Mutex::default(),
+            group: AtomicUsize::default(),
         }
     }
 
     /// Writes down that the daemon is about to go on with a job; answers when that is durable.
-    pub(super) async fn begins(&self, job: &Open) {
-        let Some(mark) = mark_of(job) else { return };
+    pub(super) async fn begins(&self, job: &JobRow) {
+        let mut job = Open::of(job);
+        job.deaths = self.deaths().remove(&job.job_id).unwrap_or(job.deaths);
+        let Some(mark) = mark_of(&job) else { return };
         self.coming().push(mark);
         let mut record = self.record.lock().await;
         // Those that came while others were written share the next write, so a thousand jobs cost a few.
@@ -211,10 +220,11 @@ impl Starts {
         record.start.on.retain(|(running, ..)| *running != job_id);
     }
 
-    /// Whether a job waits until the daemon has lived without it.
-    pub(super) async fn holds_back(&self, job_id: JobId) -> bool {
-        let record = self.record.lock().await;
-        record.start.held.iter().any(|(held, ..)| *held == job_id)
+    /// Returns the needs of the groups that may run by now.
+    pub(super) fn offers(&self) -> Resources {
+        (1..=self.group.load(Ordering::SeqCst))
+            .map(suspects::group)
+            .collect()
     }
 
     /// Removes the record for good: the daemon has lived for long, or ends in order.
@@ -303,16 +313,34 @@ impl Starts {
         Ok(())
     }
 
+    fn deaths(&self) -> MutexGuard<'_, BTreeMap<JobId, Option<u32>>> {
+        self.deaths.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn coming(&self) -> MutexGuard<'_, Vec<Mark>> {
         self.coming.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Goes on with the open jobs of earlier daemons.
-pub(super) async fn go_on(shared: Arc<Shared>, jobs: Vec<Open>) {
+/// Makes the open jobs of a single daemon due. Returns their number, and the work that lets later groups of them run.
+pub(super) async fn seed(shared: Arc<Shared>) -> Result<(usize, impl Future<Output = ()>), UserError> {
+    let (jobs, mut rows) = opening::left_open(&shared).await?;
+    let count = jobs.len();
     let Order { left, mut groups } = shared.starts.order(jobs).await;
     if let Some(job_id) = left {
-        leave(&shared, job_id).await;
+        rows.remove(&job_id);
+        shared.set_aside(job_id, WHY.to_owned()).await;
+    }
+    for (number, group) in groups.iter().enumerate() {
+        let marked = group.iter().filter(|job| job.deaths != Some(0));
+        shared
+            .starts
+            .deaths()
+            .extend(marked.map(|job| (job.job_id, job.deaths)));
+        for job in group.iter().filter(|_| number > 0) {
+            rows.entry(job.job_id)
+                .and_modify(|row| row.needs = [suspects::group(number)].into());
+        }
     }
     if groups.len() > 1 {
         let waiting: usize = groups.iter().skip(1).map(Vec::len).sum();
@@ -321,30 +349,21 @@ pub(super) async fn go_on(shared: Arc<Shared>, jobs: Vec<Open>) {
             "the daemon crashed repeatedly: some jobs wait until it has stayed up without them"
         );
     }
-    let mut runs = JoinSet::new();
-    while let Some(group) = groups.pop_front() {
-        let patience = shared.starts.turn_to_next(&groups).await;
-        runs.spawn(opening::go_on(Arc::clone(&shared), group));
-        shared.starts.live(patience).await;
-    }
-    shared.starts.forget().await;
-    // Dropped here, a run that is about to begin would never end.
-    while runs.join_next().await.is_some() {}
-}
-
-/// Leaves a job to a person, unless a caller was faster.
-async fn leave(shared: &Shared, job_id: JobId) {
-    let _turn = shared.turns.take(&job_id.to_string()).await;
-    if !shared.waiting.has(job_id) {
-        return;
-    }
-    warn!(%job_id, "the daemon crashed every time it resumed this job, which must now be resumed manually");
-    if let Err(problem) = shared.node.set_aside(job_id, WHY.to_owned()).await {
-        warn!(%job_id, %problem, "cannot pause the job; it will resume at the next start");
-    }
-    // Not before: its watchers look now for how it stands.
-    shared.waiting.remove(job_id);
-    metrics::job_left();
+    opening::seed(&shared, rows.into_values().collect()).await?;
+    let first = match groups.pop_front() {
+        Some(_) => shared.starts.turn_to_next(&groups).await,
+        None => Duration::ZERO,
+    };
+    Ok((count, async move {
+        shared.starts.live(first).await;
+        while groups.pop_front().is_some() {
+            let patience = shared.starts.turn_to_next(&groups).await;
+            shared.starts.group.fetch_add(1, Ordering::SeqCst);
+            shared.claiming.notify_one();
+            shared.starts.live(patience).await;
+        }
+        shared.starts.forget().await;
+    }))
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ impl Submissions {
             return Ok(());
         }
         let message = "another process is submitting a job with this idempotency key";
-        Err(UserError::new(&codes::SERVER_BUSY, message))
+        Err(UserError::new(&codes::OWNER_CHANGED, message))
     }
 
     /// Forgets the submissions of jobs that were made before this moment and are gone. A later one may be on its way.

@@ -1,9 +1,12 @@
 //! A job as a watcher hears of it: what is recorded, then its run where it has one, and how it stands then.
 //!
+//! In a cluster the stream follows the job from node to node through the journal, and waits out an outage of the database.
+//!
 //! Nothing is read ahead but a page of frames, so a watcher that takes its time costs no memory and slows nothing.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -19,6 +22,9 @@ use anthill_supervisors::watch::{JobEnd, JobUpdate, JobWatch};
 /// Frames that are read at once.
 const FRAMES_AT_ONCE: usize = 64;
 
+/// The wait before a database that is unavailable is tried again.
+const OUTAGE_WAIT: Duration = Duration::from_millis(500);
+
 /// One watcher of one job.
 pub(super) struct Watching {
     job: VisibleJob,
@@ -27,7 +33,10 @@ pub(super) struct Watching {
     run: Option<JobWatch>,
     /// Whether nothing comes behind what is recorded.
     is_over: bool,
+    /// How often it has found nothing new.
     looks: u32,
+    /// Whether the last update reported an outage.
+    is_delayed: bool,
 }
 
 impl Watching {
@@ -43,6 +52,7 @@ impl Watching {
             run,
             is_over: false,
             looks: 0,
+            is_delayed: false,
         }
     }
 
@@ -50,25 +60,58 @@ impl Watching {
     pub(super) fn updates(self) -> JobUpdates {
         Box::pin(stream::unfold(Some(self), |watching| async move {
             let mut watching = watching?;
-            let update = watching.next().await;
+            let update = watching.next_patiently().await;
             let is_last = matches!(update, Ok(JobUpdate::Ended(_)) | Err(_));
             Some((update, (!is_last).then_some(watching)))
         }))
+    }
+
+    /// Returns the next update. An outage is reported once, as a delay.
+    async fn next_patiently(&mut self) -> Result<JobUpdate, UserError> {
+        loop {
+            match self.next().await {
+                Err(problem) if problem.code == &codes::DATABASE_UNAVAILABLE => {
+                    self.run = None;
+                    if !std::mem::replace(&mut self.is_delayed, true) {
+                        let why = problem.code.title.to_owned();
+                        return Ok(JobUpdate::Delayed { why });
+                    }
+                }
+                update => {
+                    self.is_delayed = false;
+                    return update;
+                }
+            }
+            tokio::time::sleep(OUTAGE_WAIT).await;
+        }
     }
 
     async fn next(&mut self) -> Result<JobUpdate, UserError> {
         loop {
             if let Some(run) = &mut self.run {
                 let lost = || UserError::new(&codes::DEFECT, "the lead stopped without reporting a result");
-                return run.next().await?.ok_or_else(lost);
+                match run.next().await?.ok_or_else(lost)? {
+                    JobUpdate::Ended(end) if self.job.leads().continues_after(&end) => self.run = None,
+                    update => {
+                        if let JobUpdate::Events(frame) = &update {
+                            self.next_seq = frame.seq + 1;
+                        }
+                        return Ok(update);
+                    }
+                }
             }
             if let Some(frame) = self.read.pop_front() {
                 self.next_seq = frame.seq + 1;
                 return Ok(JobUpdate::Events(Arc::new(frame.into())));
             }
+            if self.job.leads().is_leaving() {
+                let message = "this node is leaving the cluster, and another one continues the stream";
+                return Err(UserError::new(&codes::OWNER_CHANGED, message));
+            }
             let frames = self.job.frames(self.next_seq, FRAMES_AT_ONCE);
             self.read = frames.await?.into();
             if !self.read.is_empty() {
+                self.looks = 0;
                 continue;
             }
             if self.is_over {
@@ -92,7 +135,8 @@ impl Watching {
     }
 }
 
-fn end_told_by(row: JobRow) -> JobEnd {
+/// Returns the end that a job's row records.
+pub(super) fn end_told_by(row: JobRow) -> JobEnd {
     JobEnd {
         status: row.status,
         reason: row.reason,

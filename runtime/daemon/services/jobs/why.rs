@@ -3,6 +3,7 @@
 //! Its tasks are read only where they have a say, page by page, and few of them are kept: there may be a hundred thousand.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
@@ -10,13 +11,15 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::WorkSpec;
 use anthill_contracts::job::why::Why;
+use anthill_contracts::ports::cluster::Assignment;
+use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{JobRow, StoreError};
 use open_calls::OpenCalls;
 use reasons::{Facts, Led, Room, SeenTasks, waits_for_person};
 
-use super::Shared;
-use super::leads::Leads;
+use super::leads::{self, Leads};
 use super::wall::{VisibleJob, Wall};
+use super::{Shared, peers, suspects};
 
 mod open_calls;
 mod reasons;
@@ -24,8 +27,25 @@ mod reasons;
 /// Tasks that are read at once. Beside another process each read may cost a walk over the journal.
 const PAGE_ROWS: u64 = 10_000;
 
-/// Why a job of a caller does not move.
+/// The longest wait for the owner of a job to explain it.
+const OWNER_WAIT: Duration = Duration::from_secs(3);
+
+/// Why a job of a caller does not move. Its owner knows best, if it responds.
 pub(super) async fn explain(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
+    if let Leads::Own(shared) = wall.pass(job_id).await?.leads()
+        && let Some(owner) = shared.remote_owner(job_id).await?
+        && shared.cluster.is_responsive(owner)
+    {
+        let asking = shared.forward((owner, peers::WHY), wall.caller(), &job_id);
+        if let Ok(peers::Forwarded::Replied(why)) = tokio::time::timeout(OWNER_WAIT, asking).await {
+            return why;
+        }
+    }
+    explain_here(wall, job_id).await
+}
+
+/// Explains a job with what this process knows.
+pub(super) async fn explain_here(wall: &Wall, job_id: JobId) -> Result<Why, UserError> {
     let mut job = wall.row(job_id).await?;
     let visible = wall.pass(job_id).await?;
     let leads = visible.leads();
@@ -76,10 +96,12 @@ async fn led_by((wall, leads): (&Wall, &Leads), job: &JobRow) -> Result<Led, Use
     if shared.node.is_leading(job.job_id) {
         return Ok(Led::Now);
     }
-    if shared.waiting.has(job.job_id) {
-        return Ok(Led::Soon(room(shared, job).await));
+    if shared.is_due(job)
+        && let Some(row) = leads::active(shared, vec![job.job_id]).await?.pop()
+    {
+        return Ok(Led::Soon(room(shared, row, wall.caller()).await?));
     }
-    let problem = shared.node.untold_end(job.job_id).and_then(|end| end.problem);
+    let problem = leads.untold_end(job.job_id).and_then(|end| end.problem);
     // What is wrong with the machine is for its owner.
     Ok(Led::Not(if wall.caller().is_owner {
         problem
@@ -89,21 +111,38 @@ async fn led_by((wall, leads): (&Wall, &Leads), job: &JobRow) -> Result<Led, Use
 }
 
 /// Why the daemon does not go on with a job yet.
-async fn room(shared: &Shared, job: &JobRow) -> Room {
-    let jobs = shared
-        .places
-        .counts()
-        .get(&job.tenant)
-        .copied()
-        .unwrap_or_default();
-    let most = shared.admission.jobs_max(&job.tenant);
-    if shared.starts.holds_back(job.job_id).await {
-        Room::Suspected
-    } else if most.is_some_and(|most| jobs >= most) {
-        Room::OfTenant(jobs)
+async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room, UserError> {
+    let (cluster, tenant) = (&shared.cluster, &row.tenant);
+    if row.owner.is_some_and(|owner| owner != cluster.node_id()) {
+        return Ok(Room::OwnerSilent);
+    }
+    let (markers, needs) = row.needs.into_iter().partition(|need| suspects::is_marker(need));
+    let lacking = shared.lacking(&needs).await?;
+    if !lacking.is_empty() {
+        return Ok(Room::Lacking(peers::in_words(&lacking, caller)));
+    }
+    if !shared.starts.offers().is_superset(&markers) {
+        return Ok(if cluster.is_shared() {
+            Room::Trial
+        } else {
+            Room::Suspected
+        });
+    }
+    if let Some(most) = shared.admission.jobs_max(tenant) {
+        let owned = cluster.coordinator().owned().await?;
+        let others = owned
+            .iter()
+            .filter(|other| other.tenant == *tenant && other.job_id != row.job_id);
+        let jobs = others.count();
+        if jobs >= most {
+            return Ok(Room::OfTenant(jobs));
+        }
+    }
+    Ok(if cluster.is_shared() {
+        Room::OfCluster
     } else {
         Room::OfNode
-    }
+    })
 }
 
 /// Reads the tasks of a job; `blocked` are those with a call that waits for a person.

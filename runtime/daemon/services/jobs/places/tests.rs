@@ -1,43 +1,35 @@
 //! Tenants at their limits, and beside others.
 
-use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
-use futures::poll;
-
 use super::*;
 
-#[tokio::test]
-async fn a_tenant_at_its_limit_waits_for_its_own_jobs_alone() {
-    let places = Arc::new(Places::default());
+#[test]
+fn a_tenant_at_its_limit_keeps_no_other_waiting() {
+    let places = Arc::new(Places::new(8));
     let [web, shop] = ["web", "shop"].map(|name| name.parse::<TenantId>().expect("a tenant"));
-    let first = places.try_take(&web, Some(2));
-    let second = places.try_take(&web, Some(2));
-    assert!(first.is_some() && second.is_some());
-    assert!(places.try_take(&web, Some(2)).is_none());
-    let mut third = pin!(places.free(&web, || Some(2)));
-    assert!(poll!(&mut third).is_pending());
-
-    let other = places.try_take(&shop, None);
+    let take = |tenant, most| places.take(Pool::All, tenant, most);
+    let taken = [take(&web, Some(2)), take(&web, Some(2)), take(&shop, None)];
+    assert_eq!(take(&web, Some(2)).err(), Some(Full::Tenant));
+    assert!(take(&web, Some(3)).is_ok(), "a raised limit counts at once");
     assert_eq!(places.counts(), [(shop.clone(), 1), (web.clone(), 2)].into());
-    drop(other);
-    assert!(poll!(&mut third).is_pending(), "the place was another tenant's");
-    drop(first);
-    third.await;
-    drop(second);
-    assert_eq!(places.counts(), BTreeMap::new());
+    drop(taken);
+    assert_eq!((places.counts(), places.taken()), (BTreeMap::new(), 0));
 }
 
-#[tokio::test]
-async fn a_limit_that_was_raised_counts_for_jobs_that_wait() {
-    let places = Arc::new(Places::default());
-    let (web, most) = ("web".parse::<TenantId>().expect("a tenant"), AtomicUsize::new(1));
-    let _first = places.try_take(&web, Some(1));
-    let mut second = pin!(places.free(&web, || Some(most.load(Ordering::SeqCst))));
-    assert!(poll!(&mut second).is_pending());
-    most.store(2, Ordering::SeqCst);
-    places.look_again();
-    assert!(poll!(&mut second).is_ready());
+#[test]
+fn pools_share_the_slots_of_the_node() {
+    let (places, tenant) = (Arc::new(Places::new(16)), TenantId::default());
+    let free = || [Pool::All, Pool::Resumed, Pool::Spare].map(|pool| places.free(pool));
+    assert_eq!(free(), [16, 8, 2]);
+    let taken: Vec<_> = (0..7)
+        .map(|_| places.take(Pool::Resumed, &tenant, None))
+        .collect();
+    assert_eq!(free(), [9, 1, 2]);
+    places.set_jobs_max(4);
+    assert_eq!(places.take(Pool::All, &tenant, None).err(), Some(Full::Node));
+    drop(taken);
+    assert_eq!(free(), [4, 2, 0]);
+    places.close();
+    assert_eq!(places.take(Pool::All, &tenant, None).err(), Some(Full::Closed));
 }
 
 #[test]

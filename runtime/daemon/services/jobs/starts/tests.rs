@@ -20,7 +20,6 @@ fn open(job_id: JobId, done: u64) -> Open {
         job_id,
         tenant: TenantId::default(),
         done,
-        provider: None,
         deaths: Some(0),
     }
 }

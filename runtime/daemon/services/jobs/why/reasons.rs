@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anthill_actors::gate::Outlook;
 use anthill_actors::gate::turns::{Awaited, Limit, TurnWait};
 use anthill_actors::gate::under_way::{Phase, Request};
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
@@ -56,7 +57,7 @@ pub(super) enum Led {
 }
 
 /// Why a daemon does not go on with a job yet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Room {
     /// Its tenant has as many jobs as it may.
     OfTenant(usize),
@@ -64,6 +65,14 @@ pub(super) enum Room {
     OfNode,
     /// It has died again and again, and lives without this job for a while.
     Suspected,
+    /// No node of the cluster has claimed it yet.
+    OfCluster,
+    /// No node has these resources, given in words.
+    Lacking(String),
+    /// It waits for a node that runs no other suspect.
+    Trial,
+    /// Its owner does not respond.
+    OwnerSilent,
 }
 
 /// The tasks of a job, as far as they tell why it does not move: few are kept, however many there are.
@@ -179,7 +188,7 @@ impl Facts {
                 reasons.push(told(Kind::Work, "the job is about to resume"));
             }
             Led::Now => reasons.extend(self.of_run()),
-            Led::Soon(room) => reasons.push(self.of_room(*room)),
+            Led::Soon(room) => reasons.push(self.of_room(room)),
             Led::Not(problem) => {
                 reasons.extend(problem.as_ref().map(|problem| self.of_problem(problem)));
                 if self.job.status == JobStatus::Paused {
@@ -212,12 +221,12 @@ impl Facts {
         }
     }
 
-    fn of_room(&self, room: Room) -> Reason {
+    fn of_room(&self, room: &Room) -> Reason {
         let (text, remedy) = match room {
             Room::OfTenant(jobs) => (
                 format!(
                     "queued for a job slot: the tenant has reached its limit of {} at once",
-                    counted(jobs as u64, "job")
+                    counted(*jobs as u64, "job")
                 ),
                 sooner(&format!("serve.tenants.{}.jobs_max", self.job.tenant)),
             ),
@@ -229,6 +238,24 @@ impl Facts {
                 "the daemon crashed repeatedly, and will resume this job once it has stayed up without it"
                     .to_owned(),
                 self.command("`anthill job resume JOB` resumes it now"),
+            ),
+            Room::OfCluster => (
+                "queued for a job slot on any node".to_owned(),
+                "the job resumes when a node has a free slot; add a node or raise `serve.jobs_max`".to_owned(),
+            ),
+            Room::Lacking(needs) => (
+                format!("no node that accepts jobs has {needs}"),
+                codes::NO_NODE.remedy.to_owned(),
+            ),
+            Room::Trial => (
+                "two nodes died while they ran this job and others, so these jobs resume one per node, and not on the \
+                 cluster's last node"
+                    .to_owned(),
+                self.command("start another node, or resume it now with `anthill job resume JOB`"),
+            ),
+            Room::OwnerSilent => (
+                "the node that owns the job does not respond".to_owned(),
+                "another node continues the job when that node's lease expires".to_owned(),
             ),
         };
         Reason {

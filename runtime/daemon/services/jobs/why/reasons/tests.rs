@@ -350,6 +350,14 @@ fn a_job_without_a_lead_says_why_none_works_on_it() {
         ),
         (Room::OfNode, "other open jobs first", "`anthill job resume JOB`"),
         (Room::Suspected, "crashed repeatedly", "`anthill job resume JOB`"),
+        (Room::OfCluster, "on any node", "`serve.jobs_max`"),
+        (
+            Room::Lacking("`folder:docs`".to_owned()),
+            "has `folder:docs`",
+            "missing folder",
+        ),
+        (Room::Trial, "one per node", "start another node"),
+        (Room::OwnerSilent, "does not respond", "lease expires"),
     ] {
         let waiting = facts(JobStatus::Paused, Some(ReasonCode::Interrupted), Led::Soon(room));
         check(&waiting, &[(Kind::Place, text, remedy)]);

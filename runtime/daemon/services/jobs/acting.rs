@@ -1,0 +1,360 @@
+//! The changes that this node makes to jobs for one caller. It acquires each job before it writes to it.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::run::JobEnd;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::ports::colony::Resumption;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::knowledge::KnowledgeError;
+use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
+use anthill_supervisors::lead::machine::JobRequest;
+use anthill_supervisors::node::JobRun;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::ownership::Held;
+use super::submissions::{self, Submissions, Submitted};
+use super::tasks::Tasks;
+use super::wall::Wall;
+use super::{Room, Shared, peers};
+
+/// A change to a job that exists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Change {
+    /// Starts another run.
+    Resume(Resumption),
+    /// Ends the job.
+    Cancel,
+    /// Undoes its writes.
+    Compensate,
+    /// Answers it or raises its limits, whether or not it runs.
+    Request(JobRequest),
+}
+
+/// A run that has started, with its room; none if no run was needed.
+type Begun = Option<(JobRun, Room)>;
+
+/// A caller at work. A request waits for its turn first, so a caller that goes away meanwhile is forgotten with all that it has
+/// sent. From then on it runs to its end in one of the [`Tasks`].
+pub(super) struct Acting {
+    pub(super) caller: Caller,
+    pub(super) wall: Wall,
+    pub(super) shared: Arc<Shared>,
+}
+
+impl Acting {
+    /// This caller, on these jobs.
+    pub(super) fn new(caller: Caller, shared: Arc<Shared>) -> Self {
+        let wall = shared.wall(&caller);
+        Self { caller, wall, shared }
+    }
+
+    /// Returns a job with the tenant that it has when this caller submits it.
+    pub(super) fn own_spec(&self, mut spec: JobSpec) -> JobSpec {
+        if let Some(own) = &self.caller.tenant {
+            spec.tenant = own.clone();
+        }
+        spec
+    }
+
+    /// Submits a job on this node, or finds the one that was submitted under the same key.
+    pub(super) async fn submit(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        spec: JobSpec,
+        key: Option<String>,
+    ) -> Result<JobId, UserError> {
+        let key = key.filter(|_| self.shared.submissions.is_some());
+        let name = key
+            .map(|key| submissions::name_of(&self.caller, &key))
+            .transpose()?;
+        let turn = match &name {
+            Some(name) => Some(self.shared.turns.take(name).await),
+            None => None,
+        };
+        let (acting, spec) = (Arc::clone(self), self.own_spec(spec));
+        let submitting = tasks.carry_out(async move {
+            let shared = &acting.shared;
+            let (job_id, begun) = match shared.submissions.as_ref().zip(name) {
+                Some((submissions, name)) => acting.submit_once(submissions, spec, name).await?,
+                None => {
+                    acting
+                        .begin(spec, shared.node.new_job_id(), async { Ok(()) })
+                        .await?
+                }
+            };
+            drop(turn);
+            Ok((job_id, to_the_end(begun)))
+        });
+        submitting.await
+    }
+
+    /// Submits a job under a key. A node writes the key's record while it owns the job that the record names, and before that job
+    /// exists. So if the named job has neither an owner nor a journal, no submission is in flight.
+    async fn submit_once(
+        &self,
+        submissions: &Submissions,
+        mut spec: JobSpec,
+        name: String,
+    ) -> Result<(JobId, Begun), UserError> {
+        // A request that is sent again comes from another span, and asks for the same.
+        let trace = spec.trace.take();
+        let asked = submissions::hash_of(&spec)?;
+        spec.trace = trace;
+        let place = submissions.find(name).await?;
+        if let Some(Submitted { job_id, asked: known }) = place.submitted {
+            let owner = self.shared.remote_owner(job_id).await?;
+            if self.shared.store.job(job_id).await?.is_some() {
+                let message = "a different job was submitted with this idempotency key";
+                let differs = || UserError::new(&codes::SUBMISSION_DIFFERS, message);
+                return (known == asked).then_some((job_id, None)).ok_or_else(differs);
+            }
+            if let Some(owner) = owner {
+                return Err(StoreError::Owned { job_id, owner }.into());
+            }
+        }
+        // It was on its way when something broke: under this id it may still turn up.
+        let known = place.submitted.filter(|known| known.asked == asked);
+        let job_id = known.map_or_else(|| self.shared.node.new_job_id(), |known| known.job_id);
+        let recording = submissions.record(place, Submitted { asked, job_id });
+        self.begin(spec, job_id, recording).await
+    }
+
+    /// Submits a job, if there is room and the caller may. `recording` runs once both are sure.
+    async fn begin(
+        &self,
+        spec: JobSpec,
+        job_id: JobId,
+        recording: impl Future<Output = Result<(), UserError>> + Send,
+    ) -> Result<(JobId, Begun), UserError> {
+        let shared = &self.shared;
+        let room = shared.room(&self.caller, &spec.tenant)?;
+        shared.node.admit(&spec.tenant).await?;
+        let spec = self.admit(spec).await?;
+        let _turn = shared.turn_with(job_id).await;
+        shared.acquire_to_run(job_id, &room.place.tenant).await?;
+        let submitting = async {
+            recording.await?;
+            shared.node.submit_as(job_id, spec).await.map(Some)
+        };
+        Ok((job_id, self.keep(job_id, room, submitting.await).await?))
+    }
+
+    /// Takes the room of a job meanwhile: to list its documents is as much work as to begin it.
+    pub(super) async fn forecast(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        spec: JobSpec,
+    ) -> Result<Forecast, UserError> {
+        let (acting, spec) = (Arc::clone(self), self.own_spec(spec));
+        let forecasting = tasks.carry_out(async move {
+            let _room = acting.shared.room(&acting.caller, &spec.tenant)?;
+            let forecast = acting.shared.node.forecast(acting.admit(spec).await?).await;
+            let forecast = forecast.map_err(|problem| acting.without_places(problem))?;
+            Ok((forecast, std::future::ready(())))
+        });
+        forecasting.await
+    }
+
+    /// Returns the job as it is submitted for this caller.
+    async fn admit(&self, spec: JobSpec) -> Result<JobSpec, UserError> {
+        let caller = self.caller.clone();
+        let admitting = self
+            .shared
+            .ask_admission(move |admission| admission.admit(&caller, spec));
+        let admitted = admitting.await??;
+        if !self.caller.sees(&admitted.tenant) {
+            let message = "the job was admitted for a tenant other than the caller's";
+            return Err(UserError::new(&codes::DEFECT, message));
+        }
+        Ok(admitted)
+    }
+
+    /// Rejects resuming a job whose tenant may no longer use its inputs or bundle. The owner may resume any job.
+    async fn readmit(&self, job_id: JobId) -> Result<(), UserError> {
+        if self.caller.is_owner {
+            return Ok(());
+        }
+        let first = self.wall.pass(job_id).await?.frames(1, 1).await?;
+        let checking = self.shared.ask_admission(move |admission| {
+            let spec = first.first().and_then(Frame::spec);
+            spec.map_or(Ok(()), |spec| admission.readmit(spec))
+        });
+        checking.await?
+    }
+
+    /// What the caller is told of a job that cannot begin. Flaws in the operator's files are for the owner, and for the log.
+    pub(super) fn without_places(&self, problem: UserError) -> UserError {
+        if self.caller.is_owner || problem.code != &codes::BUNDLE_INVALID {
+            return problem;
+        }
+        warn!(%problem, "cannot start a submitted job");
+        problem.in_short()
+    }
+
+    /// Changes a job on this node. Returns the end of a cancelled job.
+    pub(super) async fn change(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        job_id: JobId,
+        change: Change,
+    ) -> Result<Option<JobEnd>, UserError> {
+        self.wall.pass(job_id).await?;
+        // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
+        if let Change::Request(request) = &change
+            && self.shared.node.tell(job_id, request.clone()).await?
+        {
+            return Ok(None);
+        }
+        let (acting, turn) = (Arc::clone(self), self.shared.turn_with(job_id).await);
+        let changing = tasks.carry_out(async move {
+            let row = acting.wall.row(job_id).await?;
+            let (end, begun) = match change {
+                Change::Resume(how) => (None, acting.resume(&row, how).await?),
+                Change::Cancel => (Some(acting.cancel(&row).await?), None),
+                Change::Compensate => (None, acting.compensate(&row).await?),
+                Change::Request(request) => (None, acting.resume_for(&row, request).await?),
+            };
+            drop(turn);
+            Ok((end, to_the_end(begun)))
+        });
+        changing.await
+    }
+
+    /// Takes room for a run of a job on this node, and acquires the job.
+    async fn room_for(&self, row: &JobRow) -> Result<Room, UserError> {
+        let shared = &self.shared;
+        let unmet = shared.unmet(&shared.needs_of(row.job_id).await?).await?;
+        if !unmet.is_empty() {
+            return Err(peers::no_node(&unmet, &self.caller));
+        }
+        let room = shared.room(&self.caller, &row.tenant)?;
+        shared.acquire_to_run(row.job_id, &row.tenant).await?;
+        Ok(room)
+    }
+
+    /// Keeps the room and the ownership of a job if a run has started, and else gives both up.
+    async fn keep(
+        &self,
+        job_id: JobId,
+        room: Room,
+        started: Result<Option<JobRun>, UserError>,
+    ) -> Result<Begun, UserError> {
+        if let Ok(Some(run)) = started {
+            self.shared.ownership.forgive(job_id);
+            return Ok(Some((run, room)));
+        }
+        let tenant = room.place.tenant.clone();
+        drop(room);
+        self.shared.release(job_id, &tenant, Held::MayResume).await;
+        started
+            .map(|_| None)
+            .map_err(|problem| self.without_places(problem))
+    }
+
+    async fn resume(
+        &self,
+        row: &JobRow,
+        Resumption { budget, invalid }: Resumption,
+    ) -> Result<Begun, UserError> {
+        let (node, job_id) = (&self.shared.node, row.job_id);
+        self.readmit(job_id).await?;
+        let room = self.room_for(row).await?;
+        let resumed = match invalid {
+            Some(wrong) => {
+                node.invalidate(job_id, budget, (wrong.task_id, wrong.because))
+                    .await
+            }
+            None => node.resume(job_id, budget).await,
+        };
+        self.keep(job_id, room, resumed.map(Some)).await
+    }
+
+    async fn compensate(&self, row: &JobRow) -> Result<Begun, UserError> {
+        let room = self.room_for(row).await?;
+        let started = self.shared.node.compensate(row.job_id, self.caller.name.clone());
+        self.keep(row.job_id, room, started.await.map(Some)).await
+    }
+
+    /// Starts a run with what a person asks of a job. If it cannot run here now, records the request and makes the job due.
+    async fn resume_for(&self, row: &JobRow, request: JobRequest) -> Result<Begun, UserError> {
+        let (shared, job_id) = (&self.shared, row.job_id);
+        // Another caller may have begun a run meanwhile.
+        if shared.node.tell(job_id, request.clone()).await? {
+            return Ok(None);
+        }
+        if !row.status.is_terminal() {
+            self.readmit(job_id).await?;
+        }
+        let is_claimed_later = shared.cluster.is_shared() || !shared.places.is_closed();
+        match self.room_for(row).await {
+            Ok(room) => {
+                self.keep(job_id, room, shared.node.resume_for(job_id, request).await)
+                    .await
+            }
+            Err(_) if is_claimed_later && goes_on_by_itself(row) => {
+                shared.acquire(job_id, &row.tenant).await?;
+                let noted = shared.node.note(row, request).await;
+                if noted == Ok(true) {
+                    shared.ownership.forgive(job_id);
+                }
+                shared.release(job_id, &row.tenant, Held::MayResume).await;
+                noted.map(|_| None)
+            }
+            Err(problem) => Err(problem),
+        }
+    }
+
+    async fn cancel(&self, row: &JobRow) -> Result<JobEnd, UserError> {
+        let (shared, job_id) = (&self.shared, row.job_id);
+        shared.acquire(job_id, &row.tenant).await?;
+        let end = shared.node.cancel(job_id).await;
+        shared.release(job_id, &row.tenant, Held::MayResume).await;
+        if end.is_ok() {
+            shared.ownership.forgive(job_id);
+        }
+        end
+    }
+
+    /// Records a verdict in this node's knowledge.
+    pub(super) async fn judge(
+        &self,
+        job_id: JobId,
+        task_id: TaskId,
+        rating: Rating,
+    ) -> Result<(), UserError> {
+        let shared = &self.shared;
+        let tasks = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
+        // The knowledge finds any task by its id, also one of another tenant.
+        if !tasks.iter().any(|task| task.task_id == task_id) {
+            let message = format!("no such task {task_id} in {job_id}");
+            return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
+        }
+        let judged = shared.node.knowledge().judge(task_id, rating).await;
+        judged.map_err(|error| match error {
+            KnowledgeError::Refused { detail } => UserError::new(&codes::VERDICT_REFUSED, detail),
+            error => error.into(),
+        })
+    }
+}
+
+/// Whether the daemon goes on with a job by itself that was written to while it was paused. What a command carries out is left
+/// to it, and so are documents that could not be read to the person who mends them.
+fn goes_on_by_itself(row: &JobRow) -> bool {
+    row.submitter.is_some() && !row.reason.is_some_and(ReasonCode::ends_partial)
+}
+
+/// Keeps the room of a run until it ends.
+async fn to_the_end(begun: Begun) {
+    if let Some((run, room)) = begun {
+        room.follow(run).await;
+    }
+}

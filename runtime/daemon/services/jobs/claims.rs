@@ -1,0 +1,236 @@
+//! The claim loop, through which a node starts every job that no caller starts: after a restart, a failover, a hand-over or a timer.
+//!
+//! Wake times are times of the wall clock, since they outlive the process. So the clock is read each second; one long timer would be
+//! wrong after the clock was set, or after the machine has slept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{NodeId, TenantId};
+use anthill_contracts::ports::cluster::{Assignment, Claim, Resources};
+use anthill_supervisors::metrics;
+use pace::{Pace, Portion};
+use resuming::Claimed;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use super::places::Pool;
+use super::suspects::{self, SUSPECT_DEATHS, Scene, TRIAL};
+use super::{Shared, opening};
+
+mod pace;
+mod resuming;
+
+/// The longest time between two passes of the loop, and between two polls of a database that works.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The state of the loop.
+pub(super) struct Claims {
+    shared: Arc<Shared>,
+    pace: Pace,
+    /// The tenants with a job limit that this node has met. The configuration cannot list them, because it has defaults.
+    limited: BTreeSet<TenantId>,
+    /// The one slot for a suspect.
+    trial: Arc<Semaphore>,
+    scene: Scene,
+    /// The hour in which held jobs were last retried.
+    hour: u64,
+    runs: JoinSet<()>,
+}
+
+impl Claims {
+    /// Creates the loop of a node.
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        Self {
+            pace: Pace::default(),
+            limited: BTreeSet::new(),
+            trial: Arc::new(Semaphore::new(1)),
+            scene: Scene::default(),
+            hour: pace::hour(shared.clock.now()),
+            runs: JoinSet::new(),
+            shared,
+        }
+    }
+
+    /// Claims and runs due jobs until the node has stopped.
+    pub(super) async fn run(mut self) {
+        let shared = Arc::clone(&self.shared);
+        let mut polls = shared.cluster.polls();
+        while !shared.node.has_ended() {
+            while self.runs.try_join_next().is_some() {}
+            if let Err(problem) = self.pass().await {
+                debug!(%problem, "cannot claim jobs");
+            }
+            tokio::select! {
+                () = shared.claiming.notified() => self.pace.hurry(),
+                Ok(()) = polls.changed() => {}
+                () = sleep(TICK) => {}
+            }
+        }
+    }
+
+    async fn pass(&mut self) -> Result<(), UserError> {
+        let shared = Arc::clone(&self.shared);
+        let (cluster, now) = (&shared.cluster, shared.clock.now());
+        let hour = pace::hour(now);
+        if (!cluster.is_shared() || cluster.is_leader()) && std::mem::replace(&mut self.hour, hour) != hour {
+            self.runs.spawn(opening::wake_held(Arc::clone(&shared)));
+        }
+        if !cluster.is_shared() {
+            self.claim(Pool::Resumed, usize::MAX, shared.starts.offers())
+                .await?;
+            while self.claim(Pool::Spare, 1, shared.starts.offers()).await? > 0 {}
+            return Ok(());
+        }
+        cluster.report_jobs(shared.places.taken() as u64);
+        let polled = Arc::clone(&cluster.polls().borrow());
+        self.scene.nodes = polled.nodes.len();
+        self.scene.nodes_max = self.scene.nodes_max.max(self.scene.nodes);
+        if !cluster.is_trusted() {
+            return Ok(());
+        }
+        if polled.next_wake.is_none_or(|at| at > now) {
+            metrics::jobs_unclaimed(0);
+            self.pace.rest();
+            return Ok(());
+        }
+        let nodes: BTreeSet<NodeId> = shared.accepting_nodes().into_iter().collect();
+        match self.pace.portion(shared.clock.mono(), &nodes) {
+            Some(portion) => self.claim_in_cluster(portion, nodes.len()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Claims a portion of the due jobs whose needs this node meets.
+    async fn claim_in_cluster(&mut self, portion: Portion, nodes: usize) -> Result<(), UserError> {
+        let shared = Arc::clone(&self.shared);
+        let coordinator = shared.cluster.coordinator();
+        let unclaimed = coordinator.unclaimed(shared.clock.now()).await?;
+        metrics::jobs_unclaimed(unclaimed.values().sum());
+        let mut needs: Resources = unclaimed.keys().flatten().cloned().collect();
+        needs.remove(TRIAL);
+        let mut offers = &needs - &shared.unmet(&needs).await?;
+        if self.scene.allows_trial() && self.trial.available_permits() > 0 {
+            offers.insert(TRIAL.to_owned());
+        }
+        let jobs = |wanted: &dyn Fn(&Resources) -> bool| {
+            let counts = unclaimed.iter().filter(|(needs, _)| wanted(needs));
+            usize::try_from(counts.map(|(_, jobs)| jobs).sum::<u64>()).unwrap_or(usize::MAX)
+        };
+        self.scene.suspects = jobs(&|needs| needs.contains(TRIAL));
+        let mut most = jobs(&|needs| needs.is_subset(&offers));
+        if most > 0 && portion == Portion::Share {
+            let all = coordinator.owned().await?.len() + most;
+            most = pace::share(shared.places.taken(), all, nodes);
+        }
+        self.claim(Pool::All, most, offers).await.map(drop)
+    }
+
+    /// Claims at most this many jobs for a pool, starts them, and returns their number.
+    async fn claim(&mut self, pool: Pool, most: usize, offers: Resources) -> Result<usize, UserError> {
+        let shared = Arc::clone(&self.shared);
+        let free = shared.places.free(pool);
+        if most.min(free) == 0 {
+            return Ok(0);
+        }
+        let claim = Claim {
+            node_id: shared.cluster.node_id(),
+            now: shared.clock.now(),
+            offers,
+            jobs_max: most.min(free),
+            tenant_jobs_max: self.limits(pool),
+        };
+        let mut rows = shared.cluster.patient().claim(claim.clone()).await?;
+        if rows.iter().any(is_new_suspect) {
+            // Whether a suspect has company can be seen only by a node that has all of them.
+            let jobs_max = free.saturating_sub(rows.len());
+            let rest = shared.cluster.patient().claim(Claim {
+                jobs_max,
+                ..claim.clone()
+            });
+            rows.extend(rest.await?);
+            self.scene.suspects += self.count_suspects().await?;
+        }
+        let count = rows.len();
+        for row in rows {
+            let most = shared.admission.jobs_max(&row.tenant);
+            // The claim did not apply this tenant's limit. The next one does.
+            let is_unchecked = most.is_some() && !claim.tenant_jobs_max.contains_key(&row.tenant);
+            if is_unchecked {
+                self.limited.insert(row.tenant.clone());
+            }
+            let place = shared.places.take(pool, &row.tenant, most).ok();
+            let claimed = Claimed {
+                shared: Arc::clone(&shared),
+                place: place.filter(|_| !is_unchecked),
+                scene: self.scene,
+                trial: Arc::clone(&self.trial),
+            };
+            self.runs.spawn(claimed.resume(row.job_id, row.tenant));
+        }
+        Ok(count)
+    }
+
+    /// Returns the limits of tenants for a claim. Those that can get no place in this pool have the limit 0.
+    fn limits(&self, pool: Pool) -> BTreeMap<TenantId, usize> {
+        let jobs_max = |tenant: &TenantId| self.shared.admission.jobs_max(tenant);
+        let limits = self
+            .limited
+            .iter()
+            .filter_map(|tenant| Some((tenant.clone(), jobs_max(tenant)?)));
+        let running = self.shared.places.counts().into_iter();
+        let full = running.filter(|(tenant, jobs)| {
+            pool == Pool::Spare || jobs_max(tenant).is_some_and(|most| *jobs >= most)
+        });
+        limits.chain(full.map(|(tenant, _)| (tenant, 0))).collect()
+    }
+
+    /// Counts the suspects that have an owner.
+    async fn count_suspects(&self) -> Result<usize, UserError> {
+        let mut count = 0;
+        let owned = self.shared.cluster.patient().owned().await?;
+        for row in owned.iter().filter(|row| row.deaths >= SUSPECT_DEATHS) {
+            let done = self
+                .shared
+                .node
+                .row(row.job_id)
+                .await
+                .map(|job| opening::done(&job));
+            let is_cleared = done.is_ok_and(|done| suspects::deaths(row, done) < SUSPECT_DEATHS);
+            count += usize::from(!is_cleared);
+        }
+        Ok(count)
+    }
+}
+
+fn is_new_suspect(row: &Assignment) -> bool {
+    row.deaths >= SUSPECT_DEATHS && !row.needs.contains(TRIAL)
+}
+
+/// Keeps the node's card current, also after a reload, until the node has stopped.
+pub(super) async fn keep_card(shared: Arc<Shared>) {
+    while !shared.node.has_ended() {
+        sleep(TICK).await;
+        if shared.cluster.is_trusted()
+            && let Err(problem) = shared.publish_card().await
+        {
+            debug!(%problem, "cannot update the node's card; retrying");
+        }
+    }
+}
+
+/// Records the times in which the node's polls fail, until the node has stopped.
+pub(super) async fn record_outages(shared: Arc<Shared>) {
+    let mut polls = shared.cluster.polls();
+    while !shared.node.has_ended() {
+        match timeout(TICK, polls.changed()).await {
+            Ok(Ok(())) => shared.node.outages().end(),
+            Ok(Err(_)) => return,
+            Err(_) => shared.node.outages().start(),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The fate of one claimed job: it runs, goes back to the other nodes, or is set aside.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::ports::cluster::Assignment;
+use anthill_supervisors::metrics;
+use anthill_supervisors::node::JobRun;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::services::jobs::opening::done;
+use crate::services::jobs::ownership::Held;
+use crate::services::jobs::places::Place;
+use crate::services::jobs::suspects::{self, Scene, TRIAL, Treatment};
+use crate::services::jobs::{Room, Shared};
+
+/// The longest time for which a suspect without progress keeps the next one waiting.
+const TRIAL_MAX: Duration = Duration::from_secs(30);
+
+/// The time between two looks at the progress of a suspect.
+const TRIAL_LOOK: Duration = Duration::from_millis(250);
+
+/// A job that this node has claimed.
+pub(super) struct Claimed {
+    pub(super) shared: Arc<Shared>,
+    /// Its place, unless a caller took the last one during the claim.
+    pub(super) place: Option<Place>,
+    pub(super) scene: Scene,
+    /// The node's slot for a suspect.
+    pub(super) trial: Arc<Semaphore>,
+}
+
+/// A run that has started.
+struct Started {
+    run: JobRun,
+    room: Room,
+    /// The slot of a suspect, and the job's progress when it took the slot.
+    trial: Option<(OwnedSemaphorePermit, u64)>,
+}
+
+impl Claimed {
+    /// Runs the job if it should run here, and releases it in any case.
+    pub(super) async fn resume(self, job_id: JobId, tenant: TenantId) {
+        let shared = Arc::clone(&self.shared);
+        let turn = shared.turn_with(job_id).await;
+        let started = self.start(job_id, &tenant).await;
+        drop(turn);
+        match started {
+            Ok(Some(Started { run, room, trial })) => {
+                let following = room.follow(run);
+                tokio::join!(following, keep_trial(&shared, job_id, trial));
+            }
+            Ok(None) => shared.claiming.notify_one(),
+            Err(problem) => {
+                if !shared.cluster.is_shared() && !shared.places.is_closed() {
+                    warn!(%job_id, %problem, "cannot resume an open job; resume it with `anthill job resume`");
+                    metrics::job_left();
+                }
+                shared.release_failed(job_id, &tenant, &problem).await;
+            }
+        }
+        shared.starts.ends(job_id).await;
+    }
+
+    /// Starts the job, or releases it. On an error the job may still be owned.
+    async fn start(self, job_id: JobId, tenant: &TenantId) -> Result<Option<Started>, UserError> {
+        let shared = &self.shared;
+        if shared.node.is_leading(job_id) {
+            return Ok(None);
+        }
+        // A caller may have had its turn since the claim, and released the job.
+        let mut row = match shared.acquire(job_id, tenant).await {
+            Err(problem) if problem.code == &codes::OWNER_CHANGED => return Ok(None),
+            acquired => acquired?,
+        };
+        let job = match shared.node.row(job_id).await {
+            // Its node died before the submission was durable.
+            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
+            job => Some(job?).filter(|job| shared.is_due(job)),
+        };
+        let treatment = job.as_ref().map(|job| self.scene.treatment(&row, done(job)));
+        if treatment == Some(Treatment::SetAside) {
+            shared.set_aside(job_id, suspects::WHY.to_owned()).await;
+        }
+        let Some(job) = job.filter(|_| treatment != Some(Treatment::SetAside)) else {
+            shared.release(job_id, tenant, Held::MayResume).await;
+            return Ok(None);
+        };
+        (row.deaths, row.progress) = (suspects::deaths(&row, done(&job)), done(&job));
+        row.needs = shared.needs_of(job_id).await?;
+        let mut can_run = shared.unmet(&row.needs).await?.is_empty();
+        let mut trial = None;
+        if treatment == Some(Treatment::Trial) {
+            trial = self.trial.try_acquire_owned().ok();
+            can_run &= trial.is_some() && self.scene.allows_trial();
+        }
+        let Some(place) = self.place.filter(|_| can_run) else {
+            drop(trial);
+            row.needs
+                .extend((treatment == Some(Treatment::Trial)).then(|| TRIAL.to_owned()));
+            let wake_at = shared.wake_of(&job, Held::MayResume);
+            let owner = None;
+            shared
+                .assign(Assignment {
+                    owner,
+                    wake_at,
+                    ..row
+                })
+                .await;
+            return Ok(None);
+        };
+        let room = Room::new(shared, place);
+        // Both before its journal is read, which may be what ends the process.
+        if row.deaths > 0 {
+            info!(%job_id, deaths = row.deaths, "taking over a job of a dead node");
+            metrics::job_failed_over();
+            shared.assign(row).await;
+        }
+        shared.starts.begins(&job).await;
+        let run = shared.node.resume(job_id, None).await?;
+        let trial = trial.map(|slot| (slot, done(&job)));
+        Ok(Some(Started { run, room, trial }))
+    }
+}
+
+/// Keeps the slot of a suspect until the job has made progress or stopped.
+async fn keep_trial(shared: &Shared, job_id: JobId, trial: Option<(OwnedSemaphorePermit, u64)>) {
+    let Some((slot, before)) = trial else { return };
+    let clearing = async {
+        while shared.node.is_leading(job_id)
+            && shared
+                .node
+                .row(job_id)
+                .await
+                .is_ok_and(|job| done(&job) == before)
+        {
+            sleep(TRIAL_LOOK).await;
+        }
+    };
+    // After the timeout it stays a suspect, beside the next one.
+    let _ = timeout(TRIAL_MAX, clearing).await;
+    drop(slot);
+    shared.claiming.notify_one();
+}

@@ -1,0 +1,68 @@
+//! The requests that other nodes send to this one for their callers.
+
+use std::sync::Arc;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::store::StoreError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::routing::Router;
+use super::{JobService, peers, why};
+
+/// Starts to handle them.
+pub(super) fn serve(service: &JobService) {
+    for_callers(
+        service,
+        peers::SUBMIT,
+        |Router { acting, tasks }, (spec, key)| async move { acting.submit(&tasks, spec, key).await },
+    );
+    for_callers(
+        service,
+        peers::FORECAST,
+        |Router { acting, tasks }, spec| async move { acting.forecast(&tasks, spec).await },
+    );
+    for_callers(
+        service,
+        peers::CHANGE,
+        |Router { acting, tasks }, (job_id, change)| async move { acting.change(&tasks, job_id, change).await },
+    );
+    for_callers(service, peers::WHY, |Router { acting, .. }, job_id| async move {
+        why::explain_here(&acting.wall, job_id).await
+    });
+}
+
+/// Handles a topic whose requests name a caller. A refusal is a successful reply, so that the sender can tell it from no reply.
+fn for_callers<Q, A, F>(
+    service: &JobService,
+    topic: &'static str,
+    handle: impl Fn(Router, Q) -> F + Send + Sync + 'static,
+) where
+    Q: DeserializeOwned + Send + 'static,
+    A: Serialize + Send + 'static,
+    F: Future<Output = Result<A, UserError>> + Send + 'static,
+{
+    on(service, topic, move |service, (caller, request): (Caller, Q)| {
+        let handling = handle(service.router(caller), request);
+        async { Ok(handling.await) }
+    });
+}
+
+/// Handles a topic. The service holds the cluster, so the handler must not keep the service alive.
+pub(super) fn on<Q, A, F>(
+    service: &JobService,
+    topic: &'static str,
+    handle: impl Fn(JobService, Q) -> F + Send + Sync + 'static,
+) where
+    Q: DeserializeOwned + Send + 'static,
+    A: Serialize + Send + 'static,
+    F: Future<Output = Result<A, UserError>> + Send + 'static,
+{
+    let (shared, tasks) = (Arc::downgrade(&service.shared), service.tasks.downgrade());
+    service.shared.cluster.serve(topic, move |request| {
+        let alive = shared.upgrade().zip(tasks());
+        let handling = alive.map(|(shared, tasks)| handle(JobService { shared, tasks }, request));
+        Box::pin(async { handling.ok_or(StoreError::LeaseLost)?.await })
+    });
+}

@@ -1,0 +1,271 @@
+//! Acquiring a job before a write to it, and releasing it with its wake time.
+//!
+//! Every function here that takes a job expects the caller to hold the job's turn, so a release never undoes a later acquisition
+//! by the same node. The writes are patient: they are repeated until their outcome is known, so a lost reply strands no job.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::{Acquired, Acquisition, Assignment, Resources};
+use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
+use anthill_supervisors::metrics;
+use tracing::{debug, warn};
+
+use super::Shared;
+
+/// How often a node of a cluster fails to run a job before it sets the job aside.
+const FAILURES_MAX: u32 = 3;
+
+/// The wait before a job that failed to run is offered to the cluster again.
+const FAILURE_WAIT: Duration = Duration::from_secs(2);
+
+/// The wait before a full tenant is tried again: a caller may see the end of a job just before that job is released.
+const RELEASE_WAIT: Duration = Duration::from_millis(100);
+
+/// The treatment of a job that is paused by a hold or a tenant's budget.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Held {
+    /// It has just met its obstacle, and waits.
+    Waits,
+    /// It is due unless it would only pause again.
+    MayResume,
+}
+
+/// The bookkeeping of a node's acquisitions and releases.
+#[derive(Default)]
+pub(super) struct Ownership {
+    /// Rows that wait for the next write.
+    pending: Mutex<Vec<Assignment>>,
+    writing: tokio::sync::Mutex<()>,
+    /// The number of runs in a row that failed on this node for a reason that the journal does not record.
+    failures: Mutex<BTreeMap<JobId, u32>>,
+}
+
+impl Ownership {
+    /// Forgets the failed runs of a job.
+    pub(super) fn forgive(&self, job_id: JobId) {
+        lock(&self.failures).remove(&job_id);
+    }
+}
+
+impl Shared {
+    /// Makes this node the owner of a job. Fails with [`codes::OWNER_CHANGED`] if another node owns it.
+    pub(super) async fn acquire(&self, job_id: JobId, tenant: &TenantId) -> Result<Assignment, UserError> {
+        self.acquire_within(job_id, tenant, None).await
+    }
+
+    /// Acquires a job in order to run it, within its tenant's limit over all nodes.
+    pub(super) async fn acquire_to_run(&self, job_id: JobId, tenant: &TenantId) -> Result<(), UserError> {
+        // The places of a single daemon enforce the limit already.
+        let most = self
+            .admission
+            .jobs_max(tenant)
+            .filter(|_| self.cluster.is_shared());
+        match self.acquire_within(job_id, tenant, most).await {
+            Err(problem) if problem.code == &codes::TENANT_LIMIT => tokio::time::sleep(RELEASE_WAIT).await,
+            outcome => return outcome.map(drop),
+        }
+        let acquired = self.acquire_within(job_id, tenant, most).await;
+        acquired.map(drop).inspect_err(|problem| {
+            if problem.code == &codes::TENANT_LIMIT {
+                anthill_actors::metrics::refused_action(tenant, "quota");
+            }
+        })
+    }
+
+    async fn acquire_within(
+        &self,
+        job_id: JobId,
+        tenant: &TenantId,
+        tenant_jobs_max: Option<usize>,
+    ) -> Result<Assignment, UserError> {
+        let acquisition = Acquisition {
+            node_id: self.cluster.node_id(),
+            job_id,
+            tenant: tenant.clone(),
+            tenant_jobs_max,
+        };
+        match self.cluster.patient().acquire(acquisition).await? {
+            Acquired::Granted(assignment) => Ok(assignment),
+            Acquired::Owned(owner) => Err(StoreError::Owned { job_id, owner }.into()),
+            Acquired::TenantFull => Err(tenant_full(tenant, tenant_jobs_max)),
+        }
+    }
+
+    /// Releases a job with the wake time that follows from its journal, unless it is running here.
+    pub(super) async fn release(&self, job_id: JobId, tenant: &TenantId, held: Held) {
+        if self.node.is_leading(job_id) {
+            return;
+        }
+        let mut released = Assignment::new(job_id, tenant.clone());
+        released.wake_at = match self.node.row(job_id).await {
+            Ok(row) => self.wake_of(&row, held),
+            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
+            // The node that claims it reports the problem.
+            Err(_) => Some(self.clock.now()),
+        };
+        if self.has_given_up(job_id) {
+            released.wake_at = None;
+        }
+        if released.wake_at.is_some() {
+            // Without them the first node to claim the job works them out.
+            released.needs = self.needs_of(job_id).await.unwrap_or_default();
+        }
+        self.assign(released).await;
+    }
+
+    /// Stores the row of a job that this node owns. Rows that arrive during a write share the next one.
+    pub(super) async fn assign(&self, row: Assignment) {
+        lock(&self.ownership.pending).push(row);
+        let writing = self.ownership.writing.lock().await;
+        let rows = std::mem::take(&mut *lock(&self.ownership.pending));
+        if rows.is_empty() {
+            return;
+        }
+        let wakes = rows.iter().any(|row| row.wake_at.is_some());
+        if let Err(problem) = self.cluster.patient().assign(self.cluster.node_id(), rows).await {
+            debug!(%problem, "cannot release jobs; they become due when this node departs");
+        }
+        drop(writing);
+        if wakes && self.cluster.is_shared() {
+            self.cluster.poll_now();
+        }
+        self.changed.notify_waiters();
+        self.claiming.notify_one();
+    }
+
+    /// Releases a job whose run failed for a reason that its journal does not record, and takes its turn to do so.
+    ///
+    /// A single daemon leaves the job to a person or to its next start. A cluster has no such start, and its other nodes cannot
+    /// see the problem: it retries the job, and in the end records the problem by setting the job aside.
+    pub(super) async fn release_failed(&self, job_id: JobId, tenant: &TenantId, problem: &UserError) {
+        let is_shared = self.cluster.is_shared();
+        let passing = [
+            &codes::FENCED,
+            &codes::OWNER_CHANGED,
+            &codes::DATABASE_UNAVAILABLE,
+        ];
+        if !is_shared || !(self.places.is_closed() || passing.contains(&problem.code)) {
+            *lock(&self.ownership.failures).entry(job_id).or_default() += 1;
+            if is_shared {
+                warn!(%job_id, %problem, "cannot run the job on this node");
+                tokio::time::sleep(FAILURE_WAIT).await;
+            }
+        }
+        let _turn = self.turn_with(job_id).await;
+        if self.node.is_leading(job_id) || self.acquire(job_id, tenant).await.is_err() {
+            return;
+        }
+        if is_shared && self.has_given_up(job_id) {
+            let UserError { code, message } = problem.clone().for_callers();
+            let why = format!(
+                "the job failed to run {FAILURES_MAX} times: {}: {message}",
+                code.id
+            );
+            self.set_aside(job_id, why).await;
+        }
+        self.release(job_id, tenant, Held::MayResume).await;
+    }
+
+    /// Pauses an owned job until a person resumes it, unless it has ended.
+    pub(super) async fn set_aside(&self, job_id: JobId, why: String) {
+        let row = self.node.row(job_id).await;
+        if row.is_ok_and(|row| row.status.is_terminal()) {
+            return;
+        }
+        warn!(%job_id, why, "setting the job aside; it must now be resumed manually");
+        match self.node.set_aside(job_id, why).await {
+            Ok(()) => self.ownership.forgive(job_id),
+            Err(problem) => {
+                warn!(%job_id, %problem, "cannot pause the job");
+                lock(&self.ownership.failures).insert(job_id, FAILURES_MAX);
+            }
+        }
+        metrics::job_left();
+    }
+
+    /// Returns the time from which a node should resume a job that has no lead.
+    pub(super) fn wake_of(&self, job: &JobRow, held: Held) -> Option<Timestamp> {
+        let now = self.clock.now();
+        let is_over = job.until.is_some_and(|until| until <= now);
+        let waits = job.reason == Some(ReasonCode::Held) && held == Held::Waits && !is_over;
+        if goes_on(job, now) && !waits && !self.node.stops_again(job) {
+            // The oldest job is claimed first.
+            return Some(job.submitted_at.min(now));
+        }
+        let is_timed = job.status == JobStatus::Paused && job.submitter.is_some();
+        job.until.filter(|until| is_timed && *until > now)
+    }
+
+    /// Whether a node should resume a job now.
+    pub(super) fn is_due(&self, job: &JobRow) -> bool {
+        let wake_at = self.wake_of(job, Held::MayResume);
+        wake_at.is_some_and(|at| at <= self.clock.now()) && !self.has_given_up(job.job_id)
+    }
+
+    fn has_given_up(&self, job_id: JobId) -> bool {
+        let most = if self.cluster.is_shared() { FAILURES_MAX } else { 1 };
+        lock(&self.ownership.failures).get(&job_id) >= Some(&most)
+    }
+
+    /// Returns the resources that a stored job needs; none on a single daemon.
+    pub(super) async fn needs_of(&self, job_id: JobId) -> Result<Resources, UserError> {
+        if !self.cluster.is_shared() {
+            return Ok(Resources::new());
+        }
+        let first = self.store.frames(job_id, 1, 1).await?;
+        match first.first().and_then(Frame::spec) {
+            Some(spec) => self.needs(JobSpec::clone(spec)).await,
+            None => Ok(Resources::new()),
+        }
+    }
+
+    /// Returns the resources that a job needs.
+    pub(super) async fn needs(&self, spec: JobSpec) -> Result<Resources, UserError> {
+        self.ask_admission(move |admission| admission.needs(&spec)).await
+    }
+
+    /// Returns those of these needs that this node does not meet.
+    pub(super) async fn unmet(&self, needs: &Resources) -> Result<Resources, UserError> {
+        if needs.is_empty() {
+            return Ok(Resources::new());
+        }
+        let asked = needs.clone();
+        Ok(needs - &self.ask_admission(|admission| admission.met(asked)).await?)
+    }
+}
+
+/// Returns the error for a tenant that runs as many jobs as it may.
+pub(super) fn tenant_full(tenant: &TenantId, jobs_max: Option<usize>) -> UserError {
+    let most = jobs_max.unwrap_or_default();
+    let message = format!("tenant `{tenant}` has reached its limit of concurrent jobs: {most}");
+    UserError::new(&codes::TENANT_LIMIT, message)
+}
+
+/// Whether a daemon resumes a job by itself: its process stopped, it was held, or its wait is over.
+fn goes_on(job: &JobRow, now: Timestamp) -> bool {
+    let is_due = match job.status {
+        JobStatus::Running => true,
+        JobStatus::Paused => {
+            matches!(job.reason, Some(ReasonCode::Interrupted | ReasonCode::Held))
+                || job.until.is_some_and(|until| until <= now)
+        }
+        JobStatus::Succeeded | JobStatus::Failed | JobStatus::Cancelled => false,
+    };
+    job.submitter.is_some() && is_due
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+//! The other nodes of a cluster, as the job service sees them: their cards, and requests that are sent to them for a caller.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::ports::cluster::{NodeCard, Resources, is_offered};
+use anthill_contracts::ports::identity::Caller;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::Shared;
+
+/// The topic of a submission.
+pub(super) const SUBMIT: &str = "job submit";
+/// The topic of a forecast.
+pub(super) const FORECAST: &str = "job forecast";
+/// The topic of a change to a job.
+pub(super) const CHANGE: &str = "job change";
+/// The topic of `job why`.
+pub(super) const WHY: &str = "job why";
+/// The topic of `node drain`.
+pub(super) const DRAIN: &str = "drain";
+
+/// The outcome of a request to another node.
+pub(super) enum Forwarded<A> {
+    /// The node replied.
+    Replied(Result<A, UserError>),
+    /// No reply came, so the request may or may not have been applied.
+    Unknown(UserError),
+}
+
+impl<A> Forwarded<A> {
+    /// Returns the reply, or the reason why there is none.
+    pub(super) fn into_result(self) -> Result<A, UserError> {
+        match self {
+            Self::Replied(reply) => reply,
+            Self::Unknown(problem) => Err(problem),
+        }
+    }
+}
+
+impl Shared {
+    /// Has another node do something for a caller. That node checks the tenant, and writes nothing to the audit log.
+    pub(super) async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
+        &self,
+        (node, topic): (NodeId, &'static str),
+        caller: &Caller,
+        request: &Q,
+    ) -> Forwarded<A> {
+        let asked = self.cluster.ask(node, topic, &(caller, request)).await;
+        asked.map_or_else(Forwarded::Unknown, Forwarded::Replied)
+    }
+
+    /// Returns the other node that owns a job, if any.
+    pub(super) async fn remote_owner(&self, job_id: JobId) -> Result<Option<NodeId>, UserError> {
+        if !self.cluster.is_shared() {
+            return Ok(None);
+        }
+        let rows = self.cluster.coordinator().assignments(vec![job_id]).await?;
+        let owner = rows.first().and_then(|row| row.owner);
+        Ok(owner.filter(|owner| *owner != self.cluster.node_id()))
+    }
+
+    /// Returns the nodes that accept jobs, the least loaded first.
+    pub(super) fn accepting_nodes(&self) -> Vec<NodeId> {
+        let (cards, mut nodes) = (self.cluster.cards(), self.cluster.polls().borrow().nodes.clone());
+        let jobs_max = |node: &NodeId| {
+            cards
+                .get(node)
+                .filter(|card| !card.is_draining)
+                .map_or(0, |card| card.jobs_max)
+        };
+        nodes.retain(|node| jobs_max(&node.node_id) > 0 && self.cluster.is_responsive(node.node_id));
+        nodes.sort_by_key(|node| node.jobs.saturating_mul(1000) / jobs_max(&node.node_id));
+        nodes.into_iter().map(|node| node.node_id).collect()
+    }
+
+    /// Returns the other nodes that accept jobs and list these resources, the least loaded first.
+    pub(super) fn peers_with(&self, needs: &Resources) -> Vec<NodeId> {
+        let (cards, mut nodes) = (self.cluster.cards(), self.accepting_nodes());
+        let has_all = |card: &NodeCard| needs.iter().all(|need| is_offered(need, &card.offers));
+        nodes.retain(|node| *node != self.cluster.node_id() && cards.get(node).is_some_and(has_all));
+        nodes
+    }
+
+    /// Returns the needs for which no node that accepts jobs is known to qualify: those that no node has, or else all of them.
+    pub(super) async fn lacking(&self, needs: &Resources) -> Result<Resources, UserError> {
+        let unmet = if self.places.is_closed() {
+            needs.clone()
+        } else {
+            self.unmet(needs).await?
+        };
+        if unmet.is_empty() || !self.peers_with(needs).is_empty() {
+            return Ok(Resources::new());
+        }
+        let is_nowhere = |need: &String| self.peers_with(&[need.clone()].into()).is_empty();
+        let nowhere: Resources = unmet.into_iter().filter(is_nowhere).collect();
+        Ok(if nowhere.is_empty() {
+            needs.clone()
+        } else {
+            nowhere
+        })
+    }
+
+    /// Whether some node, which may be draining, lists each of these needs.
+    pub(super) fn are_listed(&self, needs: &Resources) -> bool {
+        let cards = self.cluster.cards();
+        needs
+            .iter()
+            .all(|need| cards.values().any(|card| is_offered(need, &card.offers)))
+    }
+
+    /// Updates this node's card if its resources or its number of slots have changed, or it has started to drain.
+    pub(super) async fn publish_card(&self) -> Result<(), UserError> {
+        let offers = self.ask_admission(|admission| admission.offers()).await?;
+        let change = |card: &mut NodeCard| {
+            card.offers = offers;
+            card.jobs_max = self.places.jobs_max() as u64;
+            card.is_draining = self.places.is_closed();
+        };
+        self.cluster.update_card(change).await
+    }
+}
+
+/// Lists needs for a person. Paths of a machine are shown only to its owner.
+pub(super) fn in_words(needs: &Resources, caller: &Caller) -> String {
+    let shown = |need: &String| match need.split_once(':') {
+        Some((kind, name)) if name.starts_with('/') && !caller.is_owner => format!("a {kind} of the machine"),
+        _ => format!("`{need}`"),
+    };
+    needs.iter().map(shown).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns the error for a job that needs these resources.
+pub(super) fn no_node(needs: &Resources, caller: &Caller) -> UserError {
+    let message = format!("no node that accepts jobs has {}", in_words(needs, caller));
+    UserError::new(&codes::NO_NODE, message)
+}
