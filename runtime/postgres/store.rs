@@ -42,6 +42,8 @@ mod frames;
 mod heads;
 mod import;
 mod projector;
+#[cfg(test)]
+mod rates;
 mod rows;
 mod views;
 mod writer;
@@ -92,7 +94,7 @@ impl PgStore {
         let mut tasks = JoinSet::new();
         tasks.spawn(writer.run(queued));
         tasks.spawn(
-            Projector::new(db.reserved(), Arc::clone(&clock), Arc::clone(&written.backlog)).run(requested),
+            Projector::new(db.clone(), Arc::clone(&clock), Arc::clone(&written.backlog)).run(requested),
         );
         let shared = Shared {
             patient,
