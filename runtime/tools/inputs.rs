@@ -118,6 +118,13 @@ impl FolderSources {
         })
     }
 
+    /// Replaces the names with which the paths of several inputs begin, for the inputs that have a label.
+    #[must_use]
+    pub fn labelled(mut self, labels: &[Option<&str>]) -> Self {
+        self.roots.label(labels);
+        self
+    }
+
     /// The same inputs without what this program has written itself.
     #[must_use]
     pub fn without(mut self, own: OwnOutput) -> Self {

@@ -37,6 +37,8 @@ pub(super) struct Roots {
 
 /// One input.
 struct Root {
+    /// Its name on disk.
+    name: String,
     /// First part of the paths below it, where the job has several inputs.
     label: Option<String>,
     /// Its folder, free of symbolic links.
@@ -56,19 +58,27 @@ pub(super) struct Walked {
 impl Roots {
     /// Finds the inputs and compiles their globs.
     pub(super) fn open(inputs: &[InputSpec]) -> Result<Self, SourceError> {
-        let mut roots: Vec<Root> = Vec::with_capacity(inputs.len());
-        for input in inputs {
-            let mut root = Root::open(input)?;
-            root.label = match root.label.take() {
-                Some(name) if inputs.len() > 1 => Some(free_label(&roots, &name)),
-                _ => None,
-            };
-            roots.push(root);
-        }
-        Ok(Self {
-            roots,
+        let mut roots = Self {
+            roots: inputs.iter().map(Root::open).collect::<Result<_, _>>()?,
             own: Arc::default(),
-        })
+        };
+        roots.label(&[]);
+        Ok(roots)
+    }
+
+    /// Gives each of several inputs a unique label: the given one, or else its name on disk.
+    pub(super) fn label(&mut self, labels: &[Option<&str>]) {
+        if self.roots.len() < 2 {
+            return;
+        }
+        for index in 0..self.roots.len() {
+            let name = labels
+                .get(index)
+                .copied()
+                .flatten()
+                .unwrap_or(&self.roots[index].name);
+            self.roots[index].label = Some(free_label(&self.roots[..index], name));
+        }
     }
 
     /// Leaves out what this program has written itself.
@@ -125,11 +135,12 @@ impl Root {
         let name = full
             .file_name()
             .map_or_else(|| "root".into(), |name| name.to_string_lossy());
-        let name = Some(name.into_owned());
+        let name = name.into_owned();
         let filter = Filter::new(input)?;
         if metadata.is_dir() {
             return Ok(Self {
-                label: name,
+                name,
+                label: None,
                 base: full,
                 file: None,
                 filter,
@@ -142,7 +153,8 @@ impl Root {
             return Err(unreadable(&shown, "its name is not UTF-8"));
         };
         Ok(Self {
-            label: name,
+            name,
+            label: None,
             base: base.to_path_buf(),
             file: Some(file.to_owned()),
             filter,
