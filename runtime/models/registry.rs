@@ -53,6 +53,8 @@ struct Known {
     config: ModelsConfig,
     /// Every remote provider, those that need no configuration too.
     remotes: BTreeMap<String, ProviderConfig>,
+    /// The names of those that have their key, once that was checked.
+    with_keys: Option<BTreeSet<String>>,
     built: Built,
 }
 
@@ -65,6 +67,7 @@ impl Known {
         Self {
             remotes,
             config,
+            with_keys: None,
             built: Built::default(),
         }
     }
@@ -186,6 +189,26 @@ impl Registry {
     pub fn provider_names(&self) -> BTreeSet<String> {
         let local = [BUILTIN, SCRIPTED].map(str::to_owned);
         self.known().remotes.keys().cloned().chain(local).collect()
+    }
+
+    /// Returns the remote providers that had their key, or need none, when first asked after the last [change](Self::change).
+    pub fn providers_with_keys(&self) -> BTreeSet<String> {
+        let mut known = self.known();
+        let Known {
+            remotes, with_keys, ..
+        } = &mut *known;
+        let with_keys = with_keys.get_or_insert_with(|| {
+            let usable = remotes
+                .iter()
+                .filter(|(name, config)| config.key(name, &self.keys).is_ok());
+            usable.map(|(name, _)| name.clone()).collect()
+        });
+        with_keys.clone()
+    }
+
+    /// Returns the names of the configured scripts.
+    pub fn script_names(&self) -> BTreeSet<String> {
+        self.known().config.scripts.keys().cloned().collect()
     }
 
     /// The providers to which requests fail: since when, and how that shows.
