@@ -5,14 +5,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, StepId, TaskId};
+use anthill_contracts::id::{JobId, NodeId, StepId, TaskId};
 use anthill_contracts::job::budget::{Limits, Usd};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::cluster::{Coordinator as _, Departure, NodeCard};
 use anthill_contracts::ports::model::Counted;
 use anthill_kit::jobs::{append_frames, job_row};
-use anthill_store::{SqliteStore, StoreOptions};
+use anthill_store::ownership::MemoryCoordinator;
+use anthill_store::{ControlDb, SqliteStore, StoreOptions};
 use futures::poll;
 use serde_json::json;
 use tempfile::TempDir;
@@ -306,4 +308,57 @@ async fn what_earlier_processes_have_spent_counts() {
     draw(&accounts, &bed.acme, 2).await.expect("so much is left");
     let acme = accounts.statements().await.expect("a read")[&bed.acme];
     assert_eq!((acme.today, acme.month), (usd(8), usd(8)));
+}
+
+#[tokio::test]
+async fn nodes_share_a_budget_and_take_over_the_chunk_of_a_departed_one() {
+    let (bed, folder) = (bed(), tempfile::tempdir().expect("a folder"));
+    let control = Arc::new(ControlDb::open(folder.path()).expect("it opens"));
+    let coordinator = Arc::new(MemoryCoordinator::default());
+    let ids = [1, 2].map(|number| NodeId::new(0, number));
+    let [one, two] = ids.map(|node_id| {
+        coordinator
+            .tables()
+            .join(node_id, NodeCard::default())
+            .expect("it joins");
+        let accounts = bed.accounts(10);
+        accounts.share(SharedStore {
+            node_id,
+            control: Arc::clone(&control) as _,
+            coordinator: Arc::clone(&coordinator) as _,
+            journals: Arc::clone(&bed.store) as _,
+        });
+        accounts
+    });
+    // Nothing exchanges chunks yet.
+    assert!(
+        poll!(pin!(draw(&one, &bed.shop, 99))).is_ready(),
+        "it has no budget"
+    );
+    let calls = async {
+        let held = draw(&one, &bed.acme, 6).await.expect("it fits");
+        let mut waiting = pin!(draw(&two, &bed.acme, 6));
+        let rest = tokio::select! {
+            biased;
+            _ = &mut waiting => panic!("the first node holds 6 of 10"),
+            rest = draw(&two, &bed.acme, 4) => rest,
+        };
+        drop(rest.expect("the first node returns what it does not use"));
+        // The call was never sent, so the journals charge nothing for it.
+        coordinator
+            .depart(ids[0], Departure::Left)
+            .await
+            .expect("it departs");
+        waiting
+            .await
+            .expect("its chunk is free")
+            .settle(usd(5), Amount::ZERO);
+        check_refused(draw(&two, &bed.acme, 6).await, "day");
+        drop(held);
+    };
+    tokio::select! {
+        () = calls => {}
+        () = one.keep_chunks() => {}
+        () = two.keep_chunks() => {}
+    }
 }
