@@ -33,7 +33,7 @@ use anthill_contracts::ports::store::Store;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use anthill_postgres::Database;
 use anthill_postgres::store::PgStore;
-use anthill_store::{NodeDirectory, UploadFolder};
+use anthill_store::{NodeDirectory, SqliteStore, UploadFolder};
 use rustix::process::geteuid;
 
 use crate::certificate::DaemonCertificate;
@@ -146,6 +146,11 @@ impl Ground {
         })
     }
 
+    /// Whether the journal is where it belongs: in the database, or in the data directory.
+    pub(super) fn has_journal(&self) -> bool {
+        self.database.is_some() || SqliteStore::is_at(&self.data_dir)
+    }
+
     /// Opens the journals in the database, if the daemon is a node of a cluster.
     fn shared_stores(&self, config: &Config) -> Option<SharedStores> {
         let name = config.cluster.node_name(&self.data_dir);
@@ -180,12 +185,12 @@ impl Incarnation {
         let patient = ground.database.as_ref().map(Database::patient);
         let database = ground.database.as_ref().zip(patient.as_ref());
         let cluster = super::membership::join(&config, database, Arc::clone(&ground.clock)).await?;
-        let begun = Self::begin_in(ground, &cluster).await;
-        if begun.is_err() {
+        let started = Self::begin_in(ground, &cluster).await;
+        if started.is_err() {
             patient.iter().for_each(Database::close);
             cluster.leave().await;
         }
-        Ok(Self { patient, ..begun? })
+        Ok(Self { patient, ..started? })
     }
 
     async fn begin_in(ground: &Ground, cluster: &Cluster) -> Result<Self, UserError> {
@@ -286,6 +291,7 @@ impl Incarnation {
                 identities: ground.identities.clone(),
                 accounts: Arc::clone(&shares.accounts),
                 models: Arc::clone(&own.models),
+                database: ground.database.clone(),
             },
         });
         let services = services(ground, parts, (collector, fleet.clone(), tenants));
@@ -348,6 +354,10 @@ fn services(
         node: own.node.clone(),
         store: Arc::clone(&own.store),
         local: own.local.clone(),
+        cluster: ground
+            .database
+            .clone()
+            .map(|database| (tenants.cluster.clone(), database)),
         control: Arc::clone(&ground.control) as _,
         turns: Arc::clone(&shares.turns),
     };
