@@ -27,6 +27,10 @@ pub const USER: &str = "anthill";
 /// The password of [`USER`]. It is distinctive, so that a test can search logs for it.
 pub const PASSWORD: &str = "pw-7Qx-never-in-a-log";
 
+/// The SCRAM verifier of [`PASSWORD`] with one round. The usual 4096 cost an unoptimized client 60 ms for each connection.
+const VERIFIER: &str = "SCRAM-SHA-256$1:YW50aGlsbC10ZXN0LXNhbHQ=$W8JrziGG+HVTXIaJAwnT8WuAuN9SGvGlWnxqQwSRmrY=:\
+                        UEKF2X+kEbb87nwsVXC01/r9GLDBA5WDVPxX8R3VwSk=";
+
 /// The oldest supported major version.
 const VERSION_MIN: u32 = 15;
 
@@ -248,7 +252,7 @@ fn version(programs: &Path) -> Option<u32> {
 /// Returns the cached result of `initdb`, which is created on first use.
 fn template(programs: &Path) -> PathBuf {
     let inputs = format!(
-        "{}{:?}{SETTINGS}{PASSWORD}",
+        "{}{:?}{SETTINGS}{VERIFIER}",
         programs.display(),
         version(programs)
     );
@@ -266,7 +270,7 @@ fn template(programs: &Path) -> PathBuf {
     // The server's user may have no access to the target folder.
     let scratch = tempfile::tempdir().expect("a temporary folder can be made");
     let (password, data) = (scratch.path().join("password"), scratch.path().join("data"));
-    fs::write(&password, PASSWORD).expect("a file can be written");
+    fs::write(&password, VERIFIER).expect("a file can be written");
     hand_over(scratch.path());
     let mut initdb = unprivileged(programs.join("initdb"));
     initdb.args(["--no-sync", "--no-locale", "--encoding=UTF8", "--wal-segsize=1"]);

@@ -8,7 +8,7 @@ use rustix::process::geteuid;
 use tempfile::TempDir;
 
 use super::process::{Process, command};
-use super::{PASSWORD, USER, with_hosts};
+use super::{USER, VERIFIER, with_hosts};
 use crate::counterparts::{installed, missing};
 use crate::loopback::free_address;
 
@@ -45,7 +45,7 @@ impl Pgbouncer {
                 ""
             },
         );
-        fs::write(&users, format!("\"{USER}\" \"{PASSWORD}\"\n")).expect("a file can be written");
+        fs::write(&users, format!("\"{USER}\" \"{VERIFIER}\"\n")).expect("a file can be written");
         fs::write(&settings, text).expect("a file can be written");
         super::process::hand_over(folder.path());
         let program = [program.as_os_str(), settings.as_os_str()];
