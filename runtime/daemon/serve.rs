@@ -18,7 +18,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::identity::Caller;
-use anthill_store::{NodeDirectory, SqliteStore};
+use anthill_store::NodeDirectory;
 use incarnation::{Ground, Incarnation};
 use serde::Serialize;
 use sockets::SocketFile;
@@ -105,7 +105,7 @@ impl Daemon {
         watching.spawn(metrics::watch_disk(ground.data_dir.clone()));
         // Before any job goes on: calls that a start in vain cuts off are paid for, and the next start would pay again.
         let port = open_port(&config.serve).await?;
-        let incarnation = Box::pin(Incarnation::begin(&ground)).await?;
+        let incarnation = recovery::begin(&ground).await?;
         let metrics = health.page(ground.vitals.clone());
         let listening = match listen(config, &ground, (port, metrics)).await {
             Ok(listening) => listening,
@@ -187,8 +187,7 @@ impl Daemon {
         if let Some(incarnation) = &self.incarnation {
             match incarnation.close().await {
                 // It was put back meanwhile. A person who reads that it is gone might put an older one in its place.
-                Err(problem)
-                    if problem.code == &codes::JOURNAL_GONE && SqliteStore::is_at(&self.ground.data_dir) => {}
+                Err(problem) if problem.code == &codes::JOURNAL_GONE && self.ground.has_journal() => {}
                 closed => closed?,
             }
         }

@@ -119,6 +119,11 @@ impl Database {
         }
     }
 
+    /// Whether the last attempt to connect failed, and no statement has succeeded since.
+    pub fn is_down(&self) -> bool {
+        self.server.is_down.load(Ordering::Relaxed)
+    }
+
     /// Makes this handle and its clones prompt, which ends their wait for the database.
     pub fn close(&self) {
         self.is_patient.store(false, Ordering::Relaxed);

@@ -21,9 +21,9 @@ pub mod listing;
 mod memory;
 pub mod metrics;
 mod node_directory;
+pub mod ownership;
 pub mod packing;
 pub mod recent;
-pub mod ownership;
 mod sqlite;
 pub mod tail;
 #[cfg(test)]
@@ -39,6 +39,6 @@ pub use memory::MemoryKnowledge;
 pub use node_directory::NodeDirectory;
 pub use sqlite::{
     CheckStage, ControlDb, Damage, Exported, ExportedFrame, KnowledgeDb, SqliteStore, StoreOptions, backup,
-    check_formats, check_integrity, verify_trail,
+    check_formats, check_integrity, formats, verify_trail,
 };
 pub use uploads::{DirectoryFiles, UploadDraft, UploadFolder};

@@ -4,14 +4,17 @@
 //! nothing about a copy of the directory, and a node that is removed while it trusts its lease could call after a `kill`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::cluster::NodeCard;
+use anthill_contracts::ports::store::StoreError;
 use anthill_postgres::Database;
 use anthill_postgres::coordinator::PgCoordinator;
 
 use crate::config::Config;
+use crate::notices;
 use crate::services::cluster::{Cluster, ClusterArguments};
 
 /// Joins under a new id. `database` holds the prompt handle and the incarnation's patient one.
@@ -28,6 +31,7 @@ pub(super) async fn join(
         name: config.cluster.node_name(&config.data.dir),
         version: crate::version::with_commit(),
         lease_ms: u64::try_from(config.cluster.lease.duration().as_millis()).unwrap_or(u64::MAX),
+        formats: anthill_store::formats(),
         ..NodeCard::default()
     };
     let coordinator = PgCoordinator::new(prompt);
@@ -38,5 +42,32 @@ pub(super) async fn join(
         prompt: Arc::new(coordinator),
         clock,
     };
-    Cluster::join(arguments).await
+    let cluster = Cluster::join(arguments).await?;
+    if let Err(problem) = adopt_formats(&cluster, prompt).await {
+        cluster.leave().await;
+        return Err(problem);
+    }
+    Ok(cluster)
+}
+
+/// Waits until every live node reads the formats that this one writes. Meanwhile it expires the older nodes that have died.
+async fn adopt_formats(cluster: &Cluster, database: &Database) -> Result<(), UserError> {
+    let mut reported = Vec::new();
+    loop {
+        let older = database.adopt_formats(&cluster.card().formats).await?;
+        if cluster.is_lost() {
+            return Err(StoreError::LeaseLost.into());
+        }
+        if older.is_empty() {
+            return Ok(());
+        }
+        if older != reported {
+            let names = older.join(", ");
+            notices::notice(&format!(
+                "waiting for the nodes that cannot read this version's formats to stop: {names}"
+            ));
+            reported = older;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }

@@ -3,6 +3,8 @@
 //! The stores have stopped then, and reading goes on. As soon as a file can be written again, and a journal that was deleted
 //! is back, the daemon ends its node and begins another one on the same ground. A disk that fails again at once is given more
 //! time each time, and in the end the daemon gives up: a service manager starts it anew, and a person sees that.
+//!
+//! A node of a cluster that has lost its lease is replaced in the same way, but at once and without a limit: that is no fault of its own.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_store::SqliteStore;
+use anthill_contracts::ports::store::StoreError;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
@@ -71,6 +73,16 @@ pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>
                 "the node stopped because its components failed repeatedly; see the log for the cause";
             return UserError::new(&codes::DEFECT, message);
         };
+        if failure.code == &codes::OWNER_CHANGED {
+            ground
+                .vitals
+                .hindered("the node has lost its lease and is joining the cluster again".to_owned());
+            if let Err(problem) = begin_anew(ground, present).await {
+                return problem;
+            }
+            ground.vitals.opened();
+            continue;
+        }
         hinder(ground, &failure);
         while !has_room(ground, present.as_ref()).await {
             sleep(LOOK_EVERY).await;
@@ -96,13 +108,19 @@ pub(super) async fn keep_open(ground: &Ground, present: &mut Option<Incarnation>
 /// Waits until the stores have stopped, and answers why; nothing where the node is gone though they work.
 async fn failed(present: Option<&Incarnation>) -> Option<UserError> {
     loop {
+        if present.is_some_and(|present| present.cluster.is_lost()) {
+            return Some(StoreError::LeaseLost.into());
+        }
         // Looked at first: a node that is gone because of its stores finds them stopped.
         let has_ended = present.is_some_and(Incarnation::has_ended);
         let failure = present.and_then(Incarnation::failure);
         if has_ended || failure.is_some() {
             return failure;
         }
-        sleep(LOOK_EVERY).await;
+        match present {
+            Some(present) => drop(timeout(LOOK_EVERY, present.cluster.lost()).await),
+            None => sleep(LOOK_EVERY).await,
+        }
     }
 }
 
@@ -137,7 +155,7 @@ fn hinder(ground: &Ground, failure: &UserError) {
 /// Has a daemon that is to stop wait for a journal that was deleted, because its content goes with the process: until the file is back,
 /// and no longer than this.
 pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
-    let is_back = || SqliteStore::is_at(&ground.data_dir);
+    let is_back = || ground.has_journal();
     if is_back() {
         return;
     }
@@ -157,7 +175,7 @@ pub(super) async fn wait_for_journal(ground: &Ground, patience: Duration) {
 /// Whether there is room to go on.
 async fn has_room(ground: &Ground, present: Option<&Incarnation>) -> bool {
     // The node that there is has the last copy of a deleted journal open.
-    if !SqliteStore::is_at(&ground.data_dir) {
+    if !ground.has_journal() {
         return false;
     }
     let bytes = match present {
@@ -186,12 +204,28 @@ fn try_disk(dir: PathBuf) -> io::Result<()> {
 async fn begin_anew(ground: &Ground, present: &mut Option<Incarnation>) -> Result<(), UserError> {
     ground.gate.close();
     if let Some(stopped) = present.take() {
-        stopped.drain(Duration::ZERO).await;
+        // Other nodes own the jobs of a node that has lost its lease.
+        if !stopped.cluster.is_lost() {
+            stopped.drain(Duration::ZERO).await;
+        }
         // It tells once more why it has stopped.
         let _ = stopped.close().await;
     }
-    *present = Some(Box::pin(Incarnation::begin(ground)).await?);
+    *present = Some(begin(ground).await?);
     Ok(())
+}
+
+/// Starts an incarnation, and retries for as long as a cluster's database is unavailable.
+pub(super) async fn begin(ground: &Ground) -> Result<Incarnation, UserError> {
+    loop {
+        match Box::pin(Incarnation::begin(ground)).await {
+            Err(problem) if [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED].contains(&problem.code) => {
+                info!(%problem, "cannot join the cluster; retrying");
+                sleep(LOOK_EVERY).await;
+            }
+            begun => return begun,
+        }
+    }
 }
 
 #[cfg(test)]

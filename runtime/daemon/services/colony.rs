@@ -13,6 +13,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::{Colony, ColonyGate};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_store::UploadFolder;
 
@@ -54,6 +55,11 @@ pub(crate) struct LocalGate {
 
 impl ColonyGate for LocalGate {
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
+        // Without its lease a node may have missed the revocation of a key. Its owner can still diagnose it.
+        if !caller.is_owner && !self.tenants.cluster.is_trusted() {
+            let detail = "this node has not renewed its lease".to_owned();
+            return Err(StoreError::Unavailable { detail }.into());
+        }
         let jobs = self.jobs.clone();
         let runs_on: RunsOn = Arc::new(move |tenant, bundle| {
             let jobs = jobs.clone();

@@ -20,6 +20,7 @@ use anthill_contracts::ports::operations::Health;
 use anthill_contracts::ports::store::JobFilter;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_otp::tasks::Tasks;
+use anthill_postgres::Database;
 use anthill_store::{Engine, SqliteStore};
 use anthill_supervisors::node::Node;
 use tokio::task::JoinSet;
@@ -27,6 +28,7 @@ use tokio::time::{self, MissedTickBehavior};
 use tracing::warn;
 
 use crate::metrics;
+use crate::services::cluster::Cluster;
 
 pub(crate) mod integrity;
 
@@ -80,6 +82,8 @@ struct Signs {
     phase: Phase,
     /// Who leads jobs, where anything does.
     node: Option<Node>,
+    /// The node's membership and database, if it is part of a cluster.
+    cluster: Option<(Cluster, Database)>,
     /// When the main loop last turned; `None` where it is not watched.
     ticked: Option<Duration>,
     /// What is asked to work.
@@ -106,6 +110,8 @@ pub(crate) struct Probed {
     pub(crate) store: Arc<dyn Engine>,
     /// The same store, unless the node is part of a cluster.
     pub(crate) local: Option<Arc<SqliteStore>>,
+    /// The node's membership and database, if it is part of a cluster.
+    pub(crate) cluster: Option<(Cluster, Database)>,
     /// Where small facts are.
     pub(crate) control: Arc<dyn ControlStore>,
     /// Who lets agents begin.
@@ -171,6 +177,15 @@ impl Signs {
         (age > TICK_AGE_MAX).then(|| format!("the main loop has been stalled for {} s", age.as_secs()))
     }
 
+    /// Returns the reason why the node cannot use its cluster's database, if there is one.
+    fn outage(&self) -> Option<String> {
+        let (cluster, database) = self.cluster.as_ref()?;
+        if database.is_down() {
+            return Some("the database is unavailable; the node continues when it is back".to_owned());
+        }
+        (!cluster.is_trusted()).then(|| "the node has not renewed its lease in the database".to_owned())
+    }
+
     /// Everything that keeps the process from its work; nothing where it is ready.
     fn hindrances(&self, now: Duration) -> Vec<String> {
         let told = match &self.phase {
@@ -188,6 +203,7 @@ impl Signs {
         told.iter()
             .cloned()
             .chain(concerns)
+            .chain(self.outage())
             .chain(self.stall(now))
             .chain(probes)
             .collect()
@@ -260,6 +276,7 @@ impl Vitals {
         };
         self.begin(parts);
         self.signs().node = Some(probed.node.clone());
+        self.signs().cluster.clone_from(&probed.cluster);
         self.report(
             Concern::Fleet,
             Some("the fleet credentials are being checked".to_owned()),

@@ -15,6 +15,7 @@ use anthill_contracts::ports::operations::{
 };
 use anthill_models::Registry;
 use anthill_policy::periods::nearly_spent;
+use anthill_postgres::Database;
 
 use crate::certificate::DaemonCertificate;
 use crate::config::LiveConfig;
@@ -51,6 +52,8 @@ pub(crate) struct UpkeepService {
     pub(crate) accounts: Arc<Accounts>,
     /// The models that agents ask.
     pub(crate) models: Arc<Registry>,
+    /// The cluster's database, if there is one.
+    pub(crate) database: Option<Database>,
 }
 
 impl UpkeepService {
@@ -64,6 +67,15 @@ impl UpkeepService {
 
     /// What an operator has to see to, with its remedy. The daemon goes on without it.
     async fn warnings(&self) -> Vec<String> {
+        let mut database = Vec::new();
+        if let Some(handle) = &self.database {
+            // An outage is a hindrance, and the other warnings would wait for its end.
+            let Ok(state) = handle.state().await else {
+                return Vec::new();
+            };
+            database.extend(state.check().err().as_ref().map(ToString::to_string));
+            database.extend(state.warnings());
+        }
         // Where it cannot be read, that is told of the journal.
         let spent = self.accounts.common_statement().await.ok();
         let budget = spent.and_then(|spent| {
@@ -95,6 +107,7 @@ impl UpkeepService {
         keys.chain(bundles)
             .chain(self.serve.now().open_entries_warning(tenants))
             .chain(certificate.unwrap_or_default())
+            .chain(database)
             .chain(budget)
             .chain(providers)
             .collect()

@@ -1,5 +1,7 @@
 //! Refusal of databases that a newer version wrote, before anything writes to them.
 
+use anthill_contracts::job::event::EVENT_FORMAT;
+use anthill_contracts::ports::cluster::Formats;
 use anthill_contracts::ports::store::StoreError;
 
 use crate::sqlite::directory::{CONTROL_FILE, JOURNAL_FILE, KNOWLEDGE_FILE, VIEWS_FILE};
@@ -15,6 +17,18 @@ pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 8);
 pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 13);
 pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 3);
 pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 2);
+
+/// Returns the newest formats that this version reads, which are those that it writes.
+pub fn formats() -> Formats {
+    let formats = [
+        ("journal", JOURNAL.known),
+        ("event", u32::from(EVENT_FORMAT)),
+        ("views", VIEWS.known),
+        ("control", CONTROL.known),
+        ("knowledge", KNOWLEDGE.known),
+    ];
+    formats.map(|(name, number)| (name.to_owned(), number)).into()
+}
 
 impl Format {
     const fn new(file: &'static str, known: u32) -> Self {
