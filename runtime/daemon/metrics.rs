@@ -23,6 +23,8 @@ pub const PANICS: &str = "anthill_daemon_panics_total";
 pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
 /// Spans of jobs by what has become of them at the collector of traces: `sent`, `refused`, or `delayed` because it was away.
 pub const SPANS: &str = "anthill_daemon_spans_total";
+/// Configuration keys whose values differ between the nodes of a cluster.
+pub const SETTINGS_DIFFERING: &str = "anthill_cluster_settings_differing";
 /// 1, with the `version` and `commit` of the program.
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
 /// Live nodes of the cluster.
@@ -51,6 +53,10 @@ const DISK_EVERY: Duration = Duration::from_secs(5);
 
 /// Describes every metric of this crate to the installed recorder.
 pub fn describe() {
+    describe_gauge!(
+        SETTINGS_DIFFERING,
+        "Limits and prices that differ between the nodes of a cluster. Moves when a node joins, leaves or reloads."
+    );
     describe_gauge!(
         TASKS,
         "Live tasks in the main async runtime. Moves when callers connect or disconnect and jobs start or end."

@@ -1,5 +1,7 @@
 //! Loads the operator's policy, and checks the rules of bundles. Other crates reach the rule engine through this module.
 
+use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
@@ -7,30 +9,82 @@ use anthill_bundle::folder;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::Bundle;
 pub use anthill_rules::{
     Author, Case, Explanation, Flaw, LivePolicy, PolicyFile, RuleResult, Settings, Spent, explain,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::config::{Config, PolicyConfig};
 use crate::read_file;
 
+mod shared;
+
+pub(crate) use shared::SharedPolicy;
+
 /// The empty file in the data directory that [`mark`] maintains.
 const MARKER: &str = "has-policy";
 
+/// A `[policy]` section with the text of its rules file. A cluster stores it as JSON; an unknown field may be a restriction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Source {
+    rules: Option<String>,
+    self_approval: bool,
+    draft: bool,
+    draft_tenants: BTreeSet<TenantId>,
+    draft_safe: BTreeSet<String>,
+}
+
+impl Source {
+    /// Reads and compiles the policy of a configuration.
+    pub(crate) fn load(config: &PolicyConfig) -> Result<(Self, Settings), UserError> {
+        let source = Self {
+            rules: config.file.as_deref().map(read).transpose()?,
+            self_approval: config.self_approval,
+            draft: config.draft,
+            draft_tenants: config.draft_tenants.clone(),
+            draft_safe: config.draft_safe.clone(),
+        };
+        let path = config.file.clone().unwrap_or_default();
+        Ok((source.clone(), source.compile(path.display())?))
+    }
+
+    /// `origin` names the rules in an error.
+    fn compile(self, origin: impl Display) -> Result<Settings, UserError> {
+        let file = self
+            .rules
+            .map(|rules| PolicyFile::parse(&rules, Author::Operator));
+        let file = file
+            .transpose()
+            .map_err(|flaws| invalid(Flaw::summary(origin, &flaws)))?;
+        Ok(Settings {
+            file: file.unwrap_or_default(),
+            self_approval: self.self_approval,
+            draft: self.draft,
+            draft_tenants: self.draft_tenants,
+            draft_safe: self.draft_safe,
+        })
+    }
+
+    /// Returns the configuration keys in which two policies differ.
+    fn differing(&self, other: &Self) -> Vec<String> {
+        let keys = [
+            ("draft", self.draft != other.draft),
+            ("draft_safe", self.draft_safe != other.draft_safe),
+            ("draft_tenants", self.draft_tenants != other.draft_tenants),
+            ("file", self.rules != other.rules),
+            ("self_approval", self.self_approval != other.self_approval),
+        ];
+        let keys = keys.into_iter().filter(|(_, differs)| *differs);
+        keys.map(|(key, _)| format!("policy.{key}")).collect()
+    }
+}
+
 /// Reads the settings of a configuration, with its rules file.
 pub fn load(config: &PolicyConfig) -> Result<Settings, UserError> {
-    let file = config.file.as_deref().map(|path| {
-        let parsed = PolicyFile::parse(&read(path)?, Author::Operator);
-        parsed.map_err(|flaws| invalid(Flaw::summary(path.display(), &flaws)))
-    });
-    Ok(Settings {
-        file: file.transpose()?.unwrap_or_default(),
-        self_approval: config.self_approval,
-        draft: config.draft,
-        draft_tenants: config.draft_tenants.clone(),
-        draft_safe: config.draft_safe.clone(),
-    })
+    Ok(Source::load(config)?.1)
 }
 
 /// Reads the text of the operator's rules file.

@@ -2,7 +2,7 @@
 //!
 //! What can change at once does, and is told apart from what waits for the next start. Both lists come of comparing
 //! configurations, so a key that is added later is in one of them without being named here. A file that is wrong changes
-//! nothing.
+//! nothing. In a cluster, a reload also publishes the node's policy for all nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,19 +12,22 @@ use crate::services::jobs::JobService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::control::AuditedControl;
+use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::{AuditEntry, Reloaded};
 use anthill_models::{ModelsConfig, PriceTable};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, watch};
 use tracing::{info, warn};
 
 use crate::certificate::{DaemonCertificate, Renewal};
 use crate::config::{Config, LiveConfig, Overrides, ServeConfig, TelemetryConfig};
 use crate::manager::Manager;
 use crate::own_node::OwnNode;
-use crate::policy::{self, LivePolicy, Settings};
+use crate::policy::{self, LivePolicy, Settings, SharedPolicy, Source};
+use crate::services::cluster::Cluster;
 use crate::services::keys::KeysAndTokens;
+use crate::services::peers::Peers;
+use crate::services::settings::{self, Hashes};
 use crate::shares::Shares;
 use crate::telemetry::{self, Log};
 
@@ -54,6 +57,49 @@ struct Loaded {
     policy: Settings,
 }
 
+/// The parts of a reload that concern the other nodes of a cluster.
+pub(crate) struct SharedSettings {
+    policy: Arc<SharedPolicy>,
+    hashes: watch::Sender<Hashes>,
+    peers: Peers,
+}
+
+impl SharedSettings {
+    /// Puts the cluster's policy into `live`.
+    pub(crate) async fn open(
+        config: &Config,
+        control: Arc<dyn ControlStore>,
+        live: Arc<LivePolicy>,
+    ) -> Result<Self, UserError> {
+        let (own, settings) = Source::load(&config.policy)?;
+        live.replace(settings);
+        let hashes = settings::hashes(config, prices::load(&config.data.dir)?.as_ref());
+        let node = config.cluster.node_name(&config.data.dir);
+        Ok(Self {
+            policy: SharedPolicy::open(control, live, node, own).await?,
+            hashes: watch::Sender::new(hashes),
+            peers: Peers::default(),
+        })
+    }
+
+    /// Publishes a policy, and replaces the policy's keys in a result by those that have changed for the cluster.
+    async fn publish(&self, own: Source, mut reloaded: Reloaded) -> Result<Reloaded, UserError> {
+        reloaded.changed.retain(|key| !key.starts_with("policy."));
+        let changed = self.policy.publish(own).await.map_err(|problem| {
+            let message = format!(
+                "the other settings apply, but the policy may not: {}",
+                problem.message
+            );
+            UserError::new(problem.code, message)
+        })?;
+        if let Some(cluster) = self.peers.cluster().filter(|_| !changed.is_empty()) {
+            cluster.applied_everywhere().await?;
+        }
+        reloaded.changed.extend(changed);
+        Ok(reloaded)
+    }
+}
+
 /// Reads the configuration anew.
 pub(crate) struct Reloader {
     file: Option<PathBuf>,
@@ -66,6 +112,8 @@ pub(crate) struct Reloader {
     clock: Arc<dyn Clock>,
     /// None where callers are answered without TLS.
     certificate: Option<DaemonCertificate>,
+    /// `None` on a single daemon.
+    shared: Option<SharedSettings>,
     /// Held from the look at the file until all of it counts.
     ruled: Mutex<Ruled>,
 }
@@ -100,6 +148,7 @@ impl Reloader {
         startup: &Startup,
         (live, certificate): (LiveConfig, Option<DaemonCertificate>),
         (manager, control, clock): (Manager, Arc<dyn AuditedControl>, Arc<dyn Clock>),
+        shared: Option<SharedSettings>,
     ) -> Self {
         let config = startup.config.clone();
         Self {
@@ -111,12 +160,33 @@ impl Reloader {
             control,
             clock,
             certificate,
+            shared,
             ruled: Mutex::new(Ruled {
                 journal_bytes_max: config.data.journal_bytes_max,
                 config,
                 parts: None,
             }),
         }
+    }
+
+    /// Follows the cluster's policy. Returns the hashes of the settings that should be equal on all nodes, if there are others.
+    pub(crate) fn follow(&self, cluster: &Cluster) -> Option<watch::Receiver<Hashes>> {
+        let shared = self.shared.as_ref()?;
+        shared.peers.set(cluster);
+        shared.policy.follow(cluster);
+        Some(shared.hashes.subscribe())
+    }
+
+    /// Describes how this node's configuration differs from the cluster's policy, and nodes from each other.
+    pub(crate) fn cluster_warnings(&self) -> Vec<String> {
+        let Some(shared) = &self.shared else {
+            return Vec::new();
+        };
+        let differing = shared
+            .peers
+            .cluster()
+            .and_then(|cluster| settings::warning(&cluster.cards()));
+        shared.policy.warning().into_iter().chain(differing).collect()
     }
 
     /// Returns the configuration file, if one was named.
@@ -145,20 +215,29 @@ impl Reloader {
             let config = Config::load(file.as_deref(), overrides)?;
             let pair = certificate.as_ref().zip(config.serve.tls.as_ref());
             let renewal = pair.map(|(certificate, files)| certificate.read(files));
-            Ok(Loaded {
-                renewal: renewal.transpose()?.flatten(),
-                prices: prices::load(&data_dir)?,
-                policy: policy::load(&config.policy)?,
-                config,
-            })
+            let (renewal, prices) = (renewal.transpose()?.flatten(), prices::load(&data_dir)?);
+            let (source, policy) = Source::load(&config.policy)?;
+            Ok((
+                source,
+                Loaded {
+                    config,
+                    renewal,
+                    prices,
+                    policy,
+                },
+            ))
         });
         let read = reading
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)));
-        // Nothing waits from here on, so a caller that goes away leaves nothing half done.
+        // This does not wait, so a caller that goes away leaves nothing half done on this node.
         self.manager.reloading();
-        let reloaded = read.and_then(|loaded| self.take_over(&mut ruled, loaded));
+        let taken = read.and_then(|(source, loaded)| Ok((source, self.take_over(&mut ruled, loaded)?)));
         self.manager.ready();
+        let reloaded = match (taken, &self.shared) {
+            (Ok((source, reloaded)), Some(shared)) => shared.publish(source, reloaded).await,
+            (taken, _) => taken.map(|(_, reloaded)| reloaded),
+        };
         match &reloaded {
             Ok(told) => info!(?told, "reloaded the configuration"),
             Err(problem) => warn!(%problem, "cannot reload the configuration; keeping the current one"),
@@ -207,6 +286,15 @@ impl Reloader {
         if let Err(problem) = policy::mark(&next) {
             warn!(%problem, "cannot record whether the daemon has a policy");
         }
+        let has_new_rules = parts.policy.settings().file.digest() != loaded.policy.file.digest();
+        match &self.shared {
+            Some(shared) => drop(
+                shared
+                    .hashes
+                    .send_replace(settings::hashes(&next, loaded.prices.as_ref())),
+            ),
+            None => parts.policy.replace(loaded.policy),
+        }
         parts.own.models.import(loaded.prices);
         if let Some((embeddings, server)) = renewed {
             embeddings.take(server);
@@ -215,8 +303,6 @@ impl Reloader {
         self.live.set(next.serve.clone());
         parts.identities.change();
         parts.shares.change(&next);
-        let has_new_rules = parts.policy.settings().file.digest() != loaded.policy.file.digest();
-        parts.policy.replace(loaded.policy);
         parts.jobs.set_jobs_max(next.serve.jobs_max);
         parts.jobs.go_on_with_held();
         let mut reloaded = Reloaded {

@@ -273,6 +273,7 @@ async fn listen(
         identities: Arc::new(ground.identities.clone()),
         answers: Arc::new(KeptAnswers::new(
             Arc::clone(&ground.control) as _,
+            ground.keys.peers(),
             Arc::clone(&ground.clock),
         )),
         metrics,

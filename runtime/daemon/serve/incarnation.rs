@@ -32,6 +32,7 @@ use anthill_contracts::ports::control::{AuditedControl, ControlStore};
 use anthill_contracts::ports::store::Store;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use anthill_postgres::Database;
+use anthill_postgres::control::PgControl;
 use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, SqliteStore, UploadFolder};
 use rustix::process::geteuid;
@@ -42,7 +43,7 @@ use crate::manager::Manager;
 use crate::own_node::{OwnNode, SharedStores};
 use crate::policy::LivePolicy;
 use crate::reload::Startup;
-use crate::reload::{Reloader, RuledParts};
+use crate::reload::{Reloader, RuledParts, SharedSettings};
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::colony::{LiveGate, LocalGate};
@@ -53,6 +54,7 @@ use crate::services::health::{Probed, Vitals};
 use crate::services::intake::Intake;
 use crate::services::keys::{Keys, KeysAndTokens};
 use crate::services::private_paths::PrivatePaths;
+use crate::services::settings;
 use crate::services::upkeep::UpkeepService;
 use crate::shares::Shares;
 use crate::{bundles, degrade, learning};
@@ -103,7 +105,10 @@ impl Ground {
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
         let (database, directory) = super::database::open(&startup.config, &vitals).await?.unzip();
-        let control: Arc<dyn AuditedControl> = Arc::new(crate::boot::open_control(data_dir)?);
+        let control: Arc<dyn AuditedControl> = match &database {
+            Some(database) => Arc::new(PgControl::new(database.clone())),
+            None => Arc::new(crate::boot::open_control(data_dir)?),
+        };
         let uploads = Arc::new(UploadFolder::open(data_dir)?);
         crate::policy::mark(&startup.config)?;
         let owner = geteuid().as_raw();
@@ -120,10 +125,17 @@ impl Ground {
             Arc::clone(&clock),
         );
         let bundles = bundles.await?;
+        let mut shared = None;
+        if database.is_some() {
+            shared = Some(
+                SharedSettings::open(&startup.config, Arc::clone(&control) as _, Arc::clone(&policy)).await?,
+            );
+        }
         let reloader = Arc::new(Reloader::new(
             startup,
             (live.clone(), certificate.clone()),
             (manager.clone(), Arc::clone(&control), Arc::clone(&clock)),
+            shared,
         ));
         let identities = KeysAndTokens::new(keys.clone(), live.clone(), Arc::clone(&clock));
         Ok(Self {
@@ -238,6 +250,7 @@ impl Incarnation {
             holds: Arc::clone(&shares.holds),
             levels: Arc::clone(&shares.levels),
             jobs: jobs.clone(),
+            cluster: cluster.clone(),
             clock: Arc::clone(&own.clock),
         });
         let holds = holds.await?;
@@ -252,8 +265,12 @@ impl Incarnation {
             jobs: jobs.clone(),
             serve: ground.live.clone(),
             disk: Arc::clone(&shares.disk),
+            cluster: cluster.clone(),
             clock: Arc::clone(&own.clock),
         }));
+        collector.serve();
+        ground.keys.follow(cluster);
+        let hashes = ground.reloader.follow(cluster);
         // A change that was confirmed before its follower was registered must apply to the first job.
         cluster.apply_changes().await?;
         let open_jobs = jobs.open().await?;
@@ -294,7 +311,10 @@ impl Incarnation {
                 database: ground.database.clone(),
             },
         });
-        let services = services(ground, parts, (collector, fleet.clone(), tenants));
+        let mut services = services(ground, parts, (collector, fleet.clone(), tenants));
+        if let Some(hashes) = hashes {
+            services = services.with("settings", (cluster.clone(), hashes), settings::watch);
+        }
         let services = services
             .start()
             .await

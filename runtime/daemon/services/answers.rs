@@ -3,13 +3,16 @@
 //! Each tenant has room for some answers, and for a new one its own oldest one goes: no tenant costs another one its answers.
 //! So it is known in memory when those of a tenant were given, from the first one on that a daemon keeps for it and until the
 //! last one is over. Of a tenant that sends no further key the last ones go with the next collection.
+//!
+//! In a cluster, a node claims a key's row before it runs the request. Each node counts the answers that it knows against the
+//! tenant's room, and removes a row only if it is still the one that it knows.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::TenantId;
+use anthill_contracts::id::{NodeId, TenantId};
 use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::colony::Answer;
@@ -17,11 +20,16 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
 
+use super::peers::Peers;
+
 /// Most answers that are kept for one tenant.
 const ANSWERS_MAX: usize = 1000;
 
 /// How long an answer is kept, in milliseconds.
 const KEPT_FOR: u64 = 24 * 60 * 60 * 1000;
+
+/// How long the claim of a live node lasts, in milliseconds. It ends earlier unless the node fails to release it.
+const CLAIMED_FOR: u64 = 10 * 60 * 1000;
 
 /// Old answers that go at most when a new one is kept: its caller waits for it.
 const REMOVED_AT_ONCE: usize = 8;
@@ -33,7 +41,11 @@ const PAGE_ROWS: usize = 100;
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
     at: Timestamp,
-    given: GivenAnswer,
+    /// The answer; in a claim, the one that applies if the request is interrupted.
+    given: Option<GivenAnswer>,
+    /// The node that is running the request, in a claim.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    holder: Option<NodeId>,
 }
 
 impl Record {
@@ -48,15 +60,17 @@ type Ages = VecDeque<(Timestamp, String)>;
 /// The answers of a daemon.
 pub(crate) struct KeptAnswers {
     control: Arc<dyn ControlStore>,
+    peers: Peers,
     clock: Arc<dyn Clock>,
     known: tokio::sync::Mutex<BTreeMap<Option<TenantId>, Ages>>,
 }
 
 impl KeptAnswers {
     /// Over the store of a daemon's small facts.
-    pub(crate) fn new(control: Arc<dyn ControlStore>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(control: Arc<dyn ControlStore>, peers: Peers, clock: Arc<dyn Clock>) -> Self {
         Self {
             control,
+            peers,
             clock,
             known: tokio::sync::Mutex::default(),
         }
@@ -89,24 +103,33 @@ impl KeptAnswers {
         Ok(found.into())
     }
 
-    /// The version of a row; 0 where there is none.
-    async fn version(&self, name: &str) -> Result<u64, UserError> {
-        let row = self.control.get(ControlSpace::Answers, name.to_owned()).await?;
-        Ok(row.map_or(0, |row| row.version))
+    /// Returns a record with the version of its row; 0 and nothing if there is none.
+    async fn read(&self, name: &str) -> Result<(u64, Option<Record>), UserError> {
+        match self.control.get(ControlSpace::Answers, name.to_owned()).await? {
+            Some(row) => Ok((row.version, Some(Record::read(&row)?))),
+            None => Ok((0, None)),
+        }
     }
 
-    async fn write(&self, name: &str, record: &Record) -> Result<(), UserError> {
+    /// Replaces a version of a row, and returns whether it was still the stored one.
+    async fn write(&self, name: &str, version: u64, record: &Record) -> Result<bool, UserError> {
         let value = rmp_serde::to_vec(record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        let row = ControlRow {
-            name: name.to_owned(),
-            version: self.version(name).await?,
-            value,
-        };
-        if self.control.swap(ControlSpace::Answers, row).await? {
-            return Ok(());
+        let name = name.to_owned();
+        Ok(self
+            .control
+            .swap(ControlSpace::Answers, ControlRow { name, version, value })
+            .await?)
+    }
+
+    /// Removes a row if its record meets a condition.
+    async fn remove_if(&self, name: &str, condition: impl FnOnce(Record) -> bool) -> Result<(), UserError> {
+        let (version, record) = self.read(name).await?;
+        if record.is_some_and(condition) {
+            self.control
+                .remove(ControlSpace::Answers, name.to_owned(), version)
+                .await?;
         }
-        let message = "another process is storing an answer with this idempotency key";
-        Err(UserError::new(&codes::SERVER_BUSY, message))
+        Ok(())
     }
 
     /// Removes some of the answers of a tenant that are over, or for which there is no room.
@@ -114,11 +137,8 @@ impl KeptAnswers {
         for _ in 0..REMOVED_AT_ONCE {
             let is_needed = ages.len() > ANSWERS_MAX;
             let oldest = ages.front().filter(|(at, _)| is_needed || is_over(*at, now));
-            let Some((_, name)) = oldest else { break };
-            let version = self.version(name).await?;
-            self.control
-                .remove(ControlSpace::Answers, name.clone(), version)
-                .await?;
+            let Some((at, name)) = oldest else { break };
+            self.remove_if(name, |record| record.at <= *at).await?;
             ages.pop_front();
         }
         Ok(())
@@ -128,22 +148,39 @@ impl KeptAnswers {
 impl GivenAnswers for KeptAnswers {
     fn claim(&self, key: RequestKey, interrupted: Option<GivenAnswer>) -> Answer<'_, KeyClaim> {
         Box::pin(async move {
-            let row = self.control.get(ControlSpace::Answers, name_of(&key)).await?;
-            let record = row.as_ref().map(Record::read).transpose()?;
-            let now = self.clock.now();
-            if let Some(record) = record.filter(|record| !is_over(record.at, now)) {
-                return Ok(KeyClaim::Answered(record.given));
+            let (name, at) = (name_of(&key), self.clock.now());
+            let claim = Record {
+                at,
+                given: interrupted,
+                holder: self.peers.own_id(),
+            };
+            loop {
+                let (version, record) = self.read(&name).await?;
+                if let Some(record) = record.filter(|record| !is_over(record.at, at)) {
+                    if let Some(holder) = record.holder
+                        && at.0.saturating_sub(record.at.0) < CLAIMED_FOR
+                        && self.peers.has(holder).await?
+                    {
+                        return Ok(KeyClaim::InFlight);
+                    }
+                    if let Some(given) = record.given {
+                        return Ok(KeyClaim::Answered(given));
+                    }
+                }
+                let is_needless = claim.holder.is_none() && claim.given.is_none();
+                if is_needless || self.write(&name, version, &claim).await? {
+                    return Ok(KeyClaim::Granted);
+                }
             }
-            if let Some(interrupted) = interrupted {
-                self.keep(key, interrupted).await?;
-            }
-            Ok(KeyClaim::Granted)
         })
     }
 
     fn keep(&self, key: RequestKey, given: GivenAnswer) -> Answer<'_, ()> {
         Box::pin(async move {
             let (name, at) = (name_of(&key), self.clock.now());
+            let (given, holder) = (Some(given), None);
+            let record = Record { at, given, holder };
+            while !self.write(&name, self.read(&name).await?.0, &record).await? {}
             let mut known = self.known.lock().await;
             known.retain(|_, ages| ages.back().is_some_and(|(last, _)| !is_over(*last, at)));
             let beginning = beginning_of(key.tenant.as_ref());
@@ -151,7 +188,6 @@ impl GivenAnswers for KeptAnswers {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(self.ages(&beginning).await?),
             };
-            self.write(&name, &Record { at, given }).await?;
             // One that is over may have had the same name.
             ages.retain(|(_, other)| *other != name);
             ages.push_back((at, name));
@@ -161,13 +197,9 @@ impl GivenAnswers for KeptAnswers {
 
     fn forget(&self, key: RequestKey) -> Answer<'_, ()> {
         Box::pin(async move {
-            let (name, mut known) = (name_of(&key), self.known.lock().await);
-            if let Some(ages) = known.get_mut(&key.tenant) {
-                ages.retain(|(_, other)| *other != name);
-            }
-            let version = self.version(&name).await?;
-            self.control.remove(ControlSpace::Answers, name, version).await?;
-            Ok(())
+            let own_id = self.peers.own_id();
+            self.remove_if(&name_of(&key), |record| record.holder == own_id)
+                .await
         })
     }
 }

@@ -4,7 +4,8 @@
 //! A job goes by its age, unless a person keeps it or one of its writes is in doubt, and the oldest of a tenant go before where that
 //! one takes too much room on the disk.
 //! A limit on the bytes of all was rejected: it would remove the results of one tenant for the noise of another. What
-//! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one.
+//! goes is on record where it lies, so a round that is broken off anywhere is taken up by the next one. In a cluster the [leader] collects
+//! what nodes share, and every node its own receipts and program folders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -40,12 +41,14 @@ use tracing::{info, warn};
 use crate::bundles::LAID_OUT;
 use crate::config::{Config, LiveConfig, ServeConfig};
 use crate::own_node::OwnNode;
-use crate::services::answers;
 use crate::services::bundles::PushedBundles;
+use crate::services::cluster::Cluster;
 use crate::services::intake::Unrestricted;
+use crate::services::{answers, rows};
 use crate::shares::Shares;
 use crate::{boot, words};
 
+mod leader;
 mod rounds;
 
 /// Least wait of a daemon before each round: at its start it has jobs to go on with.
@@ -85,6 +88,8 @@ pub(crate) struct CollectorArguments {
     pub(crate) serve: LiveConfig,
     /// How much room the jobs of tenants may take.
     pub(crate) disk: Arc<Disk>,
+    /// The membership that decides who collects.
+    pub(crate) cluster: Cluster,
     /// Its clocks.
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -176,22 +181,39 @@ impl Collector {
 
     /// Removes what is old enough, every few hours for as long as it is polled.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut is_needed = false;
         loop {
             tokio::time::sleep(WAIT).await;
-            match self.collect_and_go_on(false).await {
-                Ok(gone) => info!(?gone, "garbage collection removed data"),
+            let collected = if self.arguments.cluster.is_leader() {
+                self.collect_and_go_on(false).await.map(Some)
+            } else if is_needed {
+                let caller = Caller {
+                    name: "disk quota".to_owned(),
+                    ..Caller::owner()
+                };
+                self.ask_leader(&caller, CollectionRequest::default())
+                    .await
+                    .map(|_| None)
+            } else {
+                Ok(None)
+            };
+            match collected {
+                Ok(None) => {}
+                Ok(Some(gone)) => info!(?gone, "garbage collection removed data"),
                 Err(problem) => {
                     warn!(%problem, "garbage collection failed; it will be retried later");
                     metrics::collection_failed();
                 }
             }
             // Either way it is time for another round.
-            let _ = tokio::time::timeout(CALM_WAIT, self.arguments.disk.refuses()).await;
+            is_needed = tokio::time::timeout(CALM_WAIT, self.arguments.disk.refuses())
+                .await
+                .is_ok();
         }
     }
 
     /// The same for a caller: the round goes on whether or not its outcome is waited for.
-    pub(crate) async fn ask(
+    async fn ask(
         self: &Arc<Self>,
         caller: &Caller,
         request: CollectionRequest,
@@ -235,15 +257,18 @@ impl Collector {
     async fn collect_and_go_on(&self, dry_run: bool) -> Result<Collection, UserError> {
         let collected = self.collect(dry_run).await;
         if !dry_run {
-            let CollectorArguments {
-                store, disk, jobs, ..
-            } = &self.arguments;
-            // The tables say what tenants take, and have to forget the removed jobs before.
-            store.projects().await;
-            disk.look_again().await;
-            jobs.go_on_with_held();
+            self.use_room().await;
+            self.notify_peers().await;
         }
         collected
+    }
+
+    /// Resumes the jobs for which a round has made room.
+    async fn use_room(&self) {
+        // The tables say what tenants take, and have to forget the removed jobs before.
+        self.arguments.store.projects().await;
+        self.arguments.disk.look_again().await;
+        self.arguments.jobs.go_on_with_held();
     }
 
     /// Removes what is old enough, or only says what that would be.
@@ -261,6 +286,7 @@ impl Collector {
         let mut collection = Collection::default();
         let gone = self.collect_jobs((now, dry_run), &mut collection).await?;
         if !dry_run {
+            self.demand_leader()?;
             jobs.forget_submissions(ago(now, keep.jobs)).await?;
             bundles.collect().await?;
             answers::forget_old(&**control, now).await?;
@@ -268,11 +294,13 @@ impl Collector {
         }
         let laid_out = self.collect_programs(dry_run).await?;
         // What journals name comes last: a damaged one keeps all of it, and must not keep the rest as well.
+        self.demand_leader()?;
         let (uploads, bytes) = self.collect_uploads(ago(now, keep.uploads), dry_run).await?;
         (collection.program_folders, collection.uploads) = (laid_out.0, uploads);
         let freed = if dry_run {
             store.would_free(gone.clone()).await?
         } else {
+            self.demand_leader()?;
             store.sweep().await?
         };
         let receipts = self
@@ -399,6 +427,7 @@ impl Collector {
                     Some(kept) => kept.contains(&job_id),
                     None => self.is_kept(job_id).await?,
                 };
+                self.demand_leader()?;
                 if is_kept {
                     collection.kept += 1;
                 } else if dry_run || jobs.remove(job_id, seq).await? {
@@ -506,17 +535,8 @@ impl Collector {
 
     /// The jobs that people keep.
     async fn kept(&self) -> Result<Vec<JobId>, StoreError> {
-        let (mut kept, mut after) = (Vec::new(), String::new());
-        loop {
-            let rows = self
-                .arguments
-                .control
-                .list(ControlSpace::Kept, after.clone(), PAGE_ROWS)
-                .await?;
-            let Some(last) = rows.last() else { return Ok(kept) };
-            after.clone_from(&last.name);
-            kept.extend(rows.iter().filter_map(|row| Keeper::job_of(&row.name)));
-        }
+        let rows = rows::all(&*self.arguments.control, ControlSpace::Kept).await?;
+        Ok(rows.iter().filter_map(|row| Keeper::job_of(&row.name)).collect())
     }
 
     /// Leaves out the folders that jobs read which have not ended: they read them again when they go on. One that does so
@@ -582,6 +602,7 @@ pub async fn offline<T>(
             jobs,
             serve,
             disk: Arc::clone(&shares.disk),
+            cluster: Cluster::alone(boot::new_node_id(&*own.clock), Arc::clone(&own.clock)),
             clock: Arc::clone(&own.clock),
         });
         work(&collector).await

@@ -4,37 +4,41 @@
 //! then: nothing of its work begins behind the answer. It is lifted in the other order. A caller of one tenant holds back its
 //! work alone, also with the scope `all`, and is told of no name that another tenant may have given. A developer, who may end a
 //! job, may pause one as well, and lets go on what that developer has paused.
+//!
+//! Every change starts from the stored rows and is retried if another node was faster. In a cluster, a hold is acknowledged when
+//! every node has applied it or lost its lease.
 
 use std::future::ready;
 use std::sync::Arc;
 
 use anthill_actors::gate::holds::Holds;
 use anthill_actors::gate::levels::Levels;
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::Answer;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::{Caller, Role, caller_id};
 use anthill_contracts::ports::operations::{
     AuditEntry, Degradation, DegradeRequest, Hold, HoldControl, HoldRequest, Scope,
 };
-use anthill_contracts::ports::store::{JobStatus, StoreError};
-use anthill_contracts::{codes, stored};
+use anthill_contracts::ports::store::JobStatus;
 use futures::future::{OptionFuture, join};
 use serde::Serialize;
 use tokio::sync::Mutex;
-use tracing::{info, warn};
+use tracing::info;
 
+use super::cluster::Cluster;
 use super::jobs::JobService;
+use crate::boot;
 
 mod levels;
 mod names;
+mod sync;
 
 pub(crate) use names::NameCheckedHolds;
-
-/// Rows that are read at once.
-const PAGE_ROWS: usize = 1000;
+use sync::Applied;
 
 /// What the service stands on.
 pub struct HoldServiceArguments {
@@ -46,6 +50,8 @@ pub struct HoldServiceArguments {
     pub levels: Arc<Levels>,
     /// Whose jobs go on when work is let go on.
     pub jobs: JobService,
+    /// The nodes on which holds count.
+    pub cluster: Cluster,
     /// Its clocks.
     pub clock: Arc<dyn Clock>,
 }
@@ -54,7 +60,6 @@ pub struct HoldServiceArguments {
 #[derive(Clone)]
 pub struct HoldService {
     shared: Arc<Shared>,
-    jobs: JobService,
 }
 
 /// What the views of all callers have in common.
@@ -62,9 +67,11 @@ struct Shared {
     control: Arc<dyn ControlStore>,
     holds: Arc<Holds>,
     levels: Arc<Levels>,
+    jobs: JobService,
+    cluster: Cluster,
     clock: Arc<dyn Clock>,
     /// Held from the look at what stands until memory and store agree again.
-    changing: Mutex<()>,
+    changing: Mutex<Applied>,
 }
 
 impl HoldService {
@@ -79,35 +86,27 @@ impl HoldService {
             holds,
             levels,
             jobs,
+            cluster,
             clock,
         } = arguments;
-        for row in rows(&*control, ControlSpace::Holds).await? {
-            if let Some(hold) = read(&row)? {
-                holds.set(hold);
-            }
-        }
-        let mut known = Vec::new();
-        for row in rows(&*control, ControlSpace::Levels).await? {
-            match stored::decode::<Degradation>("the record of a degradation level", &row.value) {
-                Ok(degradation) => known.push(degradation),
-                Err(error @ StoreError::TooNew { .. }) => return Err(error.into()),
-                Err(error) => {
-                    warn!(level = row.name, %error, "ignoring a damaged degradation level record");
-                }
-            }
-        }
-        levels.open(known);
-        let shared = Shared {
+        let shared = Arc::new(Shared {
             control,
             holds,
             levels,
+            jobs,
+            cluster,
             clock,
             changing: Mutex::default(),
-        };
-        Ok(Self {
-            shared: Arc::new(shared),
-            jobs,
-        })
+        });
+        shared.sync().await?;
+        let follower = Arc::clone(&shared);
+        shared
+            .cluster
+            .on_change(&[ControlSpace::Holds, ControlSpace::Levels], move || {
+                let shared = Arc::clone(&follower);
+                Box::pin(async move { shared.sync().await })
+            });
+        Ok(Self { shared })
     }
 
     /// Holds and levels as a caller may change them.
@@ -120,24 +119,41 @@ impl HoldService {
 }
 
 impl Shared {
+    async fn sync(&self) -> Result<(), UserError> {
+        let mut applied = self.changing.lock().await;
+        self.sync_holds(&mut applied).await?;
+        self.sync_levels().await.map(drop)
+    }
+
     async fn hold(&self, request: HoldRequest, caller: &Caller) -> Result<Hold, UserError> {
-        let HoldRequest {
-            scope,
-            because,
-            cuts_off,
-        } = request;
-        let _alone = self.changing.lock().await;
+        let mut applied = self.changing.lock().await;
+        loop {
+            self.sync_holds(&mut applied).await?;
+            if let Some(hold) = self.try_hold(&request, caller, &mut applied).await? {
+                info!(scope = %hold.scope, by = caller.name, cuts_off = request.cuts_off, "placed a hold");
+                return Ok(hold);
+            }
+        }
+    }
+
+    /// Places a hold, or returns `None` if its row has changed since it was applied.
+    async fn try_hold(
+        &self,
+        request: &HoldRequest,
+        caller: &Caller,
+        applied: &mut Applied,
+    ) -> Result<Option<Hold>, UserError> {
+        let (scope, cuts_off) = (&request.scope, request.cuts_off);
         // However many jobs developers have paused, an operator can stop everything.
         let is_alike = |other: &Scope| matches!(other, Scope::Job(_)) == matches!(scope, Scope::Job(_));
         let mut standing = self.holds.list();
         standing.retain(|hold| hold.tenant == caller.tenant && is_alike(&hold.scope));
-        let known = standing.iter().find(|hold| hold.scope == scope);
+        let known = standing.iter().find(|hold| hold.scope == *scope);
         // A developer, who may lift its own hold, must not lift that of an operator with it.
         let stands = known
             .filter(|known| caller_id(&known.by) == caller_id(&caller.name) || caller.role < Role::Operator);
-        let command = if cuts_off { "kill" } else { "pause" };
-        let entry = self.entry((command, &scope), caller);
         let hold = match stands {
+            Some(stands) if !cuts_off => return Ok(Some(stands.clone())),
             Some(stands) => stands.clone(),
             None if known.is_none() && standing.len() >= HoldService::HOLDS_MAX => {
                 let message = format!(
@@ -146,27 +162,45 @@ impl Shared {
                 );
                 return Err(UserError::new(&codes::REQUEST_INVALID, message));
             }
-            None => {
-                let hold = Hold {
-                    scope,
-                    tenant: caller.tenant.clone(),
-                    by: caller.name.clone(),
-                    because,
-                    since: self.clock.now(),
-                    warning: None,
-                };
-                self.begin((&hold, entry.clone()), known).await?;
-                hold
-            }
+            None => Hold {
+                scope: scope.clone(),
+                tenant: caller.tenant.clone(),
+                by: caller.name.clone(),
+                because: request.because.clone(),
+                since: self.clock.now(),
+                warning: None,
+            },
         };
-        if cuts_off {
-            self.holds.cut_off(&hold);
-            if stands.is_some() {
-                self.control.record(entry, None).await?;
-            }
+        let name = name_of(hold.tenant.as_ref(), scope);
+        let mut stored = applied.get(&name).copied().unwrap_or_default();
+        if cuts_off && self.cluster.is_shared() {
+            stored.kill = Some(boot::random());
         }
-        info!(scope = %hold.scope, by = caller.name, cuts_off, "placed a hold");
-        Ok(hold)
+        let row = ControlRow {
+            name: name.clone(),
+            version: stored.version,
+            value: sync::value_of(hold.clone(), stored.kill)?,
+        };
+        // An existing hold cuts calls off even if the disk is full.
+        match stands {
+            Some(_) => self.holds.cut_off(&hold),
+            None => self.holds.set(hold.clone()),
+        }
+        let entry = self.entry((if cuts_off { "kill" } else { "pause" }, scope), caller);
+        let change = ControlChange::Swap(ControlSpace::Holds, row);
+        let written = self.control.record(entry, Some(change)).await;
+        match known {
+            _ if stands.is_some() => {}
+            _ if written == Ok(true) && (cuts_off || stored.kill.is_some()) => self.holds.cut_off(&hold),
+            _ if written.is_ok() => {}
+            Some(known) => self.holds.set(known.clone()),
+            None => self.holds.remove(&hold),
+        }
+        if !written? {
+            return Ok(None);
+        }
+        applied.insert(name, stored);
+        Ok(Some(hold))
     }
 
     /// What is on record of what a caller does with a part of the work. What concerns one tenant is told to it, also where an
@@ -180,43 +214,25 @@ impl Shared {
         entry
     }
 
-    /// Holds work back, and writes that down or takes it back; then the hold stands again that was known before.
-    async fn begin(&self, (hold, entry): (&Hold, AuditEntry), known: Option<&Hold>) -> Result<(), UserError> {
-        self.holds.set(hold.clone());
-        let written = self.write(hold, entry).await;
-        match known {
-            _ if written.is_ok() => {}
-            Some(known) => self.holds.set(known.clone()),
-            None => self.holds.remove(hold),
-        }
-        written
-    }
-
-    async fn write(&self, hold: &Hold, entry: AuditEntry) -> Result<(), UserError> {
-        let name = name_of(hold.tenant.as_ref(), &hold.scope);
-        let (version, value) = (self.version_of(ControlSpace::Holds, &name).await?, encoded(hold)?);
-        let row = ControlRow { name, version, value };
-        // Where another process was faster, its row holds back the same.
-        let change = ControlChange::Swap(ControlSpace::Holds, row);
-        self.control.record(entry, Some(change)).await?;
-        Ok(())
-    }
-
-    /// The version of a row, 0 where there is none.
-    async fn version_of(&self, space: ControlSpace, name: &str) -> Result<u64, UserError> {
-        let row = match self.control.get(space, name.to_owned()).await {
-            // A list tells the version of a damaged one as well.
-            Err(StoreError::Corrupt { .. }) => {
-                let known = rows(&*self.control, space).await?;
-                known.into_iter().find(|row| row.name == name)
-            }
-            found => found?,
-        };
-        Ok(row.map_or(0, |row| row.version))
-    }
-
     async fn lift(&self, scope: &Scope, caller: &Caller) -> Result<(), UserError> {
-        let _alone = self.changing.lock().await;
+        let mut applied = self.changing.lock().await;
+        loop {
+            self.sync_holds(&mut applied).await?;
+            let hold = self.liftable(scope, caller)?;
+            let name = name_of(hold.tenant.as_ref(), scope);
+            let version = applied.get(&name).map_or(0, |stored| stored.version);
+            let change = ControlChange::Remove(ControlSpace::Holds, name, version);
+            let entry = self.entry(("resume", scope), caller);
+            if self.control.record(entry, Some(change)).await? {
+                self.holds.remove(&hold);
+                info!(%scope, by = caller.name, "lifted a hold");
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the hold on a scope, if the caller may lift it.
+    fn liftable(&self, scope: &Scope, caller: &Caller) -> Result<Hold, UserError> {
         let standing = self.holds.list();
         let known = standing
             .iter()
@@ -239,14 +255,7 @@ impl Shared {
         if caller_id(&hold.by) != caller_id(&caller.name) {
             demand_operator(caller)?;
         }
-        let row = name_of(hold.tenant.as_ref(), &hold.scope);
-        let version = self.version_of(ControlSpace::Holds, &row).await?;
-        let change = ControlChange::Remove(ControlSpace::Holds, row, version);
-        let entry = self.entry(("resume", scope), caller);
-        self.control.record(entry, Some(change)).await?;
-        self.holds.remove(hold);
-        info!(%scope, by = caller.name, "lifted a hold");
-        Ok(())
+        Ok(hold.clone())
     }
 }
 
@@ -260,31 +269,6 @@ fn encoded(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
     rmp_serde::to_vec(value).map_err(|error| UserError::new(&codes::DEFECT, error))
 }
 
-/// The hold of a row. The name of a damaged one still says what is held back, and that stays so until an operator lets it go
-/// on: to pass it over would begin work that a person has stopped.
-fn read(row: &ControlRow) -> Result<Option<Hold>, StoreError> {
-    let error = match stored::decode("the record of a hold", &row.value) {
-        Ok(hold) => return Ok(Some(hold)),
-        Err(error @ StoreError::TooNew { .. }) => return Err(error),
-        Err(error) => error,
-    };
-    warn!(hold = row.name, %error, "the record of a hold is damaged");
-    Ok(hold_by_name(row))
-}
-
-fn hold_by_name(row: &ControlRow) -> Option<Hold> {
-    let (tenant, scope) = row.name.split_once('/')?;
-    let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
-    Some(Hold {
-        scope: scope.parse().ok()?,
-        tenant: tenant.map(str::parse::<TenantId>).transpose().ok()?,
-        by: "a damaged record".to_owned(),
-        because: String::new(),
-        since: Timestamp::default(),
-        warning: None,
-    })
-}
-
 /// Refuses those who may pause jobs of their own and nothing else.
 fn demand_operator(caller: &Caller) -> Result<(), UserError> {
     if caller.role >= Role::Operator {
@@ -295,19 +279,6 @@ fn demand_operator(caller: &Caller) -> Result<(), UserError> {
         caller.name
     );
     Err(UserError::new(&codes::CALLER_REFUSED, message))
-}
-
-/// Everything that is kept of a kind.
-async fn rows(control: &dyn ControlStore, space: ControlSpace) -> Result<Vec<ControlRow>, UserError> {
-    let (mut read, mut after) = (Vec::new(), String::new());
-    loop {
-        let page = control.list(space, after.clone(), PAGE_ROWS).await?;
-        let Some(last) = page.last() else {
-            return Ok(read);
-        };
-        after.clone_from(&last.name);
-        read.extend(page);
-    }
 }
 
 /// Whether a caller is told what operators of a tenant, or of all, say of a part of the work.
@@ -345,7 +316,7 @@ impl HoldDesk {
                 refused(format!("no such tenant `{tenant}`"))
             }
             Scope::Job(job_id) => {
-                let jobs = self.service.jobs.reads(&self.caller);
+                let jobs = self.service.shared.jobs.reads(&self.caller);
                 jobs.show(*job_id).await.map(drop)
             }
             _ => Ok(()),
@@ -361,7 +332,7 @@ impl HoldDesk {
         if standing.len() < HoldService::HOLDS_MAX {
             return;
         }
-        let jobs = self.service.jobs.reads(&self.caller);
+        let jobs = self.service.shared.jobs.reads(&self.caller);
         for hold in standing {
             let Scope::Job(job_id) = &hold.scope else { continue };
             let is_over = match jobs.show(*job_id).await {
@@ -390,21 +361,23 @@ impl HoldControl for HoldDesk {
             self.make_room().await;
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
             let holding = async move { Ok((shared.hold(request, &caller).await?, ready(()))) };
-            let held = self.service.jobs.carry_out(holding).await;
+            let held = self.service.shared.jobs.carry_out(holding).await;
             if held.is_err() {
                 // Jobs may have met it before it was taken back.
-                self.service.jobs.go_on_with_held();
+                self.service.shared.jobs.go_on_with_held();
             }
-            held
+            let hold = held?;
+            self.service.shared.cluster.applied_everywhere().await?;
+            Ok(hold)
         })
     }
 
     fn lift(&self, scope: Scope) -> Answer<'_, ()> {
         Box::pin(async move {
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
-            let going_on = self.service.jobs.going_on_with_held();
+            let going_on = self.service.shared.jobs.going_on_with_held();
             let stopped = match &scope {
-                Scope::Provider(name) => self.service.jobs.going_on_after(name, &caller).await?,
+                Scope::Provider(name) => self.service.shared.jobs.going_on_after(name, &caller).await?,
                 _ => None,
             };
             let lifting = async move {
@@ -421,7 +394,7 @@ impl HoldControl for HoldDesk {
                 };
                 Ok(((), both))
             };
-            self.service.jobs.carry_out(lifting).await
+            self.service.shared.jobs.carry_out(lifting).await
         })
     }
 
@@ -438,7 +411,7 @@ impl HoldControl for HoldDesk {
             self.check(&request.scope, &request.because).await?;
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
             let degrading = async move { Ok((shared.degrade(request, &caller).await?, ready(()))) };
-            self.service.jobs.carry_out(degrading).await
+            self.service.shared.jobs.carry_out(degrading).await
         })
     }
 }

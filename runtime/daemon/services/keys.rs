@@ -3,7 +3,8 @@
 //! Keys are held in memory, so that a request costs no look at the disk, and every change is durable before it counts. A
 //! key that does not hold by what is in memory is read from the store once more: a command may have made it while the
 //! daemon was starting. That look is the same whatever is wrong with the key, so a refusal tells nothing; a mistyped key
-//! fails at its checksum before. The text of a key is neither kept nor logged.
+//! fails at its checksum before. The text of a key is neither kept nor logged. In a cluster such lookups are
+//! [shared and paced](nodes), and a revocation is acknowledged when every node has applied it or lost its lease.
 //!
 //! A key whose record is damaged does not hold, and keeps no other one from it: the choice rejected was to refuse the start.
 
@@ -32,10 +33,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::peers::Peers;
+use super::rows;
 use crate::boot;
 use crate::config::{self, Config};
 use crate::read_file;
 
+mod nodes;
 mod tokens;
 
 pub(crate) use tokens::KeysAndTokens;
@@ -52,9 +56,6 @@ const GIVEN_KEY_FILE: &str = "ANTHILL_ADMIN_KEY_FILE";
 
 /// Most bytes of that file.
 const GIVEN_KEY_BYTES_MAX: u64 = 4096;
-
-/// Keys that are read at once.
-const PAGE_ROWS: usize = 1000;
 
 /// The time between two notes that a key was used, in milliseconds.
 const USE_NOTED_EVERY: u64 = 60_000;
@@ -144,6 +145,8 @@ struct Shared {
     changing: tokio::sync::Mutex<()>,
     /// Writes down when keys were used.
     notes: Mutex<JoinSet<()>>,
+    peers: Peers,
+    checks: nodes::Checks,
 }
 
 impl Keys {
@@ -153,40 +156,42 @@ impl Keys {
         clock: Arc<dyn Clock>,
         owner: u32,
     ) -> Result<Self, UserError> {
-        let (mut known, mut damaged) = (BTreeMap::new(), BTreeMap::new());
-        let mut after = String::new();
-        loop {
-            let page = store.list(ControlSpace::Keys, after.clone(), PAGE_ROWS).await?;
-            let Some(last) = page.last() else { break };
-            after.clone_from(&last.name);
-            for row in page {
-                match Record::read(&row) {
-                    Ok(record) => drop(known.insert(row.name, record)),
-                    Err(problem) if problem.code == &codes::DATA_TOO_NEW => return Err(problem),
-                    Err(problem) => {
-                        warn!(key_id = row.name, %problem, "cannot read an API key; treating it as invalid");
-                        damaged.insert(row.name, row.version);
-                    }
-                }
-            }
-        }
-        let tenants = known.values().filter_map(|key: &Record| key.tenant.clone());
-        let tenants = watch::Sender::new(tenants.collect());
-        Ok(Self(Arc::new(Shared {
+        let shared = Shared {
             store,
             clock,
             owner,
-            known: Mutex::new(known),
-            damaged: Mutex::new(damaged),
-            tenants,
+            known: Mutex::default(),
+            damaged: Mutex::default(),
+            tenants: watch::Sender::default(),
             changing: tokio::sync::Mutex::default(),
             notes: Mutex::default(),
-        })))
+            peers: Peers::default(),
+            checks: nodes::Checks::default(),
+        };
+        shared.reload().await?;
+        Ok(Self(Arc::new(shared)))
+    }
+
+    /// Returns the membership that the keys follow.
+    pub(crate) fn peers(&self) -> Peers {
+        self.0.peers.clone()
     }
 
     /// Sees to it that an admin of all tenants has a key that holds. Where there is none, it is the one in the file that the operator
     /// has given, or a new one: then it is answered in which file that lies.
     pub async fn bootstrap(
+        &self,
+        data_dir: &Path,
+        given: Option<&Path>,
+    ) -> Result<Option<PathBuf>, UserError> {
+        let ensuring = self.ensure_admin(data_dir, given);
+        if self.0.has_admin() {
+            return ensuring.await;
+        }
+        self.0.as_creator(ensuring).await
+    }
+
+    async fn ensure_admin(
         &self,
         data_dir: &Path,
         given: Option<&Path>,
@@ -239,7 +244,7 @@ impl Identities for Keys {
     fn identify(&self, credential: Credential) -> BoxFuture<'_, Result<Caller, UserError>> {
         Box::pin(async move {
             match credential {
-                Credential::Key(text) => self.0.holder(&text).await.ok_or_else(|| {
+                Credential::Key(text) => self.0.holder(&text).await?.ok_or_else(|| {
                     UserError::new(&codes::CALLER_UNKNOWN, "invalid, expired or revoked API key")
                 }),
                 Credential::User(user) => self.0.user(user),
@@ -260,13 +265,41 @@ impl Shared {
         })
     }
 
-    async fn holder(self: &Arc<Self>, text: &str) -> Option<Caller> {
-        let parts = KeyText::read(text).ok()?;
+    async fn holder(self: &Arc<Self>, text: &str) -> Result<Option<Caller>, UserError> {
+        let Ok(parts) = KeyText::read(text) else {
+            return Ok(None);
+        };
         if let Some(caller) = self.known_holder(&parts) {
-            return Some(caller);
+            return Ok(Some(caller));
         }
-        self.refresh(&parts.id).await;
-        self.known_holder(&parts)
+        match self.peers.cluster() {
+            // During an outage the key may well be valid, so the caller gets that error.
+            Some(cluster) => self.catch_up(&cluster).await?,
+            None => self.refresh(&parts.id).await,
+        }
+        Ok(self.known_holder(&parts))
+    }
+
+    /// Replaces the keys in memory by the stored ones.
+    async fn reload(&self) -> Result<(), UserError> {
+        let _alone = self.changing.lock().await;
+        let (mut stored, mut damaged) = (BTreeSet::new(), BTreeMap::new());
+        for row in rows::all(&*self.store, ControlSpace::Keys).await? {
+            match Record::read(&row) {
+                Ok(record) => {
+                    self.learn(&row.name, record);
+                    stored.insert(row.name);
+                }
+                Err(problem) if problem.code == &codes::DATA_TOO_NEW => return Err(problem),
+                Err(problem) => {
+                    warn!(key_id = row.name, %problem, "cannot read an API key; treating it as invalid");
+                    damaged.insert(row.name, row.version);
+                }
+            }
+        }
+        self.known().retain(|id, _| stored.contains(id));
+        *self.damaged() = damaged;
+        Ok(())
     }
 
     /// The holder of a key, by what is in memory.
@@ -290,43 +323,52 @@ impl Shared {
         if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_NOTED_EVERY) {
             record.used_at = Some(now);
             drop(known);
-            self.note_use(parts.id.clone());
+            self.note_use(parts.id.clone(), now);
         }
         Some(caller)
     }
 
     /// Has the time of a use written down in the background.
-    fn note_use(self: &Arc<Self>, id: String) {
+    fn note_use(self: &Arc<Self>, id: String, at: Timestamp) {
         let shared = Arc::clone(self);
         let mut notes = self.notes.lock().unwrap_or_else(PoisonError::into_inner);
         while notes.try_join_next().is_some() {}
-        notes.spawn(async move { shared.refresh(&id).await });
+        notes.spawn(async move {
+            if shared.peers.cluster().is_none() {
+                shared.refresh(&id).await;
+            }
+            if let Err(problem) = shared.store_use(&id, at).await {
+                warn!(key_id = id, %problem, "cannot record the use of an API key");
+            }
+        });
     }
 
-    /// Reads a key from the store, and writes down there when it was last used. So what a command has made or revoked
-    /// beside this process is known here soon.
+    async fn store_use(&self, id: &str, at: Timestamp) -> Result<(), UserError> {
+        let stored = self.store.get(ControlSpace::KeyUses, id.to_owned()).await?;
+        if stored.as_ref().and_then(time_of_use) < Some(at) && self.known().contains_key(id) {
+            let row = ControlRow {
+                name: id.to_owned(),
+                version: stored.map_or(0, |row| row.version),
+                value: at.0.to_be_bytes().to_vec(),
+            };
+            // After a conflict, another node has just recorded a use.
+            self.store.swap(ControlSpace::KeyUses, row).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads a key from the store. So what a command has made or revoked beside this process is known here soon.
     async fn refresh(&self, id: &str) {
         let _alone = self.changing.lock().await;
         if let Err(problem) = self.refresh_alone(id).await {
-            warn!(key_id = id, %problem, "cannot read or write an API key; its previous state still applies");
+            warn!(key_id = id, %problem, "cannot read an API key; its previous state still applies");
         }
     }
 
     async fn refresh_alone(&self, id: &str) -> Result<(), UserError> {
-        let Some(row) = self.store.get(ControlSpace::Keys, id.to_owned()).await? else {
-            self.known().remove(id);
-            return Ok(());
-        };
-        let mut record = Record::read(&row)?;
-        let used_at = self.known().get(id).and_then(|known| known.used_at);
-        let is_news = used_at > record.used_at;
-        record.used_at = record.used_at.max(used_at);
-        let value = record.write()?;
-        self.learn(id, record);
-        if is_news {
-            // Where another process has written in between, the next use is noted.
-            let row = ControlRow { value, ..row };
-            self.store.swap(ControlSpace::Keys, row).await?;
+        match self.store.get(ControlSpace::Keys, id.to_owned()).await? {
+            Some(row) => self.learn(id, Record::read(&row)?),
+            None => drop(self.known().remove(id)),
         }
         Ok(())
     }
@@ -424,12 +466,14 @@ impl Shared {
     }
 
     /// Takes a key that is in the store into memory.
-    fn learn(&self, id: &str, record: Record) {
+    fn learn(&self, id: &str, mut record: Record) {
         if let Some(tenant) = &record.tenant {
             self.tenants
                 .send_if_modified(|tenants| tenants.insert(tenant.clone()));
         }
-        self.known().insert(id.to_owned(), record);
+        let mut known = self.known();
+        record.used_at = record.used_at.max(known.get(id).and_then(|known| known.used_at));
+        known.insert(id.to_owned(), record);
     }
 
     /// Removes keys that have ended where there is room for no other one, and refuses one more of a tenant that has enough.
@@ -471,12 +515,18 @@ impl Shared {
                 }
                 None => self.store.remove(space, row.name, row.version),
             };
-            // Another process may have noted a use in between.
             if removing.await? {
                 break;
             }
         }
         self.known().remove(id);
+        // A row that stays is harmless.
+        if let Ok(Some(row)) = self.store.get(ControlSpace::KeyUses, id.to_owned()).await {
+            let _ = self
+                .store
+                .remove(ControlSpace::KeyUses, row.name, row.version)
+                .await;
+        }
         Ok(())
     }
 
@@ -520,6 +570,12 @@ fn given_key(file: &Path) -> Result<KeyParts, UserError> {
         ));
     }
     Ok(parts)
+}
+
+fn time_of_use(row: &ControlRow) -> Option<Timestamp> {
+    Some(Timestamp(u64::from_be_bytes(
+        row.value.as_slice().try_into().ok()?,
+    )))
 }
 
 /// What the holder of a key is called.
@@ -593,8 +649,17 @@ impl KeyControl for KeyDesk {
     fn list(&self) -> BoxFuture<'_, Result<Vec<KeyRow>, UserError>> {
         Box::pin(async move {
             self.demand_admin()?;
+            if let Some(cluster) = self.keys.peers.cluster() {
+                self.keys.catch_up(&cluster).await?;
+            }
+            let uses = rows::all(&*self.keys.store, ControlSpace::KeyUses).await?;
             let now = self.keys.clock.now();
-            let known = self.keys.known();
+            let mut known = self.keys.known();
+            for row in &uses {
+                if let Some(key) = known.get_mut(&row.name) {
+                    key.used_at = key.used_at.max(time_of_use(row));
+                }
+            }
             let shown = known
                 .iter()
                 .filter(|(_, key)| key.is_shown_to(&self.caller) && !key.has_ended(now));
@@ -614,7 +679,7 @@ impl KeyControl for KeyDesk {
                 );
                 return Err(UserError::new(&codes::CALLER_REFUSED, message));
             }
-            let _alone = self.keys.changing.lock().await;
+            let alone = self.keys.changing.lock().await;
             let damaged = self.keys.damaged().get(&id).copied();
             match damaged {
                 None => self.keys.refresh_alone(&id).await?,
@@ -639,6 +704,10 @@ impl KeyControl for KeyDesk {
             }
             self.keys.remove(&id, entry.as_ref()).await?;
             info!(key_id = id, by = self.caller.name, "revoked an API key");
+            drop(alone);
+            if let Some(cluster) = self.keys.peers.cluster() {
+                cluster.applied_everywhere().await?;
+            }
             Ok(())
         })
     }

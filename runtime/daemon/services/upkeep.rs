@@ -108,6 +108,7 @@ impl UpkeepService {
             .chain(self.serve.now().open_entries_warning(tenants))
             .chain(certificate.unwrap_or_default())
             .chain(database)
+            .chain(self.reloader.cluster_warnings())
             .chain(budget)
             .chain(providers)
             .collect()
@@ -159,12 +160,16 @@ impl Upkeep for CallersUpkeep {
     fn collect(&self, request: CollectionRequest) -> Answer<'_, Collection> {
         Box::pin(async move {
             self.demand_all_tenants()?;
-            self.service.collector.ask(&self.caller, request).await
+            self.service.collector.ask_leader(&self.caller, request).await
         })
     }
 
     fn keep(&self, job_id: JobId, is_kept: bool) -> Answer<'_, ()> {
-        Box::pin(self.service.collector.keep(&self.caller, job_id, is_kept))
+        Box::pin(
+            self.service
+                .collector
+                .keep_at_leader(&self.caller, job_id, is_kept),
+        )
     }
 
     fn audit(&self, before: Option<u64>, rows_max: usize) -> Answer<'_, Vec<AuditEntry>> {

@@ -45,7 +45,7 @@ pub enum TableError {
 
 impl PriceTable {
     /// Returns the table that is compiled in.
-    pub(super) fn built_in() -> &'static Self {
+    pub fn built_in() -> &'static Self {
         static TABLE: LazyLock<PriceTable> = LazyLock::new(|| {
             PriceTable::parse(include_str!("prices.json")).expect("a test reads the built-in table")
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anthill_actors::gate::holds::Holds;
 use anthill_actors::metrics::DEGRADED_LEVELS;
 use anthill_contracts::codes::{self, Code};
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::level::Level;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
@@ -14,6 +14,7 @@ use anthill_contracts::ports::operations::{
     AuditEntry, Degradation, DegradeRequest, Hold, HoldRequest, Scope,
 };
 use anthill_contracts::ports::store::{StoreError, TrailReport};
+use anthill_daemon::services::cluster::Cluster;
 use anthill_daemon::services::holds::{HoldService, HoldServiceArguments};
 use futures::future::{BoxFuture, ready};
 use metrics_exporter_prometheus::PrometheusBuilder;
@@ -37,6 +38,7 @@ async fn opened(colony: &Colony, control: Arc<dyn ControlStore>) -> (HoldService
         holds: Arc::clone(&holds),
         levels: Arc::default(),
         jobs: service(colony, &Arc::default(), 8),
+        cluster: Cluster::alone(NodeId::new(1, 1), Arc::new(SystemClock::new())),
         clock: Arc::new(SystemClock::new()),
     });
     (opened.await.expect("they are read"), holds)
@@ -160,16 +162,17 @@ async fn a_hold_stands_also_where_its_record_is_damaged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holds_on_jobs_that_are_gone_make_room_for_others() {
     let colony = colony().await;
-    let (service, holds) = opened(&colony, Arc::new(Facts::default())).await;
-    let owner = Caller::owner();
-    let first = hold(&service, &owner, "all").await.expect("it may");
+    let (facts, owner) = (Arc::new(Facts::default()), Caller::owner());
+    let (service, _) = opened(&colony, Arc::clone(&facts) as _).await;
     for number in 1..HoldService::HOLDS_MAX {
-        let scope = Scope::Job(JobId::new(1, number as u128));
-        holds.set(Hold {
-            scope,
-            ..first.clone()
-        });
+        let row = ControlRow {
+            name: format!("/{}", Scope::Job(JobId::new(1, number as u128))),
+            version: 0,
+            value: Vec::new(),
+        };
+        assert_eq!(facts.swap(ControlSpace::Holds, row).await, Ok(true));
     }
+    hold(&service, &owner, "all").await.expect("it may");
     hold(&service, &owner, "role:reader")
         .await
         .expect("there is room");

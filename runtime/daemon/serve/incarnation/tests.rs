@@ -50,6 +50,7 @@ impl Rig {
             identities: Arc::new(ground.identities.clone()),
             answers: Arc::new(KeptAnswers::new(
                 Arc::clone(&ground.control) as _,
+                ground.keys.peers(),
                 Arc::clone(&clock),
             )),
             metrics: Arc::new(String::new),

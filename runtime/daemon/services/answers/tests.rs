@@ -7,6 +7,7 @@ use anthill_contracts::digest::Digest;
 use anthill_store::ControlDb;
 
 use super::*;
+use crate::services::peers::testing::two_nodes;
 
 /// A clock that stands still.
 struct Standing(u64);
@@ -24,7 +25,7 @@ impl Clock for Standing {
 /// The answers of a data directory for a daemon that starts at this time.
 fn opened(dir: &Path, now: u64) -> KeptAnswers {
     let control = ControlDb::open(dir).expect("it opens");
-    KeptAnswers::new(Arc::new(control), Arc::new(Standing(now)))
+    KeptAnswers::new(Arc::new(control), Peers::default(), Arc::new(Standing(now)))
 }
 
 fn key(tenant: Option<&str>, key: &str) -> RequestKey {
@@ -118,4 +119,51 @@ async fn a_collection_removes_the_answers_of_tenants_that_send_no_more() {
     let rows = control.list(ControlSpace::Answers, String::new(), 9).await;
     let names: Vec<String> = rows.expect("a list").into_iter().map(|row| row.name).collect();
     assert_eq!(names, ["shop/key x k"]);
+}
+
+#[tokio::test]
+async fn a_claim_excludes_other_nodes_until_it_is_released_or_its_node_departs() {
+    let (folder, (_, nodes)) = (tempfile::tempdir().expect("a folder"), two_nodes().await);
+    let on = |node: usize, now| {
+        let answers = opened(folder.path(), now);
+        answers.peers.set(&nodes[node]);
+        answers
+    };
+    let (one, two) = (on(0, 0), on(1, 0));
+    let claim =
+        async |answers: &KeptAnswers, name| answers.claim(key(None, name), None).await.expect("a claim");
+    for name in ["released", "answered", "leaked", "orphaned"] {
+        assert_eq!(claim(&one, name).await, KeyClaim::Granted);
+        two.forget(key(None, name)).await.expect("it changes nothing");
+        assert_eq!(claim(&two, name).await, KeyClaim::InFlight);
+    }
+    let marked = one.claim(key(None, "marked"), Some(answer(2))).await;
+    assert_eq!(
+        (marked, claim(&two, "marked").await),
+        (Ok(KeyClaim::Granted), KeyClaim::InFlight)
+    );
+    one.forget(key(None, "released")).await.expect("a write");
+    one.keep(key(None, "answered"), answer(1)).await.expect("a write");
+    assert_eq!(claim(&two, "released").await, KeyClaim::Granted);
+    assert_eq!(claim(&two, "answered").await, KeyClaim::Answered(answer(1)));
+    assert_eq!(claim(&on(1, CLAIMED_FOR), "leaked").await, KeyClaim::Granted);
+    nodes[0].leave().await;
+    assert_eq!(claim(&two, "orphaned").await, KeyClaim::Granted);
+    assert_eq!(claim(&two, "marked").await, KeyClaim::Answered(answer(2)));
+}
+
+#[tokio::test]
+async fn a_node_does_not_expire_an_answer_that_another_has_renewed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [one, two] = [0, KEPT_FOR].map(|now| opened(folder.path(), now));
+    one.keep(key(None, "k"), answer(1)).await.expect("a write");
+    let mut ages = one.ages("/").await.expect("a read");
+    two.keep(key(None, "k"), answer(2)).await.expect("a write");
+    one.make_room(&mut ages, Timestamp(KEPT_FOR))
+        .await
+        .expect("a read");
+    assert_eq!(
+        two.claim(key(None, "k"), None).await,
+        Ok(KeyClaim::Answered(answer(2)))
+    );
 }

@@ -31,19 +31,19 @@ impl Shared {
             since: self.clock.now(),
             warning: None,
         };
-        self.keep(&degradation, caller).await?;
+        while !self.keep(&degradation, caller).await? {}
         self.levels.set(degradation.clone());
         let Degradation { scope, by, .. } = &degradation;
         info!(%scope, by, level = u8::from(degradation.level), "changed the degradation level");
         Ok(degradation)
     }
 
-    /// Writes a level down, in place of the one before; nothing is kept of the usual one.
-    async fn keep(&self, degradation: &Degradation, caller: &Caller) -> Result<(), UserError> {
+    /// Writes a level down, in place of the one before; nothing is kept of the usual one. Returns `false` if another node was faster.
+    async fn keep(&self, degradation: &Degradation, caller: &Caller) -> Result<bool, UserError> {
         let name = name_of(degradation.tenant.as_ref(), &degradation.scope);
-        let version = self.version_of(ControlSpace::Levels, &name).await?;
+        let version = self.sync_levels().await?.get(&name).copied().unwrap_or_default();
         let change = match (degradation.level, version) {
-            (Level::Usual, 0) => return Ok(()),
+            (Level::Usual, 0) => return Ok(true),
             (Level::Usual, _) => ControlChange::Remove(ControlSpace::Levels, name, version),
             (_, 0) if self.levels_of(degradation.tenant.as_ref()) >= HoldService::HOLDS_MAX => {
                 let message = "too many degradation levels are set; reset some first";
@@ -56,11 +56,7 @@ impl Shared {
         };
         let mut entry = self.entry(("degrade", &degradation.scope), caller);
         entry.outcome = format!("level {}", u8::from(degradation.level));
-        if self.control.record(entry, Some(change)).await? {
-            return Ok(());
-        }
-        let message = "another process changed the degradation level at the same time";
-        Err(UserError::new(&codes::DATA_IN_USE, message))
+        Ok(self.control.record(entry, Some(change)).await?)
     }
 
     /// How many levels operators of a tenant, or of all, have set.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
+use crate::services::peers::testing::two_nodes;
 
 const OWNER: u32 = 1000;
 
@@ -500,4 +501,46 @@ async fn no_key_revokes_itself() {
     check_refused(desk.revoke(first.row.id).await, &codes::CALLER_REFUSED);
     desk.revoke(second.row.id).await.expect("it is another one");
     assert!(holder(&bed.keys, &first.key).await.is_ok());
+}
+
+#[tokio::test]
+async fn nodes_that_start_at_once_have_one_first_admin() {
+    for is_given in [false, true] {
+        let (bed, (_, nodes)) = (bed().await, two_nodes().await);
+        let (one, two) = (&bed.keys, &opened(&bed.control, &bed.clock).await);
+        one.follow(&nodes[0]);
+        two.follow(&nodes[1]);
+        let (file, given) = (bed.folder.path().join("given"), KeyText::make(true, [1, 2]).0);
+        std::fs::write(&file, &given).expect("a file");
+        std::fs::set_permissions(&file, Permissions::from_mode(0o600)).expect("it is one's own");
+        let start = async |keys: &Keys| {
+            let starting = keys.bootstrap(bed.folder.path(), is_given.then_some(&*file));
+            starting.await.expect("it starts")
+        };
+        let files: [_; 2] = tokio::join!(start(one), start(two)).into();
+        let files: Vec<_> = files.into_iter().flatten().collect();
+        assert_eq!(files.len(), usize::from(!is_given));
+        let text = std::fs::read_to_string(files.first().unwrap_or(&file)).expect("it is read");
+        for keys in [one, two] {
+            assert!(holder(keys, text.trim()).await.is_ok());
+            assert_eq!(keys.0.known().len(), 1);
+        }
+    }
+}
+
+#[tokio::test]
+async fn unknown_keys_share_their_lookups_and_a_new_one_counts_at_once() {
+    let (bed, (tables, nodes)) = (bed().await, two_nodes().await);
+    let other = opened(&bed.control, &bed.clock).await;
+    other.0.peers.set(&nodes[1]);
+    let invalid: Vec<String> = (0..100)
+        .map(|number| KeyText::make(false, [number; 2]).0)
+        .collect();
+    for refused in futures::future::join_all(invalid.iter().map(|key| holder(&other, key))).await {
+        check_refused(refused, &codes::CALLER_UNKNOWN);
+    }
+    assert_eq!(other.0.checks.started.load(Ordering::SeqCst), 2);
+    let made = bed.make(Role::Viewer, None).await;
+    tables.tables().touch(ControlSpace::Keys);
+    assert!(holder(&other, &made.key).await.is_ok());
 }

@@ -1,0 +1,236 @@
+//! The policy of a cluster: its rules and draft mode, which all nodes take from the control store.
+//!
+//! A reload publishes a node's policy. A start does so only if the cluster has none, because a file cannot tell whether it is
+//! newer or staler than the cluster's. A policy may exceed a row, so it is written in chunks, and then one row is pointed at them.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::control::ControlSpace::Settings;
+use anthill_contracts::ports::control::{ControlRow, ControlStore};
+use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::{codes, stored};
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use super::{LivePolicy, Source};
+use crate::services::cluster::Cluster;
+use crate::{boot, notices};
+
+/// The name of the row that points at the current policy.
+const HEAD: &str = "policy";
+
+/// The value of that row, as JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Head {
+    /// Unique to one publication.
+    id: String,
+    chunks: usize,
+    /// The hash of the policy's JSON.
+    digest: Digest,
+    /// The name of the node that published it.
+    node: String,
+}
+
+impl Head {
+    fn chunk(&self, index: usize) -> String {
+        format!("{HEAD}/{}/{index}", self.id)
+    }
+}
+
+/// A node's view of the cluster's policy.
+pub(crate) struct SharedPolicy {
+    control: Arc<dyn ControlStore>,
+    live: Arc<LivePolicy>,
+    node: String,
+    state: Mutex<State>,
+    /// Held from reading the head until its policy applies.
+    syncing: tokio::sync::Mutex<()>,
+}
+
+struct State {
+    /// The policy of this node's configuration.
+    own: Source,
+    /// The policy that applies.
+    applied: Source,
+    head: Option<Head>,
+}
+
+impl SharedPolicy {
+    /// Puts the cluster's policy into `live`, after publishing `own` if the cluster has none.
+    pub(crate) async fn open(
+        control: Arc<dyn ControlStore>,
+        live: Arc<LivePolicy>,
+        node: String,
+        own: Source,
+    ) -> Result<Arc<Self>, UserError> {
+        let state = State {
+            own: own.clone(),
+            applied: own.clone(),
+            head: None,
+        };
+        let policy = Self {
+            control,
+            live,
+            node,
+            state: Mutex::new(state),
+            syncing: tokio::sync::Mutex::default(),
+        };
+        if own != Source::default() && policy.head().await?.is_none() {
+            policy.replace(None, &own).await?;
+        }
+        policy.sync().await?;
+        if let Some(warning) = policy.warning() {
+            notices::notice(&warning);
+        }
+        Ok(Arc::new(policy))
+    }
+
+    /// Applies every policy that a node publishes, for as long as the membership lasts.
+    pub(crate) fn follow(self: &Arc<Self>, cluster: &Cluster) {
+        let policy = Arc::clone(self);
+        cluster.on_change(&[Settings], move || {
+            let policy = Arc::clone(&policy);
+            Box::pin(async move { policy.sync().await })
+        });
+    }
+
+    /// Makes this node's policy the cluster's, and returns the configuration keys in which that changes it.
+    pub(crate) async fn publish(&self, own: Source) -> Result<Vec<String>, UserError> {
+        self.state().own = own.clone();
+        loop {
+            let head = self.head().await?;
+            self.sync().await?;
+            let changed = self.state().applied.differing(&own);
+            // Even an empty policy is stored, so that no later start can publish a stale one.
+            if (changed.is_empty() && head.is_some()) || self.replace(head, &own).await? {
+                self.sync().await?;
+                return Ok(changed);
+            }
+        }
+    }
+
+    /// Describes how this node's configuration differs from the policy that applies, with the remedy.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let state = self.state();
+        let keys = state.own.differing(&state.applied);
+        let head = state.head.as_ref().filter(|_| !keys.is_empty())?;
+        Some(format!(
+            "the cluster's policy, published by node `{}`, applies instead of the `{}` that node `{}` is configured \
+             with: to apply this node's to the whole cluster, run `anthill reload` on it; otherwise update its files \
+             before its next reload",
+            head.node,
+            keys.join("`, `"),
+            self.node
+        ))
+    }
+
+    async fn sync(&self) -> Result<(), UserError> {
+        let _alone = self.syncing.lock().await;
+        let mut unreadable = None;
+        while let Some((_, head)) = self.head().await? {
+            if self.state().head.as_ref() == Some(&head) {
+                break;
+            }
+            if unreadable.as_ref() == Some(&head) {
+                return Err(damaged().into());
+            }
+            let mut json = Vec::new();
+            for index in 0..head.chunks {
+                let chunk = self.control.get(Settings, head.chunk(index)).await?;
+                json.extend(chunk.into_iter().flat_map(|chunk| chunk.value));
+            }
+            if Digest::of(&json) == head.digest {
+                return self
+                    .apply(head, stored::decode_json("the cluster's policy", &json)?)
+                    .await;
+            }
+            // A newer policy may have replaced it meanwhile.
+            unreadable = Some(head);
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, head: Head, source: Source) -> Result<(), UserError> {
+        let compiled = source.clone();
+        let compiling = tokio::task::spawn_blocking(move || compiled.compile("the cluster's policy"));
+        let settings = compiling
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        self.live.replace(settings?);
+        info!(published_by = head.node, "applied the cluster's policy");
+        let mut state = self.state();
+        (state.applied, state.head) = (source, Some(head));
+        Ok(())
+    }
+
+    /// Returns the head with the version of its row.
+    async fn head(&self) -> Result<Option<(u64, Head)>, StoreError> {
+        let row = self.control.get(Settings, HEAD.to_owned()).await?;
+        let head = |row: ControlRow| {
+            Ok((
+                row.version,
+                stored::decode_json("the cluster's policy", &row.value)?,
+            ))
+        };
+        row.map(head).transpose()
+    }
+
+    /// Stores a policy if the head is still `old`, and returns whether it was.
+    async fn replace(&self, old: Option<(u64, Head)>, source: &Source) -> Result<bool, UserError> {
+        let json = encoded(source)?;
+        let chunks = json.chunks(ControlRow::VALUE_BYTES_MAX);
+        let head = Head {
+            id: format!("{:032x}", boot::random()),
+            chunks: chunks.len(),
+            digest: Digest::of(&json),
+            node: self.node.clone(),
+        };
+        for (index, chunk) in chunks.enumerate() {
+            let (name, value) = (head.chunk(index), chunk.to_vec());
+            self.control
+                .swap(
+                    Settings,
+                    ControlRow {
+                        name,
+                        version: 0,
+                        value,
+                    },
+                )
+                .await?;
+        }
+        let (version, old) = old.unzip();
+        let row = ControlRow {
+            name: HEAD.to_owned(),
+            version: version.unwrap_or_default(),
+            value: encoded(&head)?,
+        };
+        let is_stored = self.control.swap(Settings, row).await?;
+        if let Some(unused) = if is_stored { old } else { Some(head) } {
+            for index in 0..unused.chunks {
+                self.control.remove(Settings, unused.chunk(index), 1).await?;
+            }
+        }
+        Ok(is_stored)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn encoded(value: &impl Serialize) -> Result<Vec<u8>, UserError> {
+    serde_json::to_vec(value).map_err(|error| UserError::new(&codes::DEFECT, error))
+}
+
+fn damaged() -> StoreError {
+    let detail = format!(
+        "a part of the cluster's policy is missing: run `DELETE FROM anthill.control WHERE space = 'settings' AND \
+         name = '{HEAD}'`, and start a node that has the policy"
+    );
+    StoreError::Corrupt { detail }
+}
+
+#[cfg(test)]
+mod tests;

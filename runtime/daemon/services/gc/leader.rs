@@ -1,0 +1,128 @@
+//! In a cluster only the leader deletes from the shared store, so it also decides which jobs are kept. Other nodes forward requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::operations::{Collection, CollectionRequest};
+use anthill_contracts::ports::store::StoreError;
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::Collector;
+
+const COLLECT: &str = "gc";
+const COLLECTED: &str = "collected";
+const KEEP: &str = "keep";
+
+/// How long the leader waits for the other nodes to clean up. They continue without it.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Collector {
+    /// Handles the requests that other nodes forward.
+    pub(crate) fn serve(self: &Arc<Self>) {
+        let cluster = &self.arguments.cluster;
+        if !cluster.is_shared() {
+            return;
+        }
+        let collector = Arc::clone(self);
+        cluster.serve(COLLECT, move |(caller, request): (Caller, CollectionRequest)| {
+            let collector = Arc::clone(&collector);
+            Box::pin(async move {
+                collector.demand_leader()?;
+                collector.ask(&caller, request).await
+            })
+        });
+        let collector = Arc::clone(self);
+        cluster.serve(COLLECTED, move |(): ()| {
+            let collector = Arc::clone(&collector);
+            Box::pin(async move { collector.collect_local().await })
+        });
+        let collector = Arc::clone(self);
+        cluster.serve(KEEP, move |(caller, job_id, is_kept): (Caller, JobId, bool)| {
+            let collector = Arc::clone(&collector);
+            Box::pin(async move {
+                collector.demand_leader()?;
+                collector.keep(&caller, job_id, is_kept).await
+            })
+        });
+    }
+
+    /// Has the leader collect for a caller.
+    pub(crate) async fn ask_leader(
+        self: &Arc<Self>,
+        caller: &Caller,
+        request: CollectionRequest,
+    ) -> Result<Collection, UserError> {
+        if self.arguments.cluster.is_leader() {
+            return self.ask(caller, request).await;
+        }
+        self.forward(COLLECT, &(caller, request)).await
+    }
+
+    /// Has the leader keep or release a job.
+    pub(crate) async fn keep_at_leader(
+        &self,
+        caller: &Caller,
+        job_id: JobId,
+        is_kept: bool,
+    ) -> Result<(), UserError> {
+        if self.arguments.cluster.is_leader() {
+            return self.keep(caller, job_id, is_kept).await;
+        }
+        self.forward(KEEP, &(caller, job_id, is_kept)).await
+    }
+
+    /// Has the other nodes clean up after a round.
+    pub(super) async fn notify_peers(&self) {
+        let (cluster, cards) = (&self.arguments.cluster, self.arguments.cluster.cards());
+        let peers = cards.iter().filter(|(node_id, _)| **node_id != cluster.node_id());
+        let asking = peers.map(|(node_id, card)| async move {
+            if let Err(problem) = cluster.ask::<_, ()>(*node_id, COLLECTED, &()).await {
+                warn!(node = card.name, %problem, "a node could not collect its own garbage");
+            }
+        });
+        let _ = timeout(PEERS_TIMEOUT, join_all(asking)).await;
+    }
+
+    /// Removes what this node has to itself.
+    async fn collect_local(&self) -> Result<(), UserError> {
+        let _round = self.round.lock().await;
+        self.use_room().await;
+        self.collect_programs(false).await?;
+        self.collect_receipts(&BTreeSet::new(), false).await.map(drop)
+    }
+
+    /// Fails unless this node is the leader and trusts its lease. A collection calls this before each deletion.
+    pub(super) fn demand_leader(&self) -> Result<(), UserError> {
+        if self.arguments.cluster.is_leader() {
+            return Ok(());
+        }
+        let message = "this node no longer collects the cluster's garbage";
+        Err(UserError::new(&codes::OWNER_CHANGED, message))
+    }
+
+    /// Both requests may be repeated, so they are sent again if another node has become the leader.
+    async fn forward<A: DeserializeOwned>(
+        &self,
+        topic: &'static str,
+        request: &(impl Serialize + Sync),
+    ) -> Result<A, UserError> {
+        let cluster = &self.arguments.cluster;
+        loop {
+            let leader = cluster.leader().ok_or(StoreError::LeaseLost)?;
+            match cluster.ask(leader, topic, request).await {
+                Err(problem) if problem.code == &codes::OWNER_CHANGED && cluster.leader() != Some(leader) => {
+                }
+                reply => return reply,
+            }
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Brings the holds and levels in memory up to date with the store, where any node may have changed them.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace};
+use anthill_contracts::ports::operations::{Degradation, Hold};
+use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::stored;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::{Shared, encoded, name_of};
+use crate::services::rows;
+
+/// The rows of holds as this node last applied them, by name.
+pub(super) type Applied = BTreeMap<String, StoredHold>;
+
+/// The row of a hold.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct StoredHold {
+    pub(super) version: u64,
+    /// A random id of the last `kill`, in a cluster. Each node cuts off its calls when it sees a new one.
+    pub(super) kill: Option<u128>,
+}
+
+/// The value of a row that has a `kill`. Any other value is the hold alone.
+#[derive(Serialize, Deserialize)]
+struct Killed {
+    kill: u128,
+    hold: Hold,
+}
+
+impl Shared {
+    /// Applies the stored holds, and resumes jobs if one was lifted.
+    pub(super) async fn sync_holds(&self, applied: &mut Applied) -> Result<(), UserError> {
+        let by_name = |hold: Hold| (name_of(hold.tenant.as_ref(), &hold.scope), hold);
+        let mut lifted: BTreeMap<String, Hold> = self.holds.list().into_iter().map(by_name).collect();
+        let mut current = Applied::new();
+        for row in rows::all(&*self.control, ControlSpace::Holds).await? {
+            let Some((hold, kill)) = read(&row)? else { continue };
+            let is_new = lifted.remove(&row.name).is_none_or(|known| known != hold);
+            if is_new {
+                self.holds.set(hold.clone());
+            }
+            if kill.is_some() && (is_new || applied.get(&row.name).is_none_or(|known| known.kill != kill)) {
+                self.holds.cut_off(&hold);
+            }
+            let version = row.version;
+            current.insert(row.name, StoredHold { version, kill });
+        }
+        *applied = current;
+        for hold in lifted.values() {
+            self.holds.remove(hold);
+        }
+        if !lifted.is_empty() {
+            self.jobs.go_on_with_held();
+        }
+        Ok(())
+    }
+
+    /// Applies the stored levels, and returns the versions of their rows by name.
+    pub(super) async fn sync_levels(&self) -> Result<BTreeMap<String, u64>, UserError> {
+        let (mut known, mut versions) = (Vec::new(), BTreeMap::new());
+        for row in rows::all(&*self.control, ControlSpace::Levels).await? {
+            match stored::decode::<Degradation>("the record of a degradation level", &row.value) {
+                Ok(degradation) => known.push(degradation),
+                Err(error @ StoreError::TooNew { .. }) => return Err(error.into()),
+                Err(error) => warn!(level = row.name, %error, "ignoring a damaged degradation level record"),
+            }
+            versions.insert(row.name, row.version);
+        }
+        self.levels.open(known);
+        Ok(versions)
+    }
+}
+
+/// Returns the value of a hold's row.
+pub(super) fn value_of(hold: Hold, kill: Option<u128>) -> Result<Vec<u8>, UserError> {
+    match kill {
+        Some(kill) => encoded(&Killed { kill, hold }),
+        None => encoded(&hold),
+    }
+}
+
+/// Returns the hold of a row, with its `kill`. The name of a damaged row still gives the scope, which stays held until an operator
+/// lifts it: skipping the row would start work that a person has stopped.
+fn read(row: &ControlRow) -> Result<Option<(Hold, Option<u128>)>, StoreError> {
+    if let Ok(Killed { kill, hold }) = rmp_serde::from_slice(&row.value) {
+        return Ok(Some((hold, Some(kill))));
+    }
+    let error = match stored::decode("the record of a hold", &row.value) {
+        Ok(hold) => return Ok(Some((hold, None))),
+        Err(error @ StoreError::TooNew { .. }) => return Err(error),
+        Err(error) => error,
+    };
+    warn!(hold = row.name, %error, "the record of a hold is damaged");
+    Ok(hold_by_name(row).map(|hold| (hold, None)))
+}
+
+fn hold_by_name(row: &ControlRow) -> Option<Hold> {
+    let (tenant, scope) = row.name.split_once('/')?;
+    let tenant = Some(tenant).filter(|tenant| !tenant.is_empty());
+    Some(Hold {
+        scope: scope.parse().ok()?,
+        tenant: tenant.map(str::parse::<TenantId>).transpose().ok()?,
+        by: "a damaged record".to_owned(),
+        because: String::new(),
+        since: Timestamp::default(),
+        warning: None,
+    })
+}

@@ -1,0 +1,137 @@
+//! Keys in a cluster: following other nodes' changes, and creating the first admin's key once.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::cluster::Poll;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace};
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use super::{Keys, Shared};
+use crate::services::cluster::Cluster;
+
+/// The least time between two checks for new keys. It bounds the queries that invalid keys cause.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// The row that names the node that is creating the first admin's key. No key id has a space.
+const CREATOR: &str = "first admin";
+
+/// The checks for keys that this node does not know yet. Requests that wait at the same time share one.
+#[derive(Default)]
+pub(super) struct Checks {
+    /// The number of checks that were started.
+    pub(super) started: AtomicU64,
+    last: Mutex<LastCheck>,
+}
+
+#[derive(Default)]
+struct LastCheck {
+    /// The earliest start of the next one.
+    next_at: Duration,
+    /// The number of the last one that ended.
+    number: u64,
+    failure: Option<UserError>,
+    /// The control version of the keys that it loaded.
+    version: Option<u64>,
+}
+
+impl Keys {
+    /// Applies the changes of other nodes, for as long as the membership lasts.
+    pub(crate) fn follow(&self, cluster: &Cluster) {
+        self.0.peers.set(cluster);
+        let keys = Arc::clone(&self.0);
+        cluster.on_change(&[ControlSpace::Keys], move || {
+            let keys = Arc::clone(&keys);
+            Box::pin(async move { keys.reload().await })
+        });
+    }
+}
+
+impl Shared {
+    /// Learns every change of keys that was stored before this call.
+    pub(super) async fn catch_up(&self, cluster: &Cluster) -> Result<(), UserError> {
+        let earlier = self.checks.started.load(Ordering::SeqCst);
+        let mut last = self.checks.last.lock().await;
+        if last.number <= earlier {
+            sleep(last.next_at.saturating_sub(self.clock.mono())).await;
+            last.next_at = self.clock.mono() + CHECK_EVERY;
+            let number = self.checks.started.fetch_add(1, Ordering::SeqCst) + 1;
+            last.failure = self.check(cluster, &mut last.version).await.err();
+            last.number = number;
+        }
+        last.failure.clone().map_or(Ok(()), Err)
+    }
+
+    async fn check(&self, cluster: &Cluster, loaded: &mut Option<u64>) -> Result<(), UserError> {
+        let (node_id, renewal) = (cluster.node_id(), None);
+        let polled = cluster.coordinator().poll(Poll { node_id, renewal }).await?;
+        let version = Some(
+            polled
+                .versions
+                .get(&ControlSpace::Keys)
+                .copied()
+                .unwrap_or_default(),
+        );
+        if version != *loaded {
+            self.reload().await?;
+            *loaded = version;
+        }
+        Ok(())
+    }
+
+    /// Runs work with current keys, while no other live node does.
+    pub(super) async fn as_creator<T>(
+        &self,
+        work: impl Future<Output = Result<T, UserError>>,
+    ) -> Result<T, UserError> {
+        let (space, name) = (ControlSpace::GivenKeys, || CREATOR.to_owned());
+        let Some(own_id) = self.peers.own_id() else {
+            return work.await;
+        };
+        let version = loop {
+            let row = self.store.get(space, name()).await?;
+            let version = row.as_ref().map_or(0, |row| row.version);
+            let holder = row.and_then(|row| String::from_utf8(row.value).ok()?.parse::<NodeId>().ok());
+            if let Some(holder) = holder
+                && self.peers.has(holder).await?
+            {
+                sleep(CHECK_EVERY).await;
+                continue;
+            }
+            let value = own_id.to_string().into_bytes();
+            if self
+                .store
+                .swap(
+                    space,
+                    ControlRow {
+                        name: name(),
+                        version,
+                        value,
+                    },
+                )
+                .await?
+            {
+                break version + 1;
+            }
+        };
+        // After a failure the node does not start, and its claim ends with its membership.
+        self.reload().await?;
+        let done = work.await?;
+        let value = Vec::new();
+        self.store
+            .swap(
+                space,
+                ControlRow {
+                    name: name(),
+                    version,
+                    value,
+                },
+            )
+            .await?;
+        Ok(done)
+    }
+}

@@ -1,0 +1,40 @@
+//! The current membership, for the services that outlive an incarnation.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::store::StoreError;
+
+use super::cluster::Cluster;
+
+/// The membership of the latest incarnation; none on a single daemon. Clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Peers(Arc<Mutex<Option<Cluster>>>);
+
+impl Peers {
+    /// Replaces the membership.
+    pub(crate) fn set(&self, cluster: &Cluster) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = cluster.is_shared().then(|| cluster.clone());
+    }
+
+    /// Returns the membership, if the daemon is a node of a cluster.
+    pub(crate) fn cluster(&self) -> Option<Cluster> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns this node's id in the cluster.
+    pub(crate) fn own_id(&self) -> Option<NodeId> {
+        self.cluster().map(|cluster| cluster.node_id())
+    }
+
+    /// Whether a node is another one and live. This asks the store, because the last poll misses a node that has just joined.
+    pub(crate) async fn has(&self, node_id: NodeId) -> Result<bool, StoreError> {
+        match self.cluster().filter(|cluster| cluster.node_id() != node_id) {
+            Some(cluster) => Ok(cluster.coordinator().cards().await?.contains_key(&node_id)),
+            None => Ok(false),
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod testing;

@@ -1,0 +1,33 @@
+//! Differences in limits and prices are named, and those in the size of a machine are not.
+
+use super::*;
+
+#[test]
+fn nodes_with_other_limits_or_prices_are_named() {
+    let cards = |third: &str, imported: Option<&PriceTable>| {
+        let third = hashes(&toml::from_str(third).expect("a configuration"), imported);
+        let usual = hashes(&Config::default(), None);
+        let settings = [usual.clone(), usual, third, Hashes::new()];
+        let cards = (1..).zip(["a", "b", "c", "starting"]).zip(settings);
+        let card = |((number, name), settings): ((u128, &str), Hashes)| {
+            let name = name.to_owned();
+            (
+                NodeId::new(1, number),
+                NodeCard {
+                    name,
+                    settings,
+                    ..NodeCard::default()
+                },
+            )
+        };
+        cards.map(card).collect::<BTreeMap<_, _>>()
+    };
+    assert_eq!(
+        warning(&cards("serve = { jobs_max = 3, agents_max = 3 }", None)),
+        None
+    );
+    let other = cards("serve.tenants.web.jobs_max = 3", Some(PriceTable::built_in()));
+    assert_eq!(differing(&other), ["price tables", "serve.tenants"]);
+    let text = warning(&other).expect("they differ");
+    assert!(text.contains("(`a`, `b` versus `c`)"), "{text}");
+}
