@@ -37,7 +37,7 @@ use anthill_contracts::ports::sources::{SourceError, Sources, SourcesRef};
 use anthill_contracts::ports::store::{JobRow, Store};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
 use anthill_knowledge::guards::GuardDesk;
-use anthill_knowledge::{Builtin, KnowledgeArguments, KnowledgeHandle, Params};
+use anthill_knowledge::{Archive, Builtin, KnowledgeArguments, KnowledgeHandle, Params};
 use anthill_otp::child_spec::{ChildSpec, SupervisorSpec};
 use anthill_otp::names::Names;
 use anthill_otp::strategy::{CommandError, SupervisorEvent};
@@ -61,6 +61,7 @@ mod outcome_replay;
 mod parked;
 mod resuming;
 mod runs;
+mod verdicts;
 
 /// How long a start or stop of a part of the tree may take.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(2);
@@ -88,6 +89,8 @@ pub struct NodeArguments {
     pub store: Arc<dyn Store>,
     /// Where what the node learns is kept.
     pub knowledge: Arc<dyn KnowledgeStore>,
+    /// The fact archive of its cluster, if it has one.
+    pub archive: Option<Archive>,
     /// What it knows from the start.
     pub builtins: Arc<[Builtin]>,
     /// The numbers by which it reads what was learned.
@@ -612,6 +615,7 @@ fn knowing(arguments: &NodeArguments) -> KnowledgeArguments {
         params: arguments.params.clone(),
         groups: arguments.groups.clone(),
         embedder: arguments.embedder.clone(),
+        archive: arguments.archive.clone(),
         ..KnowledgeArguments::new(store, Arc::clone(&arguments.clock), u64::from_le_bytes(number))
     }
 }

@@ -68,6 +68,7 @@ impl EmbeddedNode {
         let ground = NodeDependencies {
             store: Arc::clone(&store) as _,
             knowledge: Arc::clone(&knowledge) as _,
+            archive: None,
             models: boot::models(&config, Arc::clone(&clock))?,
             embeddings: boot::embeddings(&config, Arc::clone(&clock))?,
             clock,

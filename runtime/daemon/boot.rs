@@ -17,7 +17,7 @@ use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
 use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_formats::ChildExtractor;
-use anthill_knowledge::node_number;
+use anthill_knowledge::{Archive, node_number};
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
 use anthill_rules::LivePolicy;
@@ -160,6 +160,8 @@ pub struct NodeDependencies {
     pub store: Arc<dyn Store>,
     /// Where what is learned is kept.
     pub knowledge: Arc<dyn KnowledgeStore>,
+    /// The fact archive of the node's cluster, if it has one.
+    pub archive: Option<Archive>,
     /// Who answers.
     pub models: Arc<Registry>,
     /// What makes embeddings for the knowledge, where anything does.
@@ -205,6 +207,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
     let NodeDependencies {
         store,
         knowledge,
+        archive,
         models,
         embeddings,
         clock,
@@ -223,6 +226,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         store,
         models,
         knowledge,
+        archive,
         builtins: learning::builtins(config.knowledge.shipped).into(),
         params: config.knowledge.params(),
         groups: config.knowledge.groups.iter().copied().collect(),

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::thread;
 
 use anthill_actors::gate::Gate;
+use anthill_cluster::Enrollment;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
-use anthill_contracts::ports::knowledge::KnowledgeStore as _;
+use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore as _};
 use anthill_contracts::ports::policy::Policy;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
@@ -20,6 +21,7 @@ use anthill_supervisors::node::{BundlePorts, Node};
 use crate::boot::{self, NodeDependencies};
 use crate::bundles;
 use crate::config::Config;
+use crate::services::fleet::enroll;
 use crate::services::traces::Traces;
 
 /// A node of this process, with the data directory that it holds. Clones are the same node.
@@ -33,6 +35,8 @@ pub struct OwnNode {
     pub(crate) local: Option<Arc<SqliteStore>>,
     /// The knowledge store.
     pub knowledge: Arc<KnowledgeDb>,
+    /// Its place in the fleet of its cluster, if it has one.
+    pub(crate) enrollment: Option<Enrollment>,
     /// The model providers.
     pub models: Arc<Registry>,
     /// The embeddings client, if one is configured.
@@ -53,6 +57,8 @@ pub(crate) struct SharedStores {
     pub(crate) patient: Arc<dyn Engine>,
     /// The control rows.
     pub(crate) control: Arc<dyn ControlStore>,
+    /// The facts of all nodes, which wait for the end of an outage.
+    pub(crate) facts: Arc<dyn FactArchive>,
 }
 
 impl OwnNode {
@@ -79,6 +85,9 @@ impl OwnNode {
         boot::check_formats(config)?;
         let models = boot::models(config, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(config, Arc::clone(&clock))?;
+        let fleet = shared
+            .as_ref()
+            .map(|shared| (Arc::clone(&shared.control), Arc::clone(&shared.facts)));
         // Both wait for the disk where their files are new.
         let (stores, knowledge) = thread::scope(|scope| {
             let knowledge = scope.spawn(|| boot::open_knowledge(config));
@@ -101,10 +110,16 @@ impl OwnNode {
             Ok(knowledge) => knowledge?,
             Err(panic) => resume_unwind(panic),
         };
+        let enrolled = match fleet {
+            Some((control, facts)) => Some(enroll(config, &*knowledge, (&*control, facts), &clock).await?),
+            None => None,
+        };
+        let (enrollment, archive) = enrolled.unzip();
         let programs = Arc::new(bundles::host(&config.data.dir));
         let ground = NodeDependencies {
             store: Arc::clone(&of_jobs) as _,
             knowledge: Arc::clone(&knowledge) as _,
+            archive,
             models: Arc::clone(&models),
             embeddings: embeddings.clone(),
             clock: Arc::clone(&clock),
@@ -120,6 +135,7 @@ impl OwnNode {
             store,
             local,
             knowledge,
+            enrollment,
             models,
             embeddings,
             programs,

@@ -125,6 +125,7 @@ async fn node(store: Arc<dyn Store>) -> Node {
         guards: GuardMode::default(),
         embedder: None,
         policy: Arc::new(anthill_contracts::ports::policy::NoRules),
+        archive: None,
         models: Arc::new(Scribe),
         toolbox: Arc::new(StandardToolbox::new()),
         answer_tool: post_artifact_spec(),

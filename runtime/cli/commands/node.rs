@@ -2,16 +2,19 @@
 //!
 //! The commands work on the folder `fleet` of the data directory, and a running daemon notices what they change there. So no
 //! key passes a socket, and a node can be prepared before its daemon runs. How nodes are reached, the daemon alone knows. Tokens
-//! are made and nodes revoked by the daemon that `--server` names, too.
+//! are made and nodes revoked by the daemon that `--server` names, too. In a cluster, every command goes to a daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 
-use anthill_cluster::{Credentials, FOLDER, join, keep_listen};
+use anthill_cluster::{Credentials, FOLDER, is_of_cluster, join, keep_listen};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::job::budget::Millis;
-use anthill_contracts::ports::fleet::{FleetNode, JoinTokenRequest, LinkState, RevokedNode};
+use anthill_contracts::ports::fleet::{
+    ClusterNode, FleetControl, FleetNode, JoinTokenRequest, LinkState, RevokedNode,
+};
 use anthill_contracts::ports::identity::Caller;
 use anthill_store::ControlDb;
 use clap::{Args, Subcommand};
@@ -19,7 +22,7 @@ use serde_json::json;
 use tokio::net::TcpListener;
 
 use crate::commands::{Common, key};
-use crate::config::{Config, reachable};
+use crate::config::{ClusterConfig, Config, reachable};
 use crate::console::{Console, Failure};
 use crate::services::fleet;
 use crate::services::fleet::members::{Members, find};
@@ -53,6 +56,9 @@ pub enum NodeCommand {
     /// Revoke a node permanently, so that all other nodes reject it
     ///
     /// Its name becomes available again. The machine can join as a new node with a different `--data-dir`.
+    ///
+    /// In a cluster, the node also hands its jobs over and accepts no more. Database credentials are full trust: to lock
+    /// an untrusted machine out, also change the database password and then run `anthill node ca rotate`.
     Revoke {
         /// Node name or ID prefix
         node: String,
@@ -60,8 +66,16 @@ pub enum NodeCommand {
     /// List the fleet's nodes and the daemon's connections to them
     ///
     /// LAG is the number of facts that a node has written and this node has not received yet. TENANTS lists the tenants
-    /// that its certificate allows it to serve.
+    /// that its certificate allows it to serve. In a cluster, the list has the live and the revoked nodes; ROLE marks the
+    /// leader and drained nodes, and DIFFERS lists the settings in which a node differs from the leader.
     List,
+    /// Hand a cluster node's jobs over to the other nodes
+    ///
+    /// The node keeps answering requests, and accepts no jobs until it is restarted.
+    Drain {
+        /// Node name or ID prefix [default: the node that answers]
+        node: Option<String>,
+    },
 }
 
 /// `anthill node ca`.
@@ -76,6 +90,11 @@ pub enum AuthorityCommand {
         #[command(flatten)]
         place: PlaceArguments,
     },
+    /// Replace a cluster's certificate authority
+    ///
+    /// Every node that is not revoked issues itself a new certificate, and the old certificates are rejected. Jobs continue
+    /// and the knowledge is kept. Change the database password first, because the new key is stored in the database.
+    Rotate,
 }
 
 /// What a node is called, and where it is.
@@ -121,6 +140,8 @@ pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Conso
     blocking::block_on(async {
         match command {
             NodeCommand::Ca(AuthorityCommand::Init { place }) => begin(&setting, place, console).await,
+            NodeCommand::Ca(AuthorityCommand::Rotate) => rotate(&setting, console).await,
+            NodeCommand::Drain { node } => drain(&setting, node, console).await,
             NodeCommand::JoinToken(asked) => make_token(&setting, asked, (common.quiet, console)).await,
             NodeCommand::Join {
                 address,
@@ -135,6 +156,7 @@ pub(super) fn perform(common: &Common, command: NodeCommand, console: &mut Conso
 
 async fn begin(setting: &Setting, place: PlaceArguments, console: &mut Console) -> Result<u8, Failure> {
     let config = &setting.config;
+    check_no_cluster(config)?;
     let node = offline::number(config).await?;
     let name = place.name.unwrap_or_else(|| usual_name(node));
     let folder = config.data.dir.join(FOLDER);
@@ -160,6 +182,7 @@ async fn enter(
     (place, console): (PlaceArguments, &mut Console),
 ) -> Result<u8, Failure> {
     let config = &setting.config;
+    check_no_cluster(config)?;
     let folder = config.data.dir.join(FOLDER);
     let node = offline::number(config).await?;
     // Files that cannot be read are what joining again is to mend.
@@ -169,6 +192,53 @@ async fn enter(
     settle_listen(config, place.listen, known.as_ref()).await?;
     let joined = join(&folder, keeper, (node, &name), boot::clock()).await?;
     tell(&joined, "has joined the fleet", (setting, console))
+}
+
+/// Returns whether the data directory is that of a cluster's node.
+fn is_cluster_node(config: &Config) -> bool {
+    is_of_cluster(&config.data.dir.join(FOLDER))
+}
+
+/// Fails for a node that belongs to a cluster, or will join one at its start.
+fn check_no_cluster(config: &Config) -> Result<(), UserError> {
+    if is_cluster_node(config) || ClusterConfig::store_of(None)?.is_some() {
+        return Err(fleet::joins_by_itself());
+    }
+    Ok(())
+}
+
+async fn rotate(setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+    let rotated = cluster_daemon(setting).await?.rotate_authority().await?;
+    if console.is_json() {
+        console.document(&rotated)?;
+    } else {
+        let fingerprint = words::name(&rotated.fingerprint);
+        console.line(format!(
+            "the cluster has a new certificate authority ({fingerprint})"
+        ))?;
+    }
+    Ok(0)
+}
+
+async fn drain(setting: &Setting, node: Option<String>, console: &mut Console) -> Result<u8, Failure> {
+    let drained = cluster_daemon(setting).await?.drain(node).await?;
+    if console.is_json() {
+        console.document(&drained)?;
+    } else {
+        let (name, jobs) = (words::name(&drained.name), words::counted(drained.jobs, "job"));
+        console.line(format!(
+            "node {name} handed over {jobs}, and accepts none until it is restarted"
+        ))?;
+    }
+    Ok(0)
+}
+
+/// Returns the fleet of the daemon, for a command that only a cluster has.
+async fn cluster_daemon(setting: &Setting) -> Result<Arc<dyn FleetControl>, Failure> {
+    if setting.server.is_none() && !is_cluster_node(&setting.config) {
+        return Err(fleet::no_cluster().into());
+    }
+    Ok(connect::daemon(setting, None).await?.fleet)
 }
 
 /// Keeps where the node is to take links, if that can be there. Else others would go to whatever listens there, and only the
@@ -239,6 +309,8 @@ async fn make_token(
             .fleet
             .create_token(request)
             .await?
+    } else if is_cluster_node(&setting.config) {
+        return Err(fleet::joins_by_itself().into());
     } else {
         let owner = Caller::owner();
         let (members, trail) = members_here(&setting.config, &owner).await?;
@@ -260,8 +332,10 @@ async fn make_token(
 
 async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Result<u8, Failure> {
     let RevokedNode {
-        node: number, name, ..
-    } = if setting.server.is_some() {
+        node: number,
+        name,
+        notice,
+    } = if setting.server.is_some() || is_cluster_node(&setting.config) {
         connect::daemon(setting, None).await?.fleet.revoke(node).await?
     } else {
         let owner = Caller::owner();
@@ -269,9 +343,16 @@ async fn revoke(setting: &Setting, node: String, console: &mut Console) -> Resul
         members.revoke(&node, &trail).await?
     };
     if console.is_json() {
-        console.document(&json!({ "node": number, "name": name, "status": "revoked" }))?;
+        let mut document = json!({ "node": number, "name": name, "status": "revoked" });
+        if let Some(notice) = notice {
+            document["notice"] = notice.into();
+        }
+        console.document(&document)?;
     } else {
         console.line(format!("node {name} ({number}) is revoked"))?;
+        if let Some(notice) = notice {
+            console.line(words::name(&notice))?;
+        }
     }
     if setting.server.is_none() && !boot::is_held(&setting.config.data.dir) {
         notices::notice(
@@ -295,12 +376,21 @@ fn open(config: &Config) -> Result<Credentials, UserError> {
 
 /// The number of a node that is named like this, as requests have it.
 pub(super) async fn number_of(setting: &Setting, wanted: &str) -> Result<String, Failure> {
-    let (number, _) = find(&rows(setting).await?, wanted)?;
-    Ok(format!("{number:016x}"))
+    let rows = rows(setting).await?;
+    // A cluster does not list the nodes that have left, but their knowledge stays.
+    let is_number = wanted.len() == 16 && wanted.bytes().all(|digit| digit.is_ascii_hexdigit());
+    match find(&rows, wanted) {
+        Ok((number, _)) => Ok(format!("{number:016x}")),
+        Err(_) if is_number => Ok(wanted.to_owned()),
+        Err(problem) => Err(problem.into()),
+    }
 }
 
 /// Every node of the fleet as the daemon reaches it that is asked, else as it is known here.
 async fn rows(setting: &Setting) -> Result<Vec<FleetNode>, Failure> {
+    if is_cluster_node(&setting.config) {
+        return Ok(connect::daemon(setting, None).await?.fleet.nodes().await?);
+    }
     match connect::server(setting, None).await? {
         Some(colony) => Ok(colony.fleet.nodes().await?),
         None => Ok(fleet::recorded(
@@ -327,6 +417,9 @@ fn list(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
         console.document(&json!({ "nodes": rows }))?;
         return Ok(0);
     }
+    if rows.iter().any(|row| row.cluster.is_some()) {
+        return list_cluster(rows, console);
+    }
     let mut table = tables::table([
         "NODE",
         "NAME",
@@ -341,13 +434,11 @@ fn list(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
         "TENANTS",
     ]);
     for row in rows {
-        let state = word_of(row.state);
-        let problem = row.problem.as_ref();
         table.add_row([
             row.node.clone(),
             words::name(&row.name).into_owned(),
             words::name(&row.address).into_owned(),
-            problem.map_or_else(|| state.to_owned(), |problem| format!("{state}: {problem}")),
+            state_of(row),
             row.since.map(words::moment).unwrap_or_default(),
             round_trip(row),
             row.lag.map(words::count).unwrap_or_default(),
@@ -359,6 +450,40 @@ fn list(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
     }
     console.line(tables::rows(&table))?;
     Ok(0)
+}
+
+fn list_cluster(rows: &[FleetNode], console: &mut Console) -> Result<u8, Failure> {
+    let mut table = tables::table([
+        "NODE", "NAME", "ADDRESS", "STATE", "ROLE", "JOBS", "LAG", "VERSION", "COMMIT", "DIFFERS",
+    ]);
+    for row in rows {
+        let cell = |text: fn(&ClusterNode) -> String| row.cluster.as_ref().map(text).unwrap_or_default();
+        table.add_row([
+            row.node.clone(),
+            words::name(&row.name).into_owned(),
+            words::name(&row.address).into_owned(),
+            state_of(row),
+            cell(|node| {
+                let roles = [
+                    node.is_leader.then_some("leader"),
+                    node.is_draining.then_some("draining"),
+                ];
+                roles.into_iter().flatten().collect::<Vec<_>>().join(", ")
+            }),
+            cell(|node| format!("{}/{}", node.jobs, node.jobs_max)),
+            row.lag.map(words::count).unwrap_or_default(),
+            words::name(&row.version).into_owned(),
+            words::name(row.commit.as_deref().unwrap_or_default()).into_owned(),
+            cell(|node| words::name(&node.differing_settings.join(", ")).into_owned()),
+        ]);
+    }
+    console.line(tables::rows(&table))?;
+    Ok(0)
+}
+
+fn state_of(row: &FleetNode) -> String {
+    let (state, problem) = (word_of(row.state), row.problem.as_ref());
+    problem.map_or_else(|| state.to_owned(), |problem| format!("{state}: {problem}"))
 }
 
 /// The word for how a node is reached.

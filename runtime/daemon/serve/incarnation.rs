@@ -33,6 +33,7 @@ use anthill_contracts::ports::store::Store;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use anthill_postgres::Database;
 use anthill_postgres::control::PgControl;
+use anthill_postgres::facts::PgFacts;
 use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, SqliteStore, UploadFolder};
 use rustix::process::geteuid;
@@ -47,7 +48,7 @@ use crate::reload::{Reloader, RuledParts, SharedSettings};
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::colony::{LiveGate, LocalGate};
-use crate::services::fleet::{FleetParts, FleetService};
+use crate::services::fleet::{ClusterFleet, FleetParts, FleetService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
 use crate::services::health::{Probed, Vitals};
@@ -170,6 +171,7 @@ impl Ground {
         Some(SharedStores {
             patient: Arc::new(store.patient()),
             prompt: Arc::new(store),
+            facts: Arc::new(PgFacts::new(self.database.as_ref()?.patient())),
             control: Arc::clone(&self.control) as _,
         })
     }
@@ -272,9 +274,9 @@ impl Incarnation {
         ground.keys.follow(cluster);
         let hashes = ground.reloader.follow(cluster);
         // A change that was confirmed before its follower was registered must apply to the first job.
+        let fleet = fleet(ground, (config, own), cluster);
         cluster.apply_changes().await?;
         let open_jobs = jobs.open().await?;
-        let fleet = fleet(ground, (config, own));
         let tenants = TenantService {
             jobs: jobs.clone(),
             turns: Arc::clone(&shares.turns),
@@ -423,8 +425,10 @@ fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) 
 }
 
 /// The fleet of a node, if it belongs to one.
-fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode)) -> FleetService {
+fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) -> FleetService {
+    let join = |enrollment| ClusterFleet::new(cluster.clone(), enrollment, Arc::clone(&ground.control) as _);
     FleetService::new(FleetParts {
+        shared: own.enrollment.clone().map(join),
         folder: ground.data_dir.join(anthill_cluster::FOLDER),
         config: config.fleet.clone(),
         knowledge: own.node.knowledge().clone(),

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -30,7 +30,7 @@ use anthill_contracts::ports::transport::Transport;
 use anthill_knowledge::{ExchangeArguments, KnowledgeHandle};
 use anthill_models::Registry;
 use futures::future::BoxFuture;
-use members::Members;
+use members::{Members, check_all_tenants};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -40,7 +40,13 @@ use crate::config::FleetConfig;
 use crate::notices;
 use crate::services::health::{Concern, Vitals};
 
+mod enrollment;
 pub mod members;
+mod shared;
+
+pub(crate) use enrollment::enroll;
+pub use enrollment::import;
+pub(crate) use shared::ClusterFleet;
 
 /// How often the folder of the fleet is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -58,6 +64,8 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) struct FleetParts {
     /// The folder of the fleet, where there is one.
     pub(crate) folder: PathBuf,
+    /// The node's part in the fleet of its cluster, if it has one.
+    pub(crate) shared: Option<ClusterFleet>,
     /// Where links are taken.
     pub(crate) config: FleetConfig,
     /// What the node has learned.
@@ -97,6 +105,8 @@ struct State {
 struct Linked {
     links: Links,
     endpoint: Endpoint,
+    /// The address at which other nodes reach them.
+    address: String,
     _telling: JoinSet<()>,
 }
 
@@ -135,6 +145,17 @@ impl FleetService {
 
     /// Has links whenever the node belongs to a fleet, until they end for good.
     pub(crate) async fn follow(self) {
+        let parts = &self.0.parts;
+        match &parts.shared {
+            Some(shared) => tokio::select! {
+                () = self.follow_folder() => {}
+                () = shared.run(&parts.knowledge) => {}
+            },
+            None => self.follow_folder().await,
+        }
+    }
+
+    async fn follow_folder(&self) {
         let mut rounds = every(LOOK_EVERY);
         // An earlier life of this task may have read a revocation and not told its links.
         self.unlink().await;
@@ -151,11 +172,22 @@ impl FleetService {
                 .exclusion()
                 .map(|why| format!("the node cannot take part in its fleet: {why}"));
             self.0.parts.vitals.report(Concern::Fleet, hindrance);
+            if let Some(shared) = &self.0.parts.shared {
+                let live = shared.live();
+                let address = self.0.state().linked.as_ref().map(|linked| {
+                    linked.links.set_live(&live);
+                    linked.address.clone()
+                });
+                shared.publish(address).await;
+            }
         }
     }
 
     /// Returns the reason why this node is outside its fleet, without paths or addresses. Peers that are down are no such reason.
     fn exclusion(&self) -> Option<String> {
+        if let Some(why) = self.0.parts.shared.as_ref().and_then(ClusterFleet::exclusion) {
+            return Some(why.to_owned());
+        }
         if let Some(links) = self.0.links() {
             return links.exclusion().map(str::to_owned);
         }
@@ -242,13 +274,13 @@ impl FleetService {
             return Err(UserError::new(&codes::FLEET_INVALID, message));
         }
         let refused = |error: io::Error| taken(&endpoint.listen, (&error, "fleet.listen"));
-        let listener = TcpListener::bind(&endpoint.listen).await.map_err(refused)?;
+        let listener = parts.bind(&endpoint.listen).await.map_err(refused)?;
         let bound = listener.local_addr().map_err(refused)?;
         let address = parts.config.address.clone();
         let address = address.unwrap_or_else(|| reached_at(&endpoint.listen, bound));
         let reached = format!("the other nodes of the fleet reach this one at {address}");
         let arguments = LinksArguments {
-            address,
+            address: address.clone(),
             credentials,
             listener,
             seeds: parts.config.seeds.clone(),
@@ -267,10 +299,14 @@ impl FleetService {
         }
         parts.models.enter_fleet(arguments.card.node);
         let links = Links::start(arguments);
+        if let Some(shared) = &parts.shared {
+            links.set_live(&shared.live());
+        }
         let telling = parts.tell(&links, cards);
         state.linked = Some(Linked {
             links,
             endpoint,
+            address,
             _telling: telling,
         });
         drop(state);
@@ -292,6 +328,14 @@ impl FleetService {
     }
 
     async fn nodes(&self) -> Result<Vec<FleetNode>, UserError> {
+        let mut nodes = self.linked_nodes().await?;
+        if let Some(shared) = &self.0.parts.shared {
+            shared.describe(&mut nodes);
+        }
+        Ok(nodes)
+    }
+
+    async fn linked_nodes(&self) -> Result<Vec<FleetNode>, UserError> {
         let Some(links) = self.0.links() else {
             return self.recorded().await;
         };
@@ -326,6 +370,16 @@ impl FleetService {
 }
 
 impl FleetParts {
+    /// Listens for links. A cluster's node without a configured address takes any free port if the default one is in use.
+    async fn bind(&self, listen: &str) -> io::Result<TcpListener> {
+        let is_free_to_move = self.shared.is_some()
+            && (&self.config.listen, &self.config.address, listen) == (&None, &None, FleetConfig::LISTEN);
+        match TcpListener::bind(listen).await {
+            Err(_) if is_free_to_move => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await,
+            bound => bound,
+        }
+    }
+
     /// Looks at the folder. Nothing where the node belongs to no fleet. Blocks on the disk.
     fn read(&self, known: Option<Credentials>) -> Result<Option<Found>, UserError> {
         let listen = listens_at(&self.config, &self.folder)?;
@@ -540,6 +594,12 @@ struct CallersFleet {
 }
 
 impl CallersFleet {
+    /// Returns the fleet of the cluster, if there is one. Fails for a caller that may not change a fleet.
+    fn shared(&self) -> Result<Option<&ClusterFleet>, UserError> {
+        check_all_tenants(&self.caller)?;
+        Ok(self.fleet.0.parts.shared.as_ref())
+    }
+
     async fn members(&self) -> Result<Members<'_>, UserError> {
         let FleetParts { folder, clock, .. } = &self.fleet.0.parts;
         Members::open(folder.clone(), &self.caller, Arc::clone(clock)).await
@@ -563,20 +623,35 @@ impl FleetControl for CallersFleet {
 
     fn create_token(&self, request: JoinTokenRequest) -> BoxFuture<'_, Result<JoinToken, UserError>> {
         let trail = &*self.fleet.0.parts.trail;
-        Box::pin(async move { self.members().await?.create_token(request, trail).await })
+        Box::pin(async move {
+            if self.shared()?.is_some() {
+                return Err(joins_by_itself());
+            }
+            self.members().await?.create_token(request, trail).await
+        })
     }
 
     fn revoke(&self, node: String) -> BoxFuture<'_, Result<RevokedNode, UserError>> {
         let trail = &*self.fleet.0.parts.trail;
-        Box::pin(async move { self.members().await?.revoke(&node, trail).await })
+        Box::pin(async move {
+            let Some(shared) = self.shared()? else {
+                return self.members().await?.revoke(&node, trail).await;
+            };
+            let (listed, all) = (self.fleet.nodes().await?, self.fleet.recorded().await?);
+            shared.revoke(&self.caller, &node, [&listed, &all]).await
+        })
     }
 
-    fn drain(&self, _: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>> {
-        Box::pin(async { Err(no_cluster()) })
+    fn drain(&self, node: Option<String>) -> BoxFuture<'_, Result<DrainedNode, UserError>> {
+        Box::pin(async move {
+            let shared = self.shared()?.ok_or_else(no_cluster)?;
+            let listed = self.fleet.nodes().await?;
+            shared.drain(&self.caller, node.as_deref(), &listed).await
+        })
     }
 
     fn rotate_authority(&self) -> BoxFuture<'_, Result<RotatedAuthority, UserError>> {
-        Box::pin(async { Err(no_cluster()) })
+        Box::pin(async move { self.shared()?.ok_or_else(no_cluster)?.rotate(&self.caller).await })
     }
 }
 
@@ -585,6 +660,7 @@ impl FleetControl for CallersFleet {
 fn leave_out_ways(node: &mut FleetNode) {
     node.address.clear();
     (node.round_trip_us, node.lag, node.problem) = (None, None, None);
+    node.cluster = None;
 }
 
 /// The number of a node, as its facts have it.
@@ -619,8 +695,18 @@ fn unfinished_join(folder: &Path) -> UserError {
     UserError::new(&codes::FLEET_INVALID, message)
 }
 
-fn no_cluster() -> UserError {
-    UserError::new(&codes::USAGE, "this node does not belong to a cluster")
+/// The error of a command that only a cluster has.
+pub fn no_cluster() -> UserError {
+    let message =
+        "this node does not belong to a cluster: the command needs daemons that were started with `--store`";
+    UserError::new(&codes::USAGE, message)
+}
+
+/// The error of a command that a cluster does not need.
+pub fn joins_by_itself() -> UserError {
+    let message = "a cluster creates its own authority and needs no tokens: a node joins when it is started with `anthill serve \
+                   --store URL`, or with ANTHILL_STORE set";
+    UserError::new(&codes::USAGE, message)
 }
 
 /// Says that there is no fleet.

@@ -264,6 +264,7 @@ impl Colony {
         let (first, drawn) = (u128::from(number) << 64, AtomicUsize::new(1));
         let node = Node::start(NodeArguments {
             policy: Arc::new(anthill_contracts::ports::policy::NoRules),
+            archive: None,
             node_id: NodeId::new(clock.now().0, 7),
             clock,
             random: Arc::new(move || first | drawn.fetch_add(1, Ordering::Relaxed) as u128),

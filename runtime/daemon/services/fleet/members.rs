@@ -30,13 +30,7 @@ pub struct Members<'a> {
 impl<'a> Members<'a> {
     /// Opens the folder of a fleet. Callers of one tenant are refused: a node holds the knowledge of others as well.
     pub async fn open(folder: PathBuf, caller: &'a Caller, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
-        if caller.tenant.is_some() {
-            let message = format!(
-                "{} is limited to one tenant, but the fleet serves all tenants",
-                caller.name
-            );
-            return Err(UserError::new(&codes::CALLER_REFUSED, message));
-        }
+        check_all_tenants(caller)?;
         let its_clock = Arc::clone(&clock);
         let credentials = on_disk(move || Credentials::open(&folder, its_clock)).await?;
         Ok(Self {
@@ -97,6 +91,18 @@ impl<'a> Members<'a> {
         trail.record(entry, None).await?;
         Ok(())
     }
+}
+
+/// Rejects a caller of one tenant.
+pub(super) fn check_all_tenants(caller: &Caller) -> Result<(), UserError> {
+    if caller.tenant.is_none() {
+        return Ok(());
+    }
+    let message = format!(
+        "{} is limited to one tenant, but the fleet serves all tenants",
+        caller.name
+    );
+    Err(UserError::new(&codes::CALLER_REFUSED, message))
 }
 
 async fn on_disk<T: Send + 'static>(

@@ -20,6 +20,7 @@ fn service(folder: PathBuf, fleet: FleetConfig) -> FleetService {
     FleetService::new(FleetParts {
         trail: Arc::new(trail.expect("it opens")),
         folder,
+        shared: None,
         config: fleet,
         knowledge: KnowledgeHandle::unbound(&arguments),
         models: boot::models(&config, Arc::clone(&clock)).expect("the defaults are valid"),

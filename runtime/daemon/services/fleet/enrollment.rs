@@ -1,0 +1,49 @@
+//! How a data directory enters a cluster's fleet: as a node that starts, or by a migration.
+
+use std::sync::Arc;
+
+use anthill_cluster::{Credentials, Enrollment, FOLDER, Roster};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
+use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore};
+use anthill_knowledge::{Archive, archive_store, claim_node_number};
+use anthill_postgres::Database;
+use anthill_postgres::facts::PgFacts;
+
+use crate::boot;
+use crate::config::Config;
+
+/// Gives a starting node its number and certificate. Its knowledge needs the archive before it writes anything.
+pub(crate) async fn enroll(
+    config: &Config,
+    knowledge: &dyn KnowledgeStore,
+    (control, facts): (&dyn ControlStore, Arc<dyn FactArchive>),
+    clock: &Arc<dyn Clock>,
+) -> Result<(Enrollment, Archive), UserError> {
+    let [_, _, _, _, _, _, _, _, drawn @ ..] = boot::random().to_le_bytes();
+    let enrollment = Enrollment {
+        folder: config.data.dir.join(FOLDER),
+        node: claim_node_number(knowledge, u64::from_le_bytes(drawn), clock.now()).await?,
+        name: config.cluster.node_name(&config.data.dir),
+        clock: Arc::clone(clock),
+    };
+    let credentials = enrollment.join(control).await?;
+    Ok((enrollment, Archive::new(facts, Arc::new(credentials))))
+}
+
+/// Copies the fleet and the facts of a data directory into a database, and returns the number of facts. It can be repeated, and does
+/// not change the directory.
+pub async fn import(
+    config: &Config,
+    database: &Database,
+    control: &dyn ControlStore,
+) -> Result<usize, UserError> {
+    if let Some(credentials) = Credentials::open(&config.data.dir.join(FOLDER), boot::clock())? {
+        Roster::import(control, &credentials).await?;
+    }
+    match boot::open_knowledge_read_only(config)? {
+        Some(store) => archive_store(&store, &PgFacts::new(database.clone())).await,
+        None => Ok(0),
+    }
+}
