@@ -100,10 +100,10 @@ BEGIN
     SELECT seq, hash INTO last_seq, last_hash FROM anthill.frames WHERE job_id = job ORDER BY seq DESC LIMIT 1;
 END $$;
 
--- Appends frames of several jobs, and returns the jobs of which it wrote nothing: their epoch differs, their last frame does not
--- have the hash in `prevs`, or a blob that they need is gone. `ids` is sorted.
+-- Appends frames of several jobs, and returns the jobs of which it wrote nothing: their epoch differs, their last frame is not the
+-- one in `afters` and `prevs`, or a blob that they need is gone. `ids` is sorted. `unnest` in a select list copies less than in `FROM`.
 CREATE FUNCTION anthill.append(
-    node bigint, ids bytea[], fences bigint[], prevs bytea[],
+    node bigint, ids bytea[], fences bigint[], afters bigint[], prevs bytea[],
     frame_ids bytea[], seqs bigint[], epochs bigint[], ats bigint[], sizes bigint[], hashes bytea[], bodies bytea[],
     reference_ids bytea[], reference_digests bytea[], are_needed boolean[],
     blob_digests bytea[], blob_sizes bigint[], blob_bodies bytea[],
@@ -117,11 +117,12 @@ BEGIN
     -- The fence. A locking read waits for a takeover and sees its result, and leaves no dead row. It also makes the transaction
     -- wait for the synchronous replica, which a repeated append relies on.
     refused := ARRAY(
-        SELECT r.job_id FROM unnest(ids, fences) r (job_id, epoch)
+        SELECT r.job_id FROM (SELECT unnest(ids), unnest(fences)) r (job_id, epoch)
         WHERE r.epoch IS DISTINCT FROM (SELECT j.epoch FROM anthill.jobs j WHERE j.job_id = r.job_id FOR NO KEY UPDATE));
     refused := refused || ARRAY(
-        SELECT r.job_id FROM unnest(ids, prevs) r (job_id, prev)
-        WHERE r.prev IS DISTINCT FROM (SELECT f.hash FROM anthill.frames f WHERE f.job_id = r.job_id ORDER BY f.seq DESC LIMIT 1));
+        SELECT r.job_id FROM (SELECT unnest(ids), unnest(afters), unnest(prevs)) r (job_id, seq, prev)
+        WHERE r.prev IS DISTINCT FROM (
+            SELECT f.hash FROM anthill.frames f WHERE f.job_id = r.job_id AND f.seq >= r.seq ORDER BY f.seq DESC LIMIT 1));
     IF cardinality(reference_ids) > 0 THEN
         PERFORM pg_advisory_xact_lock_shared(7001);
         refused := refused || ARRAY(
@@ -132,13 +133,16 @@ BEGIN
         ON CONFLICT DO NOTHING;
         -- The digests are sorted.
         INSERT INTO anthill.blobs
-        SELECT * FROM unnest(blob_digests, blob_sizes, blob_bodies) b (digest, bytes, body)
+        SELECT * FROM (SELECT unnest(blob_digests), unnest(blob_sizes), unnest(blob_bodies)) b (digest, bytes, body)
         WHERE cardinality(refused) = 0 OR (SELECT true FROM anthill.blob_references r WHERE r.digest = b.digest LIMIT 1)
         ON CONFLICT DO NOTHING;
     END IF;
     INSERT INTO anthill.frames (job_id, seq, epoch, at, bytes, hash, body, author)
-    SELECT *, node FROM unnest(frame_ids, seqs, epochs, ats, sizes, hashes, bodies) f (job_id) WHERE f.job_id <> ALL (refused);
-    INSERT INTO anthill.unprojected SELECT * FROM unnest(ids) r (job_id) WHERE r.job_id <> ALL (refused) ON CONFLICT DO NOTHING;
+    SELECT *, node FROM (
+        SELECT unnest(frame_ids) AS job_id, unnest(seqs), unnest(epochs), unnest(ats), unnest(sizes), unnest(hashes), unnest(bodies)
+    ) f WHERE f.job_id <> ALL (refused);
+    INSERT INTO anthill.unprojected SELECT * FROM (SELECT unnest(ids)) r (job_id) WHERE r.job_id <> ALL (refused)
+    ON CONFLICT DO NOTHING;
     IF cardinality(memo_ids) > 0 THEN
         INSERT INTO anthill.unprojected_memos
         SELECT * FROM unnest(memo_ids, memo_seqs, memo_keys) m (job_id) WHERE m.job_id <> ALL (refused) ON CONFLICT DO NOTHING;

@@ -156,9 +156,11 @@ pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -
 
 async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result<Vec<JobId>, StoreError> {
     let ids: Vec<_> = runs.keys().map(key).collect();
-    let (mut fences, mut prevs, mut columns) = (Vec::new(), Vec::new(), Columns::default());
+    let (mut fences, mut afters, mut prevs) = (Vec::new(), Vec::new(), Vec::new());
+    let mut columns = Columns::default();
     for Run { before, frames, .. } in runs.values() {
         fences.push(bigint(before.epoch));
+        afters.push(bigint(before.last_seq));
         prevs.push((before.last_seq > 0).then_some(before.head.as_bytes().as_slice()));
         for (frame, hash) in frames {
             columns.push(frame, hash);
@@ -179,10 +181,10 @@ async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result
         })
         .collect();
     let ([seqs, epochs, ats, sizes], memos) = (&columns.numbers, &columns.memos);
-    let sql = "SELECT anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20)";
+    let sql = "SELECT anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
     #[rustfmt::skip]
     let rows = db.query(sql, &[
-        &author, &ids, &fences, &prevs,
+        &author, &ids, &fences, &afters, &prevs,
         &columns.ids, seqs, epochs, ats, sizes, &columns.hashes, &columns.bodies,
         &references.0, &references.1, &references.2,
         &blobs.0, &blobs.1, &blobs.2,

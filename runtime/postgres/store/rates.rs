@@ -35,6 +35,7 @@ async fn appends_against_a_plain_insert() {
     let table =
         "CREATE TABLE plain (seq bigint, job_id bytea, hash bytea, body bytea, PRIMARY KEY (job_id, seq))";
     db.execute(table, &[]).await.expect("a table");
+    let plain = db.reserved();
     let clock = Arc::new(SystemClock::new());
     let engine = PgStore::open(&db, clock.clone(), "bench");
     let store: Arc<dyn Store> = Arc::new(engine.clone());
@@ -50,7 +51,7 @@ async fn appends_against_a_plain_insert() {
         for slice in 0..=SLICES {
             let began = clock.mono();
             for seq in slice * FRAMES..(slice + 1) * FRAMES {
-                insert(&db, &ids, seq, &body).await;
+                insert(&plain, &ids, seq, &body).await;
             }
             let inserted = clock.mono();
             let append = async |lead: &mut Lead| {

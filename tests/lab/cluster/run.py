@@ -78,7 +78,7 @@ class Postgres:
         if user:
             folder.parent.chmod(0o711)
             shutil.chown(folder, user)
-        initdb = [programs / "initdb", "-U", "bench", "-A", "trust", "-E", "UTF8", "."]
+        initdb = [f"{programs}/initdb", "-U", "bench", "-A", "trust", "-E", "UTF8", "."]
         subprocess.run(initdb, user=user, cwd=folder, check=True, capture_output=True)
         options = ["-h", "127.0.0.1", "-p", str(self.port), "-k", ""]
         self.process = subprocess.Popen(
@@ -89,7 +89,7 @@ class Postgres:
         )
         stack.callback(self.process.wait)
         stack.callback(self.process.send_signal, 2)
-        ready = [programs / "pg_isready", "-qd", self.url("postgres")]
+        ready = [f"{programs}/pg_isready", "-qd", self.url("postgres")]
         wait_for("PostgreSQL", lambda: subprocess.call(ready) == 0)
 
     def url(self, name: str) -> str:
@@ -322,7 +322,7 @@ def main() -> None:
             (folder / name).write_text(text)
         server = Postgres(programs, folder / "postgres", stack)
         for _ in range(options.repetitions):
-            figures = {}
+            figures: dict[str, float] = {}
             if "workloads" in parts:
                 figures |= compare(program, folder, server, options.dbos)
             if "nodes" in parts:
