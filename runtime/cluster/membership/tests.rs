@@ -642,3 +642,22 @@ fn hostile_hellos_leave_room_for_honest_nodes() {
     let refused: Vec<LinkId> = opened.flatten().collect();
     assert_eq!(refused, [30_000 + LINKS_OF_PEER_MAX as u64]);
 }
+
+/// Nodes with empty disks get a new number at each start, and peers pass on the nodes that they still remember.
+#[test]
+fn a_cluster_dials_its_live_nodes_and_forgets_those_that_have_departed() {
+    let (mut machine, mut now) = (machine(1), Duration::ZERO);
+    for node in 2..2 + 2 * MEMBERS_MAX as u64 {
+        let address = member(node).address;
+        machine.set_live(&[(1, member(1).address), (node, address.clone())], now);
+        let mut dials = machine.on_tick(now);
+        dials.retain(|action| matches!(action, Action::Dial { .. }));
+        let (class, dialled) = (Class::Control, address.clone());
+        assert_eq!(dials, [Action::Dial { address, class }]);
+        dial(&mut machine, node, (node, &dialled), now);
+        machine.on_frame(node, hello(vec![member(node), member(node + 1000)]), now);
+        assert_eq!(machine.others(), [node]);
+        machine.on_closed(node, "it died", now);
+        now += Duration::from_secs(1);
+    }
+}
