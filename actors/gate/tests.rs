@@ -3,6 +3,7 @@
 use anthill_contracts::job::budget::Amount;
 use std::future::pending;
 use std::pin::pin;
+use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock, SystemClock, Timestamp};
 use anthill_contracts::ports::model::Counted;
@@ -44,6 +45,10 @@ fn origin() -> Origin {
 
 /// A gate over an empty store, and what is held back there.
 fn gate(limits: TurnLimits) -> (Gate, Arc<Holds>, TempDir) {
+    gate_with(limits, Trust::default())
+}
+
+fn gate_with(limits: TurnLimits, trust: Trust) -> (Gate, Arc<Holds>, TempDir) {
     let folder = tempfile::tempdir().expect("a folder");
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let store = SqliteStore::open(folder.path(), Arc::clone(&clock), StoreOptions::default());
@@ -58,7 +63,7 @@ fn gate(limits: TurnLimits) -> (Gate, Arc<Holds>, TempDir) {
         disk: Arc::new(disk),
         levels: Arc::default(),
         models: Arc::default(),
-        trust: Trust::default(),
+        trust,
     });
     (gate, holds, folder)
 }
@@ -89,6 +94,48 @@ async fn an_open_gate_lets_everything_pass() {
     let turn = gate.begin(&origin).await;
     assert!(matches!(turn, Ok(None)), "it has no turns");
     assert_eq!(gate.go_on(&origin, async { 7 }).await, Ok(7));
+}
+
+#[tokio::test]
+async fn nothing_starts_while_the_lease_is_not_trusted() {
+    let trust = Trust::new(Arc::new(SystemClock::new()));
+    // A time that has passed, as a process finds it after a freeze.
+    trust.set(Duration::from_nanos(1));
+    let (gate, _holds, _folder) = gate_with(TurnLimits::default(), trust.clone());
+    let origin = origin();
+    let mut begin = pin!(gate.begin(&origin));
+    let mut call = pin!(gate.call(&origin, "read", async { ToolOutput::failure("called") }));
+    let mut write = pin!(gate.write(&origin, "send", async {}, async {}));
+    assert!(
+        poll!(&mut begin).is_pending() && poll!(&mut call).is_pending() && poll!(&mut write).is_pending()
+    );
+    trust.set(Duration::MAX);
+    assert!(begin.await.is_ok() && call.await.is_ok() && write.await.is_ok());
+}
+
+#[tokio::test]
+async fn a_kill_during_a_lapse_of_the_lease_stops_a_recorded_request() {
+    let trust = Trust::new(Arc::new(SystemClock::new()));
+    trust.set(Duration::MAX);
+    let (gate, holds, _folder) = gate_with(TurnLimits::default(), trust.clone());
+    let (origin, model) = (Arc::new(origin()), "far/m".parse().expect("a name"));
+    let (lapsed, trust) = (&Semaphore::new(0), &trust);
+    let asking = move |turns: Arc<dyn RequestTurns>| async move {
+        let _place = turns.place().await;
+        trust.set(Duration::ZERO);
+        lapsed.add_permits(1);
+        turns.on_record().await;
+        Ok(ModelReply::default())
+    };
+    let kill_and_renew = async {
+        lapsed.acquire().await.expect("it is never closed").forget();
+        holds.set(hold(Scope::All));
+        holds.cut_off(&hold(Scope::All));
+        trust.set(Duration::MAX);
+    };
+    let (asked, ()) = tokio::join!(gate.ask(&origin, (&model, WORST), asking), kill_and_renew);
+    let broken_off = asked.expect_err("it is not sent");
+    assert!(broken_off.lost.is_none(), "nothing is charged");
 }
 
 #[tokio::test]

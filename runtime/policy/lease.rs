@@ -12,9 +12,6 @@ use anthill_contracts::ports::cluster::{Departure, NodeCard, Poll, Polled, Renew
 /// The pause between the polls of an idle node, unless its lease is very short.
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// The most that the time between two polls counts as contact. The rest may have been a short outage.
-const CONTACT_MAX: Duration = Duration::from_secs(1);
-
 /// Returns the control version of a cluster.
 pub fn control_version(polled: &Polled) -> u64 {
     polled.versions.values().copied().max().unwrap_or_default()
@@ -174,19 +171,17 @@ impl NodeLease {
                 silence: Duration::ZERO,
                 has_restarted: false,
             };
-            match self.peers.get(&node.node_id) {
-                Some(last) if last.renewals != node.renewals => {}
-                Some(last) if elapsed <= peer.period / 2 => {
-                    peer.silence = last.silence + elapsed.min(CONTACT_MAX);
-                    peer.has_restarted = last.has_restarted;
+            if let Some(last) = self
+                .peers
+                .get(&node.node_id)
+                .filter(|last| last.renewals == node.renewals)
+            {
+                let is_gap = elapsed > peer.period / 2;
+                peer.has_restarted = last.has_restarted || is_gap;
+                if last.has_restarted || !is_gap {
+                    // Most of a slow poll may have been a short outage.
+                    peer.silence = last.silence + elapsed.min(peer.period / 4);
                 }
-                Some(last) => {
-                    if last.has_restarted {
-                        peer.silence = last.silence + self.interval().min(peer.period / 4);
-                    }
-                    peer.has_restarted = true;
-                }
-                None => {}
             }
             Some((node.node_id, peer))
         });

@@ -147,13 +147,13 @@ impl Tables {
     pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
         let (node_id, job_id, tenant) = (acquisition.node_id, acquisition.job_id, &acquisition.tenant);
         self.check_live(node_id)?;
-        let owned = self.tenants.get(tenant).map_or(0, |tenant| tenant.owned.len());
+        let running = self.tenants.get(tenant).map_or(0, |tenant| tenant.owned.len());
         let row = self.jobs.get(&job_id).cloned();
         let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
         Ok(match row.owner {
             Some(owner) if owner == node_id => Acquired::Granted(row),
             Some(owner) => Acquired::Owned(owner),
-            None if acquisition.tenant_jobs_max.is_some_and(|most| owned >= most) => Acquired::TenantFull,
+            None if acquisition.tenant_jobs_max.is_some_and(|most| running >= most) => Acquired::TenantFull,
             None => {
                 let tenant = tenant.clone();
                 Acquired::Granted(self.grant(node_id, Assignment { tenant, ..row }))

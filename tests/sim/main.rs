@@ -5,7 +5,7 @@
 //! it again. `SIM_SEEDS` asks for so many histories instead of as many as fit the time, `SIM_FROM` for other ones.
 //! Machines are used as they are; what stands here is the world around them, and an oracle that knows the invariants.
 //! Whole fleets, whose nodes exchange what they have learned, have a scheduler of their own in `fleet`.
-//! Jobs that write, with their ledger, approvals and policy, are simulated in `effects`.
+//! Jobs that write, with their ledger, approvals and policy, are simulated in `effects`, and nodes that share a store in `cluster`.
 
 mod agent;
 mod attempts;
@@ -14,6 +14,7 @@ mod board_of_bugs;
 mod books;
 mod calls;
 mod checks;
+mod cluster;
 mod crew;
 mod dice;
 mod effects;

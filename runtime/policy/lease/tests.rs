@@ -133,8 +133,8 @@ fn a_peer_gets_its_own_period_after_a_renewal_a_failure_or_a_gap() {
 
 #[test]
 fn slow_polls_delay_an_expiry_and_do_not_prevent_it() {
-    assert_eq!(Rig::new().polls_until_expiry(1_400), Some(4));
-    assert_eq!(Rig::new().polls_until_expiry(5_000), Some(12));
+    assert_eq!(Rig::new().polls_until_expiry(1_400), Some(5));
+    assert_eq!(Rig::new().polls_until_expiry(5_000), Some(6));
 }
 
 #[test]

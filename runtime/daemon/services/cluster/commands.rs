@@ -25,7 +25,7 @@ use super::{Cluster, lock};
 const HANDLER_WAIT: Duration = Duration::from_secs(10);
 
 /// How long the id of a handled command is remembered, in case a delayed attempt stores it again.
-const MEMORY: Duration = Duration::from_secs(60);
+const MEMORY: Duration = Duration::from_mins(1);
 
 /// How often a waiting sender checks its own lease.
 const LEASE_CHECK: Duration = Duration::from_secs(1);
