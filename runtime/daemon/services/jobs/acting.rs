@@ -13,7 +13,6 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::Resumption;
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
 use anthill_supervisors::lead::machine::JobRequest;
 use anthill_supervisors::node::JobRun;
@@ -124,7 +123,13 @@ impl Acting {
         // It was on its way when something broke: under this id it may still turn up.
         let known = place.submitted.filter(|known| known.asked == asked);
         let job_id = known.map_or_else(|| self.shared.node.new_job_id(), |known| known.job_id);
-        let recording = submissions.record(place, Submitted { asked, job_id });
+        let recording = async {
+            // In a cluster an unchanged record is written too, so that of two nodes that read it only one continues.
+            if known.is_some() && !self.shared.cluster.is_shared() {
+                return Ok(());
+            }
+            submissions.record(place, Submitted { asked, job_id }).await
+        };
         self.begin(spec, job_id, recording).await
     }
 
@@ -338,11 +343,7 @@ impl Acting {
             let message = format!("no such task {task_id} in {job_id}");
             return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
         }
-        let judged = shared.node.knowledge().judge(task_id, rating).await;
-        judged.map_err(|error| match error {
-            KnowledgeError::Refused { detail } => UserError::new(&codes::VERDICT_REFUSED, detail),
-            error => error.into(),
-        })
+        shared.node.judge(&*shared.store, (job_id, task_id), rating).await
     }
 }
 
