@@ -82,6 +82,8 @@ pub enum AgentEvent {
     ReserveRead(Reservation),
     /// Its request for this step is about to go out to the model. It waits until that is on record.
     Asks(StepId),
+    /// A tenant's budget has lowered the most that this step's request may cost. It precedes [`Self::Asks`].
+    Lowered(StepId, Amount),
     /// In this step it claims the work of this name, and waits for the answer.
     Claims(StepId, String),
     /// It is ready to make this call, and waits for an order.
@@ -163,6 +165,7 @@ impl AgentEvent {
             Self::Reserve(_)
             | Self::ReserveRead(_)
             | Self::Asks(_)
+            | Self::Lowered(..)
             | Self::Claims(..)
             | Self::Calls(_)
             | Self::Called(_)

@@ -4,7 +4,7 @@ use std::sync::{Arc, Once};
 
 use anthill_contracts::codes;
 use anthill_contracts::id::{ModelName, StepId};
-use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::step::CallDetails;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{
@@ -82,7 +82,11 @@ impl AgentState {
             let model = request.model.clone();
             let asking = |turns: Arc<dyn RequestTurns>| async move {
                 let reserved = turns.tokens_out_max().unwrap_or(worst.amount.tokens_out);
-                let turns = Arc::new(TurnsOfStep { turns, step });
+                let fitted = full
+                    .amount
+                    .fit(full.floor, |of| (of == Dimension::TokensOut).then_some(reserved));
+                let lowered = (reserved < worst.amount.tokens_out).then_some(fitted);
+                let turns = Arc::new(TurnsOfStep { turns, step, lowered });
                 match u32::try_from(reserved) {
                     Ok(limit) if reserved < full.amount.tokens_out => {
                         let lowered = ModelRequest {
@@ -110,6 +114,18 @@ impl AgentState {
         Ok(())
     }
 
+    /// Tells the lead that a request is about to be sent.
+    pub(super) fn announce(
+        &self,
+        step_id: StepId,
+        lowered: Option<Amount>,
+    ) -> Result<(), ActorProcessingErr> {
+        if let Some(amount) = lowered {
+            self.say(AgentEvent::Lowered(step_id, amount))?;
+        }
+        self.say(AgentEvent::Asks(step_id))
+    }
+
     fn step_of(&mut self, step_id: StepId, model: &ModelName) -> Step {
         let (recorded, agent) = (Arc::new(SetOnce::new()), self.myself.clone());
         self.call.asking = Some((step_id, Arc::clone(&recorded)));
@@ -120,9 +136,9 @@ impl AgentState {
                 _ => Retry::default(),
             },
             fallback: self.fallback_of(model).and_then(Result::ok),
-            tell: Box::new(move || {
+            tell: Box::new(move |lowered| {
                 // An agent that has stopped meanwhile asks nothing.
-                let _ = agent.send_message(Mail::own(AgentMessage::Asks { step_id }));
+                let _ = agent.send_message(Mail::own(AgentMessage::Asks { step_id, lowered }));
             }),
             is_announced: Once::new(),
             recorded,
@@ -243,7 +259,7 @@ struct Step {
     retry: Retry,
     fallback: Option<ModelName>,
     /// Tells the agent that the request is about to go out.
-    tell: Box<dyn Fn() + Send + Sync>,
+    tell: Box<dyn Fn(Option<Amount>) + Send + Sync>,
     is_announced: Once,
     /// Set when that is on record.
     recorded: Arc<SetOnce<()>>,
@@ -253,11 +269,15 @@ struct Step {
 struct TurnsOfStep {
     turns: Arc<dyn RequestTurns>,
     step: Step,
+    /// The request's worst case, if the gate has lowered it.
+    lowered: Option<Amount>,
 }
 
 impl TurnsOfStep {
     fn announce(&self) {
-        self.step.is_announced.call_once(&self.step.tell);
+        self.step
+            .is_announced
+            .call_once(|| (self.step.tell)(self.lowered));
     }
 }
 

@@ -111,7 +111,7 @@ impl Actor for StepAgent {
                     state.say_last(AgentEvent::Failed { failure }).map(|()| None)?
                 }
                 AgentMessage::Stop => state.say_last(AgentEvent::Stopped).map(|()| None)?,
-                AgentMessage::Asks { step_id } => state.say(AgentEvent::Asks(step_id)).map(|()| None)?,
+                AgentMessage::Asks { step_id, lowered } => state.announce(step_id, lowered).map(|()| None)?,
                 AgentMessage::Replied { step_id, reply } => state.on_replied(step_id, *reply)?,
                 AgentMessage::ToolEnded { step_id, output } => {
                     state.on_tool_ended(step_id, Arc::new(*output))?

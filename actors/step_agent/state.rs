@@ -46,8 +46,11 @@ pub(super) enum AgentMessage {
     NotBegun,
     /// Own mail: its lead has ordered it to stop.
     Stop,
-    /// Own mail: its request for this step is about to go out.
-    Asks { step_id: StepId },
+    /// Own mail: its request for this step is about to go out, with its worst case if the gate has lowered that.
+    Asks {
+        step_id: StepId,
+        lowered: Option<Amount>,
+    },
     /// Own mail: the model has answered.
     Replied {
         step_id: StepId,

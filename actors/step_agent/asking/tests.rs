@@ -16,11 +16,18 @@ fn turns_of_step(turns: Arc<dyn RequestTurns>, told: &Arc<Semaphore>) -> (TurnsO
         retry: Retry::default(),
         fallback: None,
         span: JobTrace::new(JobId::new(1, 1), None).job(JobId::new(1, 1), 0),
-        tell: Box::new(move || told.add_permits(1)),
+        tell: Box::new(move |_| told.add_permits(1)),
         is_announced: Once::new(),
         recorded: Arc::clone(&recorded),
     };
-    (TurnsOfStep { turns, step }, recorded)
+    (
+        TurnsOfStep {
+            lowered: None,
+            turns,
+            step,
+        },
+        recorded,
+    )
 }
 
 #[tokio::test]

@@ -237,6 +237,20 @@ impl Record {
         is_over
     }
 
+    /// Replaces the model costs in a step's reservation with lower ones, so that a crash charges no more than the tenant reserved.
+    pub(super) fn lower(&mut self, task_id: TaskId, step_id: StepId, lowered: Amount) {
+        let held = self.job.ledger.held_by(step_id);
+        let amount = held.minus(held.of_models().minus(lowered));
+        if amount != held && !self.job.ledger.is_asked(step_id) {
+            self.emit(JobEvent::BudgetReleased { task_id, step_id });
+            self.emit(JobEvent::BudgetReserved {
+                task_id,
+                step_id,
+                amount,
+            });
+        }
+    }
+
     /// Lets an agent ask its model for a step, once that is on record.
     pub(super) fn let_ask(&mut self, from: AgentKey, step_id: StepId) {
         if !self.job.ledger.is_asked(step_id) {

@@ -31,6 +31,7 @@ impl<B: Bugs> Lead<B> {
             // Agents that are about to be stopped ask nothing more.
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
+            AgentEvent::Lowered(step_id, amount) => self.record.lower(from.task_id, step_id, amount),
             AgentEvent::Claims(step_id, name) => self.record.claim(from, step_id, name),
             AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
             AgentEvent::Called(outcome) => self.on_called(cx, from, outcome),

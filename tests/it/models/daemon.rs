@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anthill_kit::model_server::{Call, ModelServer, Protocol, Response};
 use anthill_kit::wait::wait_for;
@@ -120,6 +121,22 @@ fn a_tenant_budget_lowers_the_output_limit() {
     // Five cents buy 5 000 output tokens, less the prompt.
     let limits: Vec<u64> = daemon.run("Say a word.").iter().filter_map(limit).collect();
     assert!(matches!(limits[..], [4_500..5_000]), "{limits:?}");
+}
+
+#[test]
+fn a_crash_charges_a_lowered_call_at_its_lowered_bound() {
+    let daemon = Daemon::start("[serve.tenants.web]\nbudget.day = { usd = 0.05 }", |_| {
+        Response::raw("").then_pause(Duration::from_mins(10))
+    });
+    daemon.submit("Say a word.");
+    wait_for("the request", || daemon.mock.calls().pop());
+    let tenants = daemon
+        .served
+        .after_kill()
+        .admin(("GET", "/v1/tenants"), None)
+        .json();
+    let spent = tenants["rows"][0]["today"]["usd_micro"].as_u64();
+    assert!(matches!(spent, Some(45_000..=50_000)), "{tenants}");
 }
 
 #[test]
