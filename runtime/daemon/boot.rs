@@ -22,7 +22,7 @@ use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
-use anthill_supervisors::node::{BundlePorts, Node, NodeArguments};
+use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
 
@@ -179,11 +179,14 @@ pub async fn node(
     config: &Config,
     ground: NodeDependencies,
     (policy, node_id): (Arc<dyn Policy>, NodeId),
+    open_sources: Option<OpenSources>,
 ) -> Result<Node, UserError> {
     let knowledge = Arc::clone(&ground.knowledge);
+    let arguments = arguments(config, ground, policy);
     let started = Node::start(NodeArguments {
         node_id,
-        ..arguments(config, ground, policy)
+        open_sources: open_sources.unwrap_or(arguments.open_sources),
+        ..arguments
     })
     .await;
     if started.is_err() {

@@ -255,7 +255,8 @@ fn known() -> Known {
     }
 }
 
-fn has_program(name: &str) -> bool {
+/// Whether a program is installed on this machine.
+pub(crate) fn has_program(name: &str) -> bool {
     Host::has(name, environment().get("PATH"))
 }
 

@@ -16,7 +16,7 @@ use anthill_contracts::ports::policy::Policy;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
 use anthill_store::{Engine, KnowledgeDb, SqliteStore};
-use anthill_supervisors::node::{BundlePorts, Node};
+use anthill_supervisors::node::{BundlePorts, Node, OpenSources};
 
 use crate::boot::{self, NodeDependencies};
 use crate::bundles;
@@ -57,6 +57,8 @@ pub(crate) struct SharedStores {
     pub(crate) patient: Arc<dyn Engine>,
     /// The control rows.
     pub(crate) control: Arc<dyn ControlStore>,
+    /// Opens the inputs of jobs by their names.
+    pub(crate) open_sources: OpenSources,
     /// The facts of all nodes, which wait for the end of an outage.
     pub(crate) facts: Arc<dyn FactArchive>,
 }
@@ -88,6 +90,7 @@ impl OwnNode {
         let fleet = shared
             .as_ref()
             .map(|shared| (Arc::clone(&shared.control), Arc::clone(&shared.facts)));
+        let open_sources = shared.as_ref().map(|shared| Arc::clone(&shared.open_sources));
         // Both wait for the disk where their files are new.
         let (stores, knowledge) = thread::scope(|scope| {
             let knowledge = scope.spawn(|| boot::open_knowledge(config));
@@ -129,7 +132,7 @@ impl OwnNode {
             },
             gate: gate(&of_jobs),
         };
-        let node = boot::node(config, ground, (policy, node_id)).await?;
+        let node = boot::node(config, ground, (policy, node_id), open_sources).await?;
         Ok(Self {
             node,
             store,

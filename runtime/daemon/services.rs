@@ -8,6 +8,7 @@ pub mod backup;
 pub mod bundles;
 pub mod cluster;
 pub(crate) mod colony;
+pub mod files;
 pub mod fleet;
 pub mod gc;
 pub mod health;

@@ -35,7 +35,7 @@ use anthill_postgres::Database;
 use anthill_postgres::control::PgControl;
 use anthill_postgres::facts::PgFacts;
 use anthill_postgres::store::PgStore;
-use anthill_store::{NodeDirectory, SqliteStore, UploadFolder};
+use anthill_store::{NodeDirectory, SqliteStore};
 use rustix::process::geteuid;
 
 use crate::certificate::DaemonCertificate;
@@ -48,11 +48,13 @@ use crate::reload::{Reloader, RuledParts, SharedSettings};
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::colony::{LiveGate, LocalGate};
+use crate::services::files::Files;
 use crate::services::fleet::{ClusterFleet, FleetParts, FleetService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
 use crate::services::health::{Probed, Vitals};
 use crate::services::intake::Intake;
+use crate::services::intake::needs::Equipment;
 use crate::services::keys::{Keys, KeysAndTokens};
 use crate::services::private_paths::PrivatePaths;
 use crate::services::settings;
@@ -89,9 +91,10 @@ pub(super) struct Ground {
     /// The database, if the daemon is a node of a cluster. The handle is prompt.
     pub(super) database: Option<Database>,
     _directory: Option<NodeDirectory>,
-    uploads: Arc<UploadFolder>,
+    uploads: Files,
     /// Bundles that callers push.
     bundles: PushedBundles,
+    private_paths: PrivatePaths,
 }
 
 impl Ground {
@@ -110,7 +113,7 @@ impl Ground {
             Some(database) => Arc::new(PgControl::new(database.clone())),
             None => Arc::new(crate::boot::open_control(data_dir)?),
         };
-        let uploads = Arc::new(UploadFolder::open(data_dir)?);
+        let uploads = Files::open(data_dir, database.as_ref())?;
         crate::policy::mark(&startup.config)?;
         let owner = geteuid().as_raw();
         let keys = Keys::open(Arc::clone(&control) as _, Arc::clone(&clock), owner).await?;
@@ -121,7 +124,7 @@ impl Ground {
         let certificate = certificate.transpose()?;
         let bundles = PushedBundles::open(
             Arc::clone(&control) as _,
-            (data_dir, Arc::clone(&uploads)),
+            uploads.clone(),
             live.clone(),
             Arc::clone(&clock),
         );
@@ -138,6 +141,7 @@ impl Ground {
             (manager.clone(), Arc::clone(&control), Arc::clone(&clock)),
             shared,
         ));
+        let private_paths = PrivatePaths::new(&startup.config, reloader.file());
         let identities = KeysAndTokens::new(keys.clone(), live.clone(), Arc::clone(&clock));
         Ok(Self {
             clock,
@@ -156,6 +160,7 @@ impl Ground {
             _directory: directory,
             uploads,
             bundles,
+            private_paths,
         })
     }
 
@@ -165,12 +170,13 @@ impl Ground {
     }
 
     /// Opens the journals in the database, if the daemon is a node of a cluster.
-    fn shared_stores(&self, config: &Config) -> Option<SharedStores> {
+    fn shared_stores(&self, config: &Config, patient: Option<&Database>) -> Option<SharedStores> {
         let name = config.cluster.node_name(&self.data_dir);
         let store = PgStore::open(self.database.as_ref()?, Arc::clone(&self.clock), &name);
         Some(SharedStores {
             patient: Arc::new(store.patient()),
             prompt: Arc::new(store),
+            open_sources: self.uploads.open_sources(self.live.clone(), patient?)?,
             facts: Arc::new(PgFacts::new(self.database.as_ref()?.patient())),
             control: Arc::clone(&self.control) as _,
         })
@@ -199,7 +205,7 @@ impl Incarnation {
         let patient = ground.database.as_ref().map(Database::patient);
         let database = ground.database.as_ref().zip(patient.as_ref());
         let cluster = super::membership::join(&config, database, Arc::clone(&ground.clock)).await?;
-        let started = Self::begin_in(ground, &cluster).await;
+        let started = Self::begin_in(ground, &cluster, patient.as_ref()).await;
         if started.is_err() {
             patient.iter().for_each(Database::close);
             cluster.leave().await;
@@ -207,12 +213,16 @@ impl Incarnation {
         Ok(Self { patient, ..started? })
     }
 
-    async fn begin_in(ground: &Ground, cluster: &Cluster) -> Result<Self, UserError> {
+    async fn begin_in(
+        ground: &Ground,
+        cluster: &Cluster,
+        patient: Option<&Database>,
+    ) -> Result<Self, UserError> {
         let mut ruled = ground.reloader.hold().await;
         let config = &ruled.config;
         let mut shares = None;
         let identity = (Arc::clone(&ground.policy) as _, cluster.node_id());
-        let shared = ground.shared_stores(config);
+        let shared = ground.shared_stores(config, patient);
         let starting = OwnNode::start_under(identity, shared, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
             shares.insert(Arc::new(made)).gate(cluster.trust())
@@ -261,7 +271,7 @@ impl Incarnation {
             knowledge: Arc::clone(&own.knowledge) as _,
             keep_receipts: config.knowledge.keep_receipts,
             control: Arc::clone(&ground.control),
-            uploads: Arc::clone(&ground.uploads),
+            uploads: ground.uploads.clone(),
             bundles: ground.bundles.clone(),
             programs: Arc::clone(&own.programs),
             jobs: jobs.clone(),
@@ -273,6 +283,9 @@ impl Incarnation {
         collector.serve();
         ground.keys.follow(cluster);
         let hashes = ground.reloader.follow(cluster);
+        ground
+            .private_paths
+            .follow(cluster, Arc::clone(&ground.control) as _);
         // A change that was confirmed before its follower was registered must apply to the first job.
         let fleet = fleet(ground, (config, own), cluster);
         cluster.apply_changes().await?;
@@ -290,13 +303,13 @@ impl Incarnation {
             fleet: fleet.clone(),
             knowledge: knowledge(ground, (config, own), &fleet),
             teaching: own.node.knowledge().clone(),
-            uploads: Arc::clone(&ground.uploads),
+            uploads: ground.uploads.clone(),
             serve: ground.live.clone(),
             bundles: ground.bundles.clone(),
             keys: ground.keys.clone(),
             holds,
             tenants: tenants.clone(),
-            private_paths: PrivatePaths::new(config, ground.reloader.file()),
+            private_paths: ground.private_paths.clone(),
             upkeep: UpkeepService {
                 serve: ground.live.clone(),
                 vitals: ground.vitals.clone(),
@@ -385,6 +398,11 @@ fn services(
     };
     let clock = || Arc::clone(&own.clock);
     let census = (tenants, ground.keys.tenants(), clock());
+    let shared = ground
+        .database
+        .as_ref()
+        .map(|_| Arc::clone(&ground.control) as Arc<dyn ControlStore>);
+    let paths = (ground.private_paths.clone(), shared, ground.live.clone());
     let rule = (ground.live.clone(), Arc::clone(shares), clock());
     ground
         .vitals
@@ -396,6 +414,10 @@ fn services(
         })
         .with("budgets", Arc::clone(&shares.accounts), |accounts| async move {
             accounts.keep_chunks().await;
+        })
+        .with("cache", (ground.uploads.clone(), clock()), Files::keep_trimming)
+        .with("paths", paths, |(paths, control, serve)| {
+            paths.publish(control, serve)
         })
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)
@@ -413,8 +435,12 @@ fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) 
         admission: Arc::new(Intake {
             serve: ground.live.clone(),
             scripts: config.models.scripts.keys().cloned().collect(),
-            uploads: Arc::clone(&ground.uploads),
-            pushed: Arc::new(move |tenant, name| pushed.find(tenant, name)),
+            files: ground.uploads.clone(),
+            pushed: Arc::new(move |tenant, name| futures::executor::block_on(pushed.find(tenant, name))),
+            equipment: ground
+                .database
+                .as_ref()
+                .map(|_| Equipment::new(Arc::clone(&own.models), Arc::clone(&own.store) as _)),
         }),
         clock: Arc::clone(&own.clock),
         jobs_max: config.serve.jobs_max,

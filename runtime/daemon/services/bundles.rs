@@ -1,12 +1,13 @@
 //! Bundles that tenants push, and the version for which each name stands.
 //!
-//! A name points to an address and can be moved; a job keeps the address on which it began. Bodies lie in files of their
-//! own, apart from what jobs were sent to read. Where names point is on record, and held in memory as well, because a job is
-//! admitted without a wait. It changes in memory first: a request is dropped wherever it stands when its connection breaks,
-//! and what it has begun to write is written all the same.
+//! A name points to an address and can be moved; a job keeps the address on which it began. Bodies are in the file store, and names
+//! in control rows. Every request reads the rows, so a change on one node of a cluster applies to all others at once.
+//!
+//! A sweep lists bodies, then reads the rows, and removes a body only if it was not used since the listing. A push stores its body
+//! before and after it writes the row. So no sweep on another node removes the body of an acknowledged push.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::digest::{Blob, Digest};
@@ -16,16 +17,17 @@ use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow, BundleVersion};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::files::{FileFilter, FileKey, FileKind};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::operations::AuditEntry;
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::{codes, stored};
-use anthill_store::{BundleFolder, UploadFolder};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use crate::bundles::archive;
 use crate::config::LiveConfig;
+use crate::services::files::Files;
 
 /// Most bundles of one tenant.
 const BUNDLES_MAX: usize = 100;
@@ -38,6 +40,12 @@ const USED_MAX: usize = 10;
 
 /// Records that are read at once.
 const PAGE_ROWS: usize = 100;
+
+/// The maximum number of attempts to change a record that other nodes are changing too.
+const ATTEMPTS_MAX: usize = 32;
+
+/// How long a sweep in a cluster spares a body without a record, in milliseconds: another node may be pushing it.
+const PUSH_MS: u64 = 60_000;
 
 /// What is on record of a name. Fields are only ever added at the end, with a default.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -117,84 +125,50 @@ pub struct PushedBundles(Arc<Shared>);
 
 struct Shared {
     control: Arc<dyn ControlStore>,
-    bodies: BundleFolder,
-    /// Documents of tenants, which share the room with their bundles.
-    uploads: Arc<UploadFolder>,
+    files: Files,
     /// What the operator has listed, which comes first.
     serve: LiveConfig,
     clock: Arc<dyn Clock>,
-    /// By the names of their rows.
-    known: Mutex<BTreeMap<String, Known>>,
-    /// Held by the one request that changes something.
-    changing: Arc<tokio::sync::Mutex<()>>,
+    /// The names of the rows that were damaged when they were last read.
+    damaged: Mutex<BTreeSet<String>>,
+    /// Held by the one request of this process that changes something.
+    changing: tokio::sync::Mutex<()>,
 }
 
 impl PushedBundles {
-    /// Reads where names point. The data directory is that of this process.
+    /// Checks that the records can be read.
     pub async fn open(
         control: Arc<dyn ControlStore>,
-        (data_dir, uploads): (&Path, Arc<UploadFolder>),
+        files: Files,
         serve: LiveConfig,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, UserError> {
-        let (mut known, mut after) = (BTreeMap::new(), String::new());
-        loop {
-            let page = control
-                .list(ControlSpace::Bundles, after.clone(), PAGE_ROWS)
-                .await?;
-            let Some(last) = page.last() else { break };
-            after.clone_from(&last.name);
-            for ControlRow { name, version, value } in page {
-                let read = stored::decode::<Record>("the record of a pushed bundle", &value);
-                if let Err(error @ StoreError::TooNew { .. }) = read {
-                    return Err(error.into());
-                }
-                if let Err(error) = &read {
-                    warn!(bundle = name, %error, "cannot read the record of a pushed bundle");
-                }
-                let found = Known {
-                    is_damaged: read.is_err(),
-                    record: read.unwrap_or_default(),
-                    version,
-                };
-                known.insert(name, found);
-            }
-        }
-        Ok(Self(Arc::new(Shared {
+        let shared = Shared {
             control,
-            bodies: BundleFolder::new(data_dir),
-            uploads,
+            files,
             serve,
             clock,
-            known: Mutex::new(known),
-            changing: Arc::default(),
-        })))
+            damaged: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+        };
+        shared.records(None).await?;
+        Ok(Self(Arc::new(shared)))
     }
 
-    /// Where the bundle lies for which a name of a tenant stands.
-    pub fn find(&self, tenant: &TenantId, name: &str) -> Option<PathBuf> {
-        self.0.place(tenant, name)
+    /// Returns the local path of the version that a tenant's name points to.
+    pub async fn find(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
+        self.0.place(tenant, name).await
     }
 
     /// The bundles whose records cannot be read, each behind its tenant and a slash.
     pub fn damaged(&self) -> Vec<String> {
-        let known = self.0.known();
-        let damaged = known.iter().filter(|(_, bundle)| bundle.is_damaged);
-        damaged.map(|(row, _)| row.clone()).collect()
+        self.0.damaged().iter().cloned().collect()
     }
 
     /// Removes the bodies of versions and bundles that are gone.
     pub async fn collect(&self) -> Result<(), UserError> {
-        // Also where the caller stops to wait: a push keeps its body before that is on record.
-        let alone = Arc::clone(&self.0.changing).lock_owned().await;
-        let collecting = self.0.on_disk(move |shared| {
-            let _alone = alone;
-            for tenant in shared.bodies.tenants()? {
-                shared.retain(&tenant)?;
-            }
-            Ok(())
-        });
-        collecting.await
+        let _alone = self.0.changing.lock().await;
+        self.0.sweep(None, &Record::default()).await
     }
 
     /// The bundles as one caller may change them. One on which open jobs run is not removed.
@@ -209,96 +183,92 @@ impl PushedBundles {
 }
 
 impl Shared {
-    /// Where the version lies that is in use.
-    fn place(&self, tenant: &TenantId, name: &str) -> Option<PathBuf> {
-        let address = self.in_use(&row_of(tenant, name))?;
-        Some(self.bodies.place(tenant, address))
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The address for which a name stands.
-    fn in_use(&self, row: &str) -> Option<Digest> {
-        self.known().get(row)?.record.used.last().copied()
-    }
-
-    /// Changes a record, durably and with an entry that gets the version that is meant. For one request at a time.
-    async fn change(
-        &self,
-        (row, mut entry): (String, AuditEntry),
-        change: impl FnOnce(&mut Record) -> Result<BundleVersion, UserError> + Send,
-    ) -> Result<BundleVersion, UserError> {
-        let old = self.known().get(&row).cloned();
-        let mut new = old.clone().unwrap_or_default();
-        let version = change(&mut new.record)?;
-        new.is_damaged = false;
-        if old.as_ref().is_some_and(|old| old.record == new.record) {
-            return Ok(version);
-        }
-        let value = rmp_serde::to_vec(&new.record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        let next = ControlRow {
-            name: row.clone(),
-            version: new.version,
-            value,
+    async fn place(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
+        let known = self.record(tenant, name).await?;
+        let Some(&digest) = known.record.used.last() else {
+            return Ok(None);
         };
-        new.version += 1;
-        self.known().insert(row.clone(), new);
-        entry.outcome = format!("version {}", version.number);
-        let swap = ControlChange::Swap(ControlSpace::Bundles, next);
-        let written = self.control.record(entry, Some(swap)).await;
-        if written == Ok(true) {
-            return Ok(version);
-        }
-        match old {
-            Some(old) => self.known().insert(row, old),
-            None => self.known().remove(&row),
+        let key = FileKey {
+            tenant: tenant.clone(),
+            kind: FileKind::Bundle,
+            digest,
         };
-        written?;
-        Err(changed_elsewhere())
+        Ok(self.files.store.fetch(key).await?)
     }
 
-    /// Forgets a record, durably. For one request at a time.
-    async fn forget(&self, row: String, entry: AuditEntry) -> Result<(), UserError> {
-        let Some(old) = self.known().remove(&row) else {
-            return Ok(());
-        };
-        let change = ControlChange::Remove(ControlSpace::Bundles, row.clone(), old.version);
-        let removed = self.control.record(entry, Some(change)).await;
-        if removed == Ok(true) {
-            return Ok(());
-        }
-        self.known().insert(row, old);
-        removed?;
-        Err(changed_elsewhere())
+    fn damaged(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Removes the bodies of a tenant that no record names. All stay where one cannot be read: it may name any.
-    fn retain(&self, tenant: &TenantId) -> Result<(), StoreError> {
-        let addresses: BTreeSet<Digest> = {
-            let known = self.known();
-            let own: Vec<&Known> = of_tenant(&known, tenant).map(|(_, bundle)| bundle).collect();
-            if own.iter().any(|bundle| bundle.is_damaged) {
-                return Ok(());
+    /// Reads the record of a name. That of an unknown name has version 0.
+    async fn record(&self, tenant: &TenantId, name: &str) -> Result<Known, UserError> {
+        let row = row_of(tenant, name);
+        if row.len() > ControlRow::NAME_BYTES_MAX || row.contains('\0') {
+            return Ok(Known::default());
+        }
+        let known = match self.control.get(ControlSpace::Bundles, row.clone()).await {
+            // Only a listing returns the version of a damaged row.
+            Err(StoreError::Corrupt { .. }) => self.records(Some(tenant)).await?.remove(&row),
+            found => found?.map(|row| self.decode(&row)).transpose()?,
+        };
+        Ok(known.unwrap_or_default())
+    }
+
+    /// Reads the records of one tenant or of all, by the names of their rows.
+    async fn records(&self, tenant: Option<&TenantId>) -> Result<BTreeMap<String, Known>, UserError> {
+        let prefix = tenant.map_or_else(String::new, |tenant| row_of(tenant, ""));
+        let mut known = BTreeMap::<String, Known>::new();
+        loop {
+            let (after, count) = (known.keys().next_back().unwrap_or(&prefix).clone(), known.len());
+            let page = self.control.list(ControlSpace::Bundles, after, PAGE_ROWS).await?;
+            for row in page.iter().take_while(|row| row.name.starts_with(&prefix)) {
+                known.insert(row.name.clone(), self.decode(row)?);
             }
-            let versions = own.iter().flat_map(|bundle| &bundle.record.versions);
-            versions.map(|version| version.address).collect()
-        };
-        self.bodies.retain(tenant, &addresses)
+            if known.len() < count + PAGE_ROWS {
+                self.damaged()
+                    .retain(|row| !row.starts_with(&prefix) || known.contains_key(row));
+                return Ok(known);
+            }
+        }
     }
 
-    /// Works on the bodies.
-    async fn on_disk<T: Send + 'static>(
-        self: &Arc<Self>,
-        work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, UserError> {
-        let shared = Arc::clone(self);
-        let working = tokio::task::spawn_blocking(move || work(&shared));
-        let worked = working
-            .await
-            .map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        worked.map_err(Into::into)
+    fn decode(&self, row: &ControlRow) -> Result<Known, StoreError> {
+        let read = stored::decode::<Record>("the record of a pushed bundle", &row.value);
+        match &read {
+            Err(error @ StoreError::TooNew { .. }) => return Err(error.clone()),
+            Err(error) if self.damaged().insert(row.name.clone()) => {
+                warn!(bundle = row.name, %error, "cannot read the record of a pushed bundle");
+            }
+            Err(_) => {}
+            Ok(_) => drop(self.damaged().remove(&row.name)),
+        }
+        Ok(Known {
+            is_damaged: read.is_err(),
+            record: read.unwrap_or_default(),
+            version: row.version,
+        })
+    }
+
+    /// Removes the bodies of one tenant or of all that no record names; those of a record that was just `removed` even if they are
+    /// new. A tenant with a damaged record keeps all: it may name any.
+    async fn sweep(&self, tenant: Option<&TenantId>, removed: &Record) -> Result<(), UserError> {
+        let filter = FileFilter {
+            kind: FileKind::Bundle,
+            tenant: tenant.cloned(),
+            used_before: None,
+        };
+        let bodies = self.files.store.list(filter).await?;
+        let (known, now) = (self.records(tenant).await?, self.clock.now());
+        for body in bodies {
+            let address = body.key.digest;
+            let is_new = self.files.is_shared() && now.0 < body.used_at.0.saturating_add(PUSH_MS);
+            let is_named = of_tenant(&known, &body.key.tenant)
+                .any(|(_, bundle)| bundle.is_damaged || bundle.record.version(address).is_some());
+            if !is_named && (!is_new || removed.version(address).is_some()) {
+                self.files.store.remove(body).await?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -337,16 +307,15 @@ impl BundleDesk {
     }
 
     /// Refuses a new bundle under a name that would not lead to it, or for which there is no room.
-    fn demand_room(&self, name: &str) -> Result<(), UserError> {
+    async fn demand_room(&self, name: &str) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::BUNDLE_INVALID, message));
         if self.listed().contains_key(name) {
             return refused(format!(
                 "the name `{name}` is taken by a bundle that the operator has configured: choose another name"
             ));
         }
-        let known = self.shared.known();
-        let is_new = !known.contains_key(&row_of(&self.tenant, name));
-        if is_new && of_tenant(&known, &self.tenant).count() >= BUNDLES_MAX {
+        let known = self.shared.records(Some(&self.tenant)).await?;
+        if !known.contains_key(&row_of(&self.tenant, name)) && known.len() >= BUNDLES_MAX {
             return refused(format!(
                 "the tenant has reached the limit of {BUNDLES_MAX} bundles: push `{name}` under the name \
                  of an existing bundle"
@@ -355,69 +324,120 @@ impl BundleDesk {
         Ok(())
     }
 
+    /// Changes the record of a name, durably and with an audit entry, and returns the row of the version that `change` returns.
+    async fn change(
+        &self,
+        (command, name): (&str, &str),
+        change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
+    ) -> Result<BundleRow, UserError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let old = self.shared.record(&self.tenant, name).await?;
+            let mut record = old.record.clone();
+            let version = change(&mut record).ok_or_else(|| {
+                let message = format!("no such version of the bundle `{name}`");
+                UserError::new(&codes::BUNDLE_NOT_FOUND, message)
+            })?;
+            let row = ControlRow {
+                name: row_of(&self.tenant, name),
+                version: old.version,
+                value: rmp_serde::to_vec(&record).map_err(|error| UserError::new(&codes::DEFECT, error))?,
+            };
+            let entry = AuditEntry {
+                outcome: format!("version {}", version.number),
+                ..self.entry(command, name)
+            };
+            // In a cluster, only a write proves that an earlier attempt has reached the replica.
+            let is_done = record == old.record && !self.shared.files.is_shared();
+            let swap = ControlChange::Swap(ControlSpace::Bundles, row);
+            if is_done || self.shared.control.record(entry, Some(swap)).await? {
+                self.shared.damaged().remove(&row_of(&self.tenant, name));
+                return Ok(BundleRow {
+                    name: name.to_owned(),
+                    version: Some(version),
+                    is_in_use: record.used.last() == Some(&version.address),
+                });
+            }
+        }
+        Err(changed_elsewhere())
+    }
+
     /// Takes in a bundle that was read.
-    async fn take(&self, name: &str, body: Blob) -> Result<BundleVersion, UserError> {
-        let alone = Arc::clone(&self.shared.changing).lock_owned().await;
-        self.demand_room(name)?;
-        let (address, tenant) = (body.digest(), self.tenant.clone());
-        let bytes_max = self.shared.serve.now().tenant(&tenant).uploads_bytes_max;
-        let keeping = self.shared.on_disk(move |shared| {
-            // First what no record names: versions that have gone, and what is left of pushes that were broken off. A caller
-            // that breaks each of them off would fill the disk otherwise.
-            shared.retain(&tenant)?;
-            let place = shared.bodies.place(&tenant, address);
-            let bytes = body.bytes().len() as u64;
-            let put = || shared.bodies.keep(&tenant, &body);
-            shared.uploads.keep(&tenant, (&place, bytes), bytes_max, put)?;
-            // Held until here also where the caller stops to wait: this would remove the body of the next push otherwise.
-            Ok(alone)
-        });
-        let _alone = keeping.await?;
-        let now = self.shared.clock.now();
-        let change = |record: &mut Record| Ok(record.push(address, now));
-        let changed = (row_of(&self.tenant, name), self.entry("bundle push", name));
-        self.shared.change(changed, change).await
+    async fn take(&self, name: &str, body: Blob) -> Result<BundleRow, UserError> {
+        let (shared, tenant) = (&self.shared, &self.tenant);
+        let _alone = shared.changing.lock().await;
+        self.demand_room(name).await?;
+        // A caller that interrupts each of its pushes would otherwise fill the store.
+        shared.sweep(Some(tenant), &Record::default()).await?;
+        let put = |bytes_max| {
+            shared
+                .files
+                .store
+                .put_bundle(tenant.clone(), body.clone(), bytes_max)
+        };
+        put(shared.serve.now().tenant(tenant).uploads_bytes_max).await?;
+        let push = |record: &mut Record| Some(record.push(body.digest(), shared.clock.now()));
+        let row = self.change(("bundle push", name), push).await?;
+        if shared.files.is_shared() {
+            put(None).await?;
+        }
+        Ok(row)
+    }
+
+    /// Removes the record of a name, durably, and returns it.
+    async fn forget(&self, name: &str) -> Result<Record, UserError> {
+        for _ in 0..ATTEMPTS_MAX {
+            let Known { record, version, .. } = self.shared.record(&self.tenant, name).await?;
+            if version == 0 {
+                let message = format!("the tenant has no pushed bundle `{name}`");
+                return Err(UserError::new(&codes::BUNDLE_NOT_FOUND, message));
+            }
+            if (self.runs_on)(self.tenant.clone(), name.to_owned()).await? {
+                let message = format!(
+                    "the bundle `{name}` is in use by open jobs: wait for them to end, or cancel them"
+                );
+                return Err(UserError::new(&codes::REQUEST_INVALID, message));
+            }
+            let change = ControlChange::Remove(ControlSpace::Bundles, row_of(&self.tenant, name), version);
+            if self
+                .shared
+                .control
+                .record(self.entry("bundle remove", name), Some(change))
+                .await?
+            {
+                return Ok(record);
+            }
+        }
+        Err(changed_elsewhere())
     }
 
     /// Moves a name, and tells of the version for which it stands then.
     async fn moved(
         &self,
         (command, name): (&str, String),
-        change: impl FnOnce(&mut Record) -> Option<BundleVersion> + Send,
+        change: impl Fn(&mut Record) -> Option<BundleVersion> + Send,
     ) -> Result<BundleRow, UserError> {
         let _alone = self.shared.changing.lock().await;
-        let moving = (row_of(&self.tenant, &name), self.entry(command, &name));
-        let changed = self.shared.change(moving, |record| {
-            change(record).ok_or_else(|| {
-                let message = format!("no such version of the bundle `{name}`");
-                UserError::new(&codes::BUNDLE_NOT_FOUND, message)
-            })
-        });
-        let version = changed.await?;
+        let row = self.change((command, &name), change).await?;
         info!(
             bundle = name,
-            version = version.number,
+            version = row.version.map(|version| version.number),
             by = self.caller.name,
             "changed the version of a bundle"
         );
-        Ok(BundleRow {
-            name,
-            version: Some(version),
-            is_in_use: true,
-        })
+        Ok(row)
     }
 }
 
 impl BundleControl for BundleDesk {
     fn list(&self) -> Answer<'_, Vec<BundleRow>> {
         Box::pin(async move {
+            let known = self.shared.records(Some(&self.tenant)).await?;
             let configured = self.listed();
             let listed = configured.keys().map(|name| BundleRow {
                 name: name.clone(),
                 version: None,
                 is_in_use: true,
             });
-            let known = self.shared.known();
             let own = of_tenant(&known, &self.tenant).filter(|(name, _)| !configured.contains_key(*name));
             let pushed = own.flat_map(|(name, Known { record, .. })| {
                 let in_use = record.used.last();
@@ -433,8 +453,10 @@ impl BundleControl for BundleDesk {
 
     fn show(&self, name: String) -> Answer<'_, Bundle> {
         Box::pin(async move {
-            let listed = self.listed().remove(&name);
-            let place = listed.or_else(|| self.shared.place(&self.tenant, &name));
+            let place = match self.listed().remove(&name) {
+                None => self.shared.place(&self.tenant, &name).await?,
+                listed => listed,
+            };
             let place = place.ok_or_else(|| {
                 UserError::new(&codes::BUNDLE_NOT_FOUND, format!("no such bundle `{name}`"))
             })?;
@@ -461,19 +483,14 @@ impl BundleControl for BundleDesk {
                 .await
                 .map_err(|error| UserError::new(&codes::DEFECT, error))?;
             let (name, body) = read?;
-            let version = self.take(&name, body).await?;
-            let in_use = self.shared.in_use(&row_of(&self.tenant, &name));
+            let row = self.take(&name, body).await?;
             info!(
                 bundle = name,
-                version = version.number,
+                version = row.version.map(|version| version.number),
                 by = self.caller.name,
                 "a bundle was pushed"
             );
-            Ok(BundleRow {
-                name,
-                version: Some(version),
-                is_in_use: in_use == Some(version.address),
-            })
+            Ok(row)
         })
     }
 
@@ -488,27 +505,10 @@ impl BundleControl for BundleDesk {
 
     fn remove(&self, name: String) -> Answer<'_, ()> {
         Box::pin(async move {
-            let row = row_of(&self.tenant, &name);
-            if !self.shared.known().contains_key(&row) {
-                let message = format!("the tenant has no pushed bundle `{name}`");
-                return Err(UserError::new(&codes::BUNDLE_NOT_FOUND, message));
-            }
-            if (self.runs_on)(self.tenant.clone(), name.clone()).await? {
-                let message = format!(
-                    "the bundle `{name}` is in use by open jobs: wait for them to end, or cancel them"
-                );
-                return Err(UserError::new(&codes::REQUEST_INVALID, message));
-            }
-            let alone = Arc::clone(&self.shared.changing).lock_owned().await;
-            let entry = self.entry("bundle remove", &name);
-            self.shared.forget(row, entry).await?;
+            let removed = self.forget(&name).await?;
             info!(bundle = name, by = self.caller.name, "a bundle was removed");
-            let tenant = self.tenant.clone();
-            let freeing = self.shared.on_disk(move |shared| {
-                let _alone = alone;
-                shared.retain(&tenant)
-            });
-            if let Err(problem) = freeing.await {
+            let _alone = self.shared.changing.lock().await;
+            if let Err(problem) = self.shared.sweep(Some(&self.tenant), &removed).await {
                 warn!(%problem, "the files of a removed bundle remain until the next garbage collection");
             }
             Ok(())

@@ -15,10 +15,10 @@ use anthill_contracts::ports::colony::{Colony, ColonyGate};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
-use anthill_store::UploadFolder;
 
 use crate::config::LiveConfig;
 use crate::services::bundles::{PushedBundles, RunsOn};
+use crate::services::files::Files;
 use crate::services::fleet::FleetService;
 use crate::services::intake;
 use crate::services::keys::Keys;
@@ -34,7 +34,7 @@ pub(crate) struct LocalGate {
     /// What changes it.
     pub(crate) teaching: KnowledgeHandle,
     /// Documents that callers send.
-    pub(crate) uploads: Arc<UploadFolder>,
+    pub(crate) uploads: Files,
     /// How many of them each tenant may keep.
     pub(crate) serve: LiveConfig,
     /// Bundles that callers push.
@@ -80,7 +80,7 @@ impl ColonyGate for LocalGate {
             control: self.jobs.control(caller),
             knowledge: self.knowledge.reads(caller),
             teaching: self.knowledge.control(self.teaching.clone(), caller),
-            uploads: intake::uploads(Arc::clone(&self.uploads), self.serve.clone(), caller),
+            uploads: intake::uploads(self.uploads.clone(), self.serve.clone(), caller),
             bundles,
             keys: self.keys.control(caller),
             holds: Arc::new(holds),

@@ -8,11 +8,9 @@
 //! what nodes share, and every node its own receipts and program folders.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::services::cluster::Cluster;
 use crate::services::jobs::{JobService, JobServiceArguments};
 use anthill_actors::gate::Gate;
 use anthill_actors::gate::disk::Disk;
@@ -26,13 +24,14 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{
     AuditedControl, ControlChange, ControlRow, ControlSpace, ControlStore,
 };
+use anthill_contracts::ports::files::{FileFilter, FileKind, StoredFile};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::operations::{AuditEntry, Collection, CollectionRequest};
 use anthill_contracts::ports::store::{JobFilter, JobStatus, StoreError};
 use anthill_knowledge::{ReceiptExpiry, collect_receipts};
 use anthill_programs::Host;
-use anthill_store::{Engine, UploadFolder};
+use anthill_store::Engine;
 use anthill_supervisors::metrics;
 use rounds::Rounds;
 use tokio::sync::Mutex;
@@ -43,6 +42,7 @@ use crate::config::{Config, LiveConfig, ServeConfig};
 use crate::own_node::OwnNode;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
+use crate::services::files::{Files, inputs};
 use crate::services::intake::Unrestricted;
 use crate::services::{answers, rows};
 use crate::shares::Shares;
@@ -77,7 +77,7 @@ pub(crate) struct CollectorArguments {
     /// Where is written down what a person keeps, and who has changed what.
     pub(crate) control: Arc<dyn AuditedControl>,
     /// Documents that callers have sent.
-    pub(crate) uploads: Arc<UploadFolder>,
+    pub(crate) uploads: Files,
     /// Bundles that they have pushed.
     pub(crate) bundles: PushedBundles,
     /// Programs of bundles.
@@ -516,21 +516,26 @@ impl Collector {
     /// Removes documents that were not used since this moment and that no open or kept job has read. Answers how many uploads these
     /// are, and their bytes.
     async fn collect_uploads(&self, since: Timestamp, dry_run: bool) -> Result<(u64, u64), UserError> {
-        let uploads = Arc::clone(&self.arguments.uploads);
-        let mut unused = on_disk(move || uploads.unused_since(since)).await?;
+        let uploads = &self.arguments.uploads;
+        let filter = FileFilter {
+            kind: FileKind::Upload,
+            tenant: None,
+            used_before: Some(since),
+        };
+        let mut unused = uploads.store.list(filter).await?;
         self.leave_out_inputs(&mut unused).await?;
-        let uploads = Arc::clone(&self.arguments.uploads);
-        let removing = on_disk(move || {
-            let (mut removed, mut freed) = (0, 0);
-            for (folder, bytes) in unused {
-                if dry_run || uploads.remove(&folder, since)? {
-                    removed += 1;
-                    freed += bytes;
-                }
+        let (mut removed, mut freed) = (0, 0);
+        for upload in unused {
+            let bytes = upload.bytes;
+            if dry_run || uploads.store.remove(upload).await? {
+                removed += 1;
+                freed += bytes;
             }
-            Ok((removed, freed))
-        });
-        removing.await
+        }
+        if !dry_run {
+            uploads.trim(self.arguments.clock.now()).await?;
+        }
+        Ok((removed, freed))
     }
 
     /// The jobs that people keep.
@@ -541,20 +546,22 @@ impl Collector {
 
     /// Leaves out the folders that jobs read which have not ended: they read them again when they go on. One that does so
     /// while this looks may be missed, and has marked what it reads before. What a kept job has read stays with it.
-    async fn leave_out_inputs(&self, unused: &mut BTreeMap<PathBuf, u64>) -> Result<(), StoreError> {
+    async fn leave_out_inputs(&self, unused: &mut Vec<StoredFile>) -> Result<(), StoreError> {
         if unused.is_empty() {
             return Ok(());
         }
-        // Only the tenant and the name count, because the data directory may have moved since the job was submitted.
-        let key = |folder: &Path| folder.iter().rev().take(2).collect::<PathBuf>();
         let mut used = BTreeSet::new();
         let open = self.listed(false, None).await?.into_iter().map(|job| job.job_id);
         for job_id in open.chain(self.kept().await?) {
             let begin = self.arguments.store.frames(job_id, 1, 1).await?;
-            let inputs = begin.iter().filter_map(Frame::spec).flat_map(|spec| &spec.inputs);
-            used.extend(inputs.flat_map(|input| input.path.ancestors()).map(key));
+            used.extend(
+                begin
+                    .iter()
+                    .filter_map(Frame::spec)
+                    .flat_map(|spec| inputs::uploads_of(spec)),
+            );
         }
-        unused.retain(|folder, _| !used.contains(&key(folder)));
+        unused.retain(|upload| !used.contains(&upload.key));
         Ok(())
     }
 }
@@ -573,10 +580,10 @@ pub async fn offline<T>(
     let worked = async {
         let control = Arc::new(boot::open_control(dir)?);
         let serve = LiveConfig::new(config.serve.clone());
-        let uploads = Arc::new(UploadFolder::open(dir)?);
+        let uploads = Files::open(dir, None)?;
         let bundles = PushedBundles::open(
             Arc::clone(&control) as _,
-            (dir, Arc::clone(&uploads)),
+            uploads.clone(),
             serve.clone(),
             Arc::clone(&own.clock),
         );

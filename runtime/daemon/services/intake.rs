@@ -5,6 +5,8 @@
 //! this machine before each part of them is looked at, and the result must lie where it began, links included. What it is
 //! told names what it has asked for, and no path of this machine. An entry for other tenants is treated as if it did not exist.
 //!
+//! A single daemon journals the resolved paths. A cluster journals the names, because the paths differ between nodes.
+//!
 //! What an operator has set for a tenant, such as its models, holds for each of its jobs, also where the owner hands them
 //! in.
 
@@ -17,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anthill_actors::metrics::refused_action;
+use anthill_actors::planner;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
@@ -24,19 +27,27 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::document::{SkipReason, Skipped};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
 use anthill_contracts::knowledge::signal::Visibility;
+use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::{Admission, Answer, Upload, Uploads};
+use anthill_contracts::ports::files::{FileKey, FileKind};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::sources::{Listing, SourceError, Sources};
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::UploadFolder;
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use futures::StreamExt as _;
+use futures::executor::block_on;
 use futures::stream::{self, BoxStream};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
+use self::needs::Equipment;
 use crate::config::{Listed, LiveConfig};
+use crate::services::files::Files;
+use crate::services::files::inputs::{self, Input, inside};
 use crate::{boot, bundles, notices, words};
+
+pub mod needs;
 
 /// The provider whose models are files with answers.
 const SCRIPTED: &str = "scripted";
@@ -68,8 +79,8 @@ impl Admission for Unrestricted {
     }
 }
 
-/// Finds the bundle that a tenant has pushed under a name, in the version that is in use.
-pub type FindPushed = Arc<dyn Fn(&TenantId, &str) -> Option<PathBuf> + Send + Sync>;
+/// Finds the bundle that a tenant has pushed under a name, in the version that is in use. Blocks on the store.
+pub type FindPushed = Arc<dyn Fn(&TenantId, &str) -> Result<Option<PathBuf>, UserError> + Send + Sync>;
 
 /// Takes jobs in for the callers of a daemon.
 pub struct Intake {
@@ -78,9 +89,11 @@ pub struct Intake {
     /// Scripts that may answer as models, by name.
     pub scripts: BTreeSet<String>,
     /// What they have sent.
-    pub uploads: Arc<UploadFolder>,
+    pub files: Files,
     /// Bundles that they have pushed.
     pub pushed: FindPushed,
+    /// The node's providers; `None` outside a cluster, where jobs have no needs.
+    pub equipment: Option<Equipment>,
 }
 
 impl Admission for Intake {
@@ -110,30 +123,62 @@ impl Admission for Intake {
     fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
         let (serve, tenant) = (self.serve.now(), &spec.tenant);
         let is_folder_lost = |input: &InputSpec| {
+            if let Input::Folder(name, _) = Input::of(&input.path, tenant) {
+                return are_for_others(serve.folders.get(name).into_iter(), tenant);
+            }
             let holds = |folder: &&Listed| {
                 folder
                     .path
                     .canonicalize()
                     .is_ok_and(|root| input.path.starts_with(root))
             };
-            !self.uploads.holds(&input.path) && are_for_others(serve.folders.values().filter(holds), tenant)
+            !self.files.holds(&input.path) && are_for_others(serve.folders.values().filter(holds), tenant)
         };
         // A job records its bundle's own name, which need not be the one in the configuration.
         let is_bundle_lost = |name: &str| {
             let has_name =
                 |entry: &&Listed| bundles::open(&entry.path).is_ok_and(|roles| roles.bundle().name == name);
-            name != bundles::own().bundle().name
-                && (self.pushed)(tenant, name).is_none()
+            let is_lost = name != bundles::own().bundle().name
                 && are_for_others(serve.bundles.values().filter(has_name), tenant)
+                && (self.pushed)(tenant, name)?.is_none();
+            Ok::<_, UserError>(is_lost)
         };
         let bundle = spec.bundle.as_ref().and_then(BundleRef::name);
-        if !spec.inputs.iter().any(is_folder_lost) && !bundle.is_some_and(is_bundle_lost) {
+        if !spec.inputs.iter().any(is_folder_lost) && !bundle.map_or(Ok(false), is_bundle_lost)? {
             return Ok(());
         }
         let message = format!(
             "the job's inputs or bundle are no longer available to tenant `{tenant}`: ask the operator for access"
         );
         Err(UserError::new(&codes::CALLER_REFUSED, message))
+    }
+
+    fn offers(&self) -> Resources {
+        let equipment = self.equipment.as_ref();
+        equipment.map_or_else(Resources::new, |equipment| equipment.offers(&self.serve.now()))
+    }
+
+    fn needs(&self, spec: &JobSpec) -> Resources {
+        let Some(equipment) = &self.equipment else {
+            return Resources::new();
+        };
+        let roles = match &spec.bundle {
+            Some(BundleRef::Kept { address, .. }) => equipment.roles(*address),
+            None if spec.submitter.is_some() => Some(Arc::clone(bundles::own())),
+            _ => return self.needs_before_admission(spec),
+        };
+        let mut needs = needs::of_inputs(spec);
+        needs.extend(needs::of_models(spec, roles.as_deref()));
+        needs.extend(needs::unlisted(spec, roles.as_deref()));
+        needs
+    }
+
+    fn met(&self, mut needs: Resources) -> Resources {
+        if let Some(equipment) = self.equipment.as_ref().filter(|_| !needs.is_empty()) {
+            let offers = self.offers();
+            needs.retain(|need| equipment.meets(need, &offers));
+        }
+        needs
     }
 
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
@@ -152,7 +197,32 @@ fn may_stand(caller: &Caller, path: &Path) -> bool {
 }
 
 impl Intake {
-    /// The folder or file that an input means. The first tenant is the job's; an upload may be the second one's.
+    /// Returns the needs of a job whose caller has not been checked, so only bundles of its tenant are read.
+    fn needs_before_admission(&self, spec: &JobSpec) -> Resources {
+        let mut needs = needs::of_inputs(spec);
+        let roles = match &spec.bundle {
+            None => Some(Arc::clone(bundles::own())),
+            Some(BundleRef::Kept { .. }) => None,
+            Some(BundleRef::Folder(path)) if path.is_absolute() => {
+                needs.insert(needs::of_path(path));
+                None
+            }
+            Some(BundleRef::Folder(name)) => {
+                let place = self.named_bundle(&spec.tenant, name);
+                if place == Ok(None) || self.listed_bundle(&spec.tenant, name).is_some() {
+                    needs.insert(format!("bundle:{}@{}", name.display(), spec.tenant));
+                }
+                place.ok().flatten().and_then(|place| bundles::open(&place).ok())
+            }
+        };
+        // Any node can reject an invalid job.
+        if let Some(roles) = roles.filter(|roles| planner::validate_spec(spec, roles).is_ok()) {
+            needs.extend(needs::of_models(spec, Some(&roles)));
+        }
+        needs
+    }
+
+    /// Returns the path or name under which an input is journaled. The first tenant is the job's; an upload may be the second one's.
     fn input(&self, path: &Path, tenants: [&TenantId; 2]) -> Result<PathBuf, UserError> {
         let serve = self.serve.now();
         let refused = || {
@@ -164,27 +234,46 @@ impl Intake {
             UserError::new(&codes::INPUT_MISSING, message)
         };
         let parts = plain_parts(path).ok_or_else(refused)?;
-        let (root, below) = match parts[..] {
+        let (name, (full, below)) = match parts[..] {
             [UploadFolder::NAME, name, ref below @ ..] => {
-                let mut found = tenants
-                    .into_iter()
-                    .filter_map(|tenant| self.uploads.find(tenant, name));
-                let root = found.next().ok_or_else(|| {
+                let (key, root) = self.upload(name, tenants)?.ok_or_else(|| {
                     let message = format!("the tenant has no upload `{}`", shown(path));
                     UserError::new(&codes::UPLOAD_NOT_FOUND, message)
                 })?;
-                (root, below)
+                let found = inside(&root, &PathBuf::from_iter(below));
+                (inputs::name_of(&key, tenants[0]), found.ok_or_else(refused)?)
             }
             [name, ref below @ ..] => {
                 let folder = serve.folders.get(name).filter(|folder| folder.is_for(tenants[0]));
-                (folder.ok_or_else(refused)?.path.clone(), below)
+                let found = folder.and_then(|folder| inside(&folder.path, &PathBuf::from_iter(below)));
+                // A listed folder may hold the data directory, and with it what every tenant has sent.
+                let found = found.filter(|(full, _)| !self.files.holds(full));
+                (name.to_owned(), found.ok_or_else(refused)?)
             }
             [] => return Err(refused()),
         };
-        // A listed folder may hold the data directory, and with it what every tenant has sent.
-        let is_sent = parts.first() == Some(&UploadFolder::NAME);
-        let full = inside(&root, below).filter(|full| is_sent || !self.uploads.holds(full));
-        full.ok_or_else(refused)
+        if !self.files.is_shared() {
+            return Ok(full);
+        }
+        Ok(Path::new(&name).iter().chain(&below).collect())
+    }
+
+    /// Finds an upload of the first of these tenants that has it.
+    fn upload(&self, name: &str, tenants: [&TenantId; 2]) -> Result<Option<(FileKey, PathBuf)>, StoreError> {
+        let Ok(digest) = name.parse() else {
+            return Ok(None);
+        };
+        for tenant in tenants {
+            let key = FileKey {
+                tenant: tenant.clone(),
+                kind: FileKind::Upload,
+                digest,
+            };
+            if let Some(root) = block_on(self.files.store.fetch(key.clone()))? {
+                return Ok(Some((key, root)));
+            }
+        }
+        Ok(None)
     }
 
     /// Where the bundle lies that is meant.
@@ -205,7 +294,7 @@ impl Intake {
         match named {
             BundleRef::Folder(path) if may_stand(caller, &path) => Ok(BundleRef::Folder(path)),
             BundleRef::Folder(name) => {
-                let Some(place) = self.named_bundle(tenant, &name) else {
+                let Some(place) = self.named_bundle(tenant, &name)? else {
                     return refused(&name);
                 };
                 Ok(BundleRef::Folder(std::path::absolute(&place).unwrap_or(place)))
@@ -216,13 +305,19 @@ impl Intake {
     }
 
     /// The bundle that the operator has listed under a name, else the one that the tenant has pushed.
-    fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Option<PathBuf> {
-        let name = name.to_str()?;
+    fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Result<Option<PathBuf>, UserError> {
+        match (self.listed_bundle(tenant, name), name.to_str()) {
+            (None, Some(name)) => (self.pushed)(tenant, name),
+            (listed, _) => Ok(listed),
+        }
+    }
+
+    fn listed_bundle(&self, tenant: &TenantId, name: &Path) -> Option<PathBuf> {
         let serve = self.serve.now();
-        let listed = serve.bundles.get(name).filter(|bundle| bundle.is_for(tenant));
+        let listed = serve.bundles.get(name.to_str()?);
         listed
+            .filter(|bundle| bundle.is_for(tenant))
             .map(|bundle| bundle.path.clone())
-            .or_else(|| (self.pushed)(tenant, name))
     }
 
     /// Refuses models that the tenant may not use, and scripts but for those that are listed: a script is a file of this
@@ -320,20 +415,10 @@ fn plain_parts(path: &Path) -> Option<Vec<&str>> {
     parts.iter().all(is_plain).then_some(parts)
 }
 
-/// What lies below a folder, with all links resolved; nothing where it is not there, is hidden, or lies elsewhere.
-fn inside(root: &Path, below: &[&str]) -> Option<PathBuf> {
-    let root = root.canonicalize().ok()?;
-    let full = below.iter().fold(root.clone(), |full, part| full.join(part));
-    let full = full.canonicalize().ok()?;
-    let is_hidden = |part: &std::ffi::OsStr| part.as_encoded_bytes().starts_with(b".");
-    let is_open = !full.strip_prefix(&root).ok()?.iter().any(is_hidden);
-    is_open.then_some(full)
-}
-
 /// Takes documents in for a caller, as many as its tenant may keep.
-pub fn uploads(folder: Arc<UploadFolder>, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uploads> {
+pub fn uploads(files: Files, serve: LiveConfig, caller: &Caller) -> Arc<dyn Uploads> {
     Arc::new(Inbox {
-        folder,
+        files,
         serve,
         tenant: caller.acting_tenant(),
     })
@@ -341,7 +426,7 @@ pub fn uploads(folder: Arc<UploadFolder>, serve: LiveConfig, caller: &Caller) ->
 
 /// The uploads of a tenant.
 struct Inbox {
-    folder: Arc<UploadFolder>,
+    files: Files,
     serve: LiveConfig,
     tenant: TenantId,
 }
@@ -349,17 +434,18 @@ struct Inbox {
 impl Uploads for Inbox {
     fn take(&self, archive: Chunks) -> Answer<'_, Upload> {
         Box::pin(async move {
-            let room = self.folder.room(&self.tenant).ok_or_else(|| {
+            let room = self.files.local.room(&self.tenant).ok_or_else(|| {
                 let message = "too many concurrent uploads; retry later";
                 UserError::new(&codes::SERVER_BUSY, message)
             })?;
             // It is unpacked when all of it is there: a slow caller must not hold a thread.
-            let draft = self.folder.draft().map_err(not_kept)?;
-            let mut draft = received(draft, archive).await?;
-            let (folder, tenant) = (Arc::clone(&self.folder), self.tenant.clone());
+            let draft = self.files.local.draft().map_err(not_kept)?;
+            let draft = received(draft, archive).await?;
+            let (store, tenant) = (Arc::clone(&self.files.store), self.tenant.clone());
             let bytes_max = self.serve.now().tenant(&tenant).uploads_bytes_max;
+            // It completes even if the caller disconnects, so that no draft remains.
             let taking = tokio::task::spawn_blocking(move || {
-                let taken = folder.take(&tenant, &mut draft, bytes_max);
+                let taken = block_on(store.put_upload(tenant, draft, bytes_max));
                 drop(room);
                 taken
             });

@@ -1,25 +1,61 @@
 //! The paths of this machine that the server hides from a caller, and the names that it shows instead.
 //!
 //! Entries for other tenants are left out. A caller could otherwise find them by guessing a path and seeing it replaced.
+//!
+//! A node of a cluster shows jobs that other nodes have run. So each node stores its paths, and hides those of all, including departed ones.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::colony::PrivatePath;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::store::StoreError;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
 
-use crate::config::{Config, Listed, ServeConfig};
+use crate::config::{Config, LiveConfig, ServeConfig};
+use crate::services::cluster::Cluster;
 
 /// The directories below the data directory that jobs refer to, with their names.
-const IN_DATA: [(&str, &str); 3] = [
+const IN_DATA: [(&str, &str); 5] = [
+    ("cache/uploads/*/*", "upload/b3:*"),
+    ("cache/bundles/*/*", "[bundle]"),
     ("uploads/*/*", "upload/b3:*"),
     ("bundles/*/*", "[bundle]"),
     ("programs/*", "[program]"),
 ];
 
-/// The private paths that do not change while the daemon runs.
-pub(crate) struct PrivatePaths(Vec<PrivatePath>);
+/// The prefix of the settings rows that hold paths. The rest of a name is the hash of the row.
+const ROWS: &str = "paths/";
+
+/// The maximum number of paths in a row, and of rows that are read at once.
+const PAGE: usize = 50;
+
+/// The time between two checks for a reloaded configuration.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The private paths of a daemon, and of the other nodes of its cluster. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct PrivatePaths {
+    /// Those that do not change while the daemon runs.
+    fixed: Arc<[Entry]>,
+    of_cluster: Arc<Mutex<BTreeSet<Entry>>>,
+}
+
+/// A private path as it is stored.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Entry {
+    path: String,
+    name: String,
+    is_common: bool,
+    /// The tenants that may use it; `None` for all.
+    tenants: Option<BTreeSet<TenantId>>,
+}
 
 impl PrivatePaths {
     /// Collects the paths of a daemon with this configuration, which was read from this file. Blocks on the disk.
@@ -33,12 +69,15 @@ impl PrivatePaths {
         }
         for data in spellings(&config.data.dir) {
             paths.push(private(&data, "[data]"));
-            paths.extend(IN_DATA.map(|(below, name)| PrivatePath {
+            paths.extend(IN_DATA.map(|(below, name)| Entry {
                 is_common: is_top_level(&data),
                 ..private(&data.join(below), name)
             }));
         }
-        Self(paths)
+        Self {
+            fixed: paths.into(),
+            of_cluster: Arc::default(),
+        }
     }
 
     /// Returns the paths to hide from a caller. Of two equal paths, the later one applies.
@@ -46,24 +85,101 @@ impl PrivatePaths {
         if caller.is_owner {
             return Arc::default();
         }
-        let is_visible = |entry: &Listed| caller.tenant.as_ref().is_none_or(|tenant| entry.is_for(tenant));
-        let mut paths = self.0.clone();
-        for (name, bundle) in serve.bundles.iter().filter(|(_, entry)| is_visible(entry)) {
-            paths.push(private(&bundle.resolved, name));
+        let is_visible = |entry: &Entry| {
+            let limited = entry.tenants.as_ref().zip(caller.tenant.as_ref());
+            entry.path != "/" && limited.is_none_or(|(tenants, tenant)| tenants.contains(tenant))
+        };
+        let own = self.own(serve);
+        let of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let others = of_cluster.iter().filter(|entry| !own.contains(entry));
+        let visible = others.chain(&own).filter(|entry| is_visible(entry));
+        let paths = visible.map(|entry| PrivatePath {
+            path: entry.path.clone(),
+            name: entry.name.clone(),
+            is_common: entry.is_common,
+        });
+        paths.collect()
+    }
+
+    fn own(&self, serve: &ServeConfig) -> Vec<Entry> {
+        let listed = serve
+            .bundles
+            .iter()
+            .chain(&serve.folders)
+            .map(|(name, entry)| Entry {
+                tenants: entry.tenants.clone(),
+                ..private(&entry.resolved, name)
+            });
+        self.fixed.iter().cloned().chain(listed).collect()
+    }
+
+    /// Hides the paths that the nodes of a cluster store, now and later.
+    pub(crate) fn follow(&self, cluster: &Cluster, control: Arc<dyn ControlStore>) {
+        let paths = self.clone();
+        cluster.on_change(&[ControlSpace::Settings], move || {
+            let (paths, control) = (paths.clone(), Arc::clone(&control));
+            Box::pin(async move { Ok(paths.load(&*control).await?) })
+        });
+    }
+
+    /// Stores this node's paths in the control rows of its cluster, if it has one, and again after each reload.
+    pub(crate) async fn publish(self, control: Option<Arc<dyn ControlStore>>, live: LiveConfig) {
+        let Some(control) = control else { return };
+        let mut stored = None;
+        loop {
+            let serve = live.now();
+            if !stored.as_ref().is_some_and(|stored| Arc::ptr_eq(stored, &serve)) {
+                match self.store(&*control, &serve).await {
+                    Err(StoreError::Unavailable { .. }) => {}
+                    outcome => {
+                        if let Err(error) = outcome {
+                            warn!(%error, "cannot store this node's paths, so other nodes do not hide them");
+                        }
+                        stored = Some(serve);
+                    }
+                }
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
-        for (name, folder) in serve.folders.iter().filter(|(_, entry)| is_visible(entry)) {
-            paths.push(private(&folder.resolved, name));
+    }
+
+    async fn store(&self, control: &dyn ControlStore, serve: &ServeConfig) -> Result<(), StoreError> {
+        for entries in self.own(serve).chunks(PAGE) {
+            let value = serde_json::to_vec(entries).expect("names and flags are valid JSON");
+            let row = ControlRow {
+                name: format!("{ROWS}{}", Digest::of(&value)),
+                version: 0,
+                value,
+            };
+            control.swap(ControlSpace::Settings, row).await?;
         }
-        paths.retain(|private| private.path != "/");
-        paths.into()
+        Ok(())
+    }
+
+    async fn load(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
+        let mut after = ROWS.to_owned();
+        loop {
+            let mut rows = control.list(ControlSpace::Settings, after, PAGE).await?;
+            rows.retain(|row| row.name.starts_with(ROWS));
+            let read = rows
+                .iter()
+                .filter_map(|row| serde_json::from_slice::<Vec<Entry>>(&row.value).ok());
+            let mut of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+            of_cluster.extend(read.flatten());
+            let Some(last) = rows.get(PAGE - 1) else {
+                return Ok(());
+            };
+            after = last.name.clone();
+        }
     }
 }
 
-fn private(path: &Path, name: &str) -> PrivatePath {
-    PrivatePath {
+fn private(path: &Path, name: &str) -> Entry {
+    Entry {
         path: path.to_string_lossy().into_owned(),
         name: name.to_owned(),
         is_common: true,
+        tenants: None,
     }
 }
 

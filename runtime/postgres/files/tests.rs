@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_kit::postgres::Postgres;
+use anthill_kit::postgres::{Postgres, with_hosts};
+use anthill_kit::tcp_proxy::TcpProxy;
 use anthill_store::UploadFolder;
 use anthill_store::conformance::files::{self as conformance, Subject, archive, key_of};
 
@@ -65,6 +67,7 @@ async fn files_are_stored_in_the_database_and_cached_on_nodes() {
     trimming_deletes_drafts_and_copies_of_removed_items(&bed).await;
     damage_is_reported_and_repaired_by_sending_again(&bed).await;
     an_import_is_repeatable_and_verified(&bed).await;
+    a_patient_fetch_waits_for_the_end_of_an_outage(&bed).await;
     let (postgres, url) = (Arc::clone(&bed.postgres), bed.url.clone());
     let subject = Subject {
         stores: ["one", "other"].map(|name| Arc::new(bed.node(name)) as _),
@@ -138,4 +141,22 @@ async fn an_import_is_repeatable_and_verified(bed: &Bed) {
         matches!(&refused, Err(StoreError::Corrupt { detail }) if detail.contains(&name)),
         "{refused:?}"
     );
+}
+
+async fn a_patient_fetch_waits_for_the_end_of_an_outage(bed: &Bed) {
+    let key = put(&bed.node("before"), b"outage").await;
+    let proxy = TcpProxy::start([bed.postgres.address()]);
+    let url = DatabaseUrl::parse(&with_hosts(&bed.url, &[proxy.address()])).expect("a URL");
+    let node = bed
+        .node("after")
+        .on(Database::new(&url).expect("a handle").patient());
+    proxy.cut();
+    let mut reading = std::pin::pin!(text(&node, &key));
+    assert!(
+        tokio::time::timeout(Duration::from_millis(100), &mut reading)
+            .await
+            .is_err()
+    );
+    proxy.heal();
+    assert_eq!(reading.await, Ok(b"outage".to_vec()));
 }

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::future::ready;
+use std::path::Path;
 
-use anthill_store::ControlDb;
+use anthill_store::{BundleFolder, ControlDb};
 
 use super::*;
 use crate::boot;
@@ -60,9 +61,13 @@ async fn opened(dir: &Path, listed: &[&str]) -> PushedBundles {
         .map(|name| ((*name).to_owned(), PathBuf::from("/nowhere").into()));
     serve.bundles.extend(folders);
     let control = Arc::new(ControlDb::open(dir).expect("it opens"));
-    let uploads = Arc::new(UploadFolder::open(dir).expect("it opens"));
-    let opened = PushedBundles::open(control, (dir, uploads), LiveConfig::new(serve), boot::clock());
+    let files = Files::open(dir, None).expect("it opens");
+    let opened = PushedBundles::open(control, files, LiveConfig::new(serve), boot::clock());
     opened.await.expect("the records are read")
+}
+
+async fn find(bundles: &PushedBundles, tenant: &TenantId) -> Option<PathBuf> {
+    bundles.find(tenant, "notes").await.expect("the record is read")
 }
 
 fn caller(tenant: &str) -> Caller {
@@ -104,7 +109,7 @@ async fn jobs_of_a_tenant_get_the_version_in_use() {
     );
 
     let later = opened(dir.path(), &[]).await;
-    let place = later.find(&web, "notes").expect("it is on record");
+    let place = find(&later, &web).await.expect("it is on record");
     let roles = open(&place).expect("it can be used");
     assert_eq!(roles.bundle().roles["one"].system, "Be long.");
     // A job has the address of this body on record.
@@ -114,10 +119,10 @@ async fn jobs_of_a_tenant_get_the_version_in_use() {
     desk.rollback("notes".to_owned())
         .await
         .expect("there is one before");
-    let in_use = later.find(&web, "notes").expect("it is on record");
+    let in_use = find(&later, &web).await.expect("it is on record");
     assert_eq!(in_use, BundleFolder::new(dir.path()).place(&web, addresses[0]));
 
-    assert_eq!(later.find(&shop, "notes"), None);
+    assert_eq!(find(&later, &shop).await, None);
     let other = control_of(&later, "shop");
     assert_eq!(other.list().await, Ok(Vec::new()));
     let refused = other.promote("notes".to_owned(), addresses[0]).await;
@@ -148,12 +153,18 @@ async fn a_listed_bundle_comes_before_a_pushed_one() {
 async fn a_tenant_has_some_bundles_and_not_any_number() {
     let dir = tempfile::tempdir().expect("a folder");
     let bundles = opened(dir.path(), &[]).await;
-    let names = (1..=BUNDLES_MAX).map(|number| (format!("web/{number}"), Known::default()));
-    bundles.0.known().extend(names);
+    for number in 1..=BUNDLES_MAX {
+        let row = ControlRow {
+            name: format!("web/{number}"),
+            version: 0,
+            value: rmp_serde::to_vec(&Record::default()).expect("it is data"),
+        };
+        assert_eq!(bundles.0.control.swap(ControlSpace::Bundles, row).await, Ok(true));
+    }
     let refused = control_of(&bundles, "web").push(archive("Be brief.")).await;
     let told = refused.expect_err("there is no room").message;
     assert!(told.contains("100 bundles"), "{told}");
-    bundles.0.known().remove("web/1");
+    assert_eq!(control_of(&bundles, "web").remove("1".to_owned()).await, Ok(()));
     for tenant in ["web", "shop"] {
         let taken = control_of(&bundles, tenant).push(archive("Be brief.")).await;
         assert!(taken.is_ok(), "{taken:?}");
@@ -167,7 +178,7 @@ async fn a_bundle_is_removed_when_no_open_job_runs_on_it() {
     let bundles = opened(dir.path(), &[]).await;
     let (own, other) = (control_of(&bundles, "web"), control_of(&bundles, "shop"));
     own.push(archive("Be brief.")).await.expect("it is taken in");
-    let place = bundles.find(&web, "notes").expect("it is on record");
+    let place = find(&bundles, &web).await.expect("it is on record");
     let remove = async |desk: &Arc<dyn BundleControl>| {
         let removed = desk.remove("notes".to_owned()).await;
         removed.map_err(|problem| problem.code)
@@ -179,7 +190,7 @@ async fn a_bundle_is_removed_when_no_open_job_runs_on_it() {
     assert!(place.exists(), "it is on record");
     assert_eq!(remove(&own).await, Ok(()));
     assert_eq!(remove(&own).await, Err(&codes::BUNDLE_NOT_FOUND));
-    assert_eq!(opened(dir.path(), &[]).await.find(&web, "notes"), None);
+    assert_eq!(find(&opened(dir.path(), &[]).await, &web).await, None);
     bundles.collect().await.expect("the files can be removed");
     assert!(!place.exists());
 }
@@ -212,7 +223,7 @@ async fn bundles_share_the_room_for_uploads_and_give_it_back() {
     let bundles = opened(dir.path(), &[]).await;
     let desk = control_of(&bundles, "web");
     desk.push(archive("Be brief.")).await.expect("nothing is limited");
-    let place = bundles.find(&web, "notes").expect("it is on record");
+    let place = find(&bundles, &web).await.expect("it is on record");
     let bytes = fs::metadata(place).expect("it is there").len();
     let limited = TenantConfig {
         uploads_bytes_max: Some(bytes),

@@ -1,6 +1,7 @@
 //! What goes by its age or to make room, on data as earlier months have left it.
 
 use std::fs::{self, File};
+use std::path::Path;
 use std::time::SystemTime;
 
 use anthill_contracts::digest::Blob;
@@ -9,7 +10,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_kit::jobs::append_frames;
-use anthill_store::StoreOptions;
+use anthill_store::{SqliteStore, StoreOptions};
 use serde_json::{Value, json};
 
 use super::*;

@@ -45,8 +45,9 @@ fn bed() -> Bed {
     let intake = Intake {
         serve: LiveConfig::new(serve),
         scripts: ["calm".to_owned()].into(),
-        uploads: Arc::new(UploadFolder::open(&data).expect("it opens")),
-        pushed: Arc::new(|_, _| None),
+        files: Files::open(&data, None).expect("it opens"),
+        pushed: Arc::new(|_, _| Ok(None)),
+        equipment: None,
     };
     Bed { folder, intake }
 }
@@ -90,11 +91,7 @@ impl Bed {
     }
 
     fn inbox(&self, caller: &Caller) -> Arc<dyn Uploads> {
-        uploads(
-            Arc::clone(&self.intake.uploads),
-            self.intake.serve.clone(),
-            caller,
-        )
+        uploads(self.intake.files.clone(), self.intake.serve.clone(), caller)
     }
 
     fn admit(&self, caller: &Caller, own: &Value) -> Result<JobSpec, UserError> {
@@ -248,7 +245,7 @@ fn a_pushed_bundle_is_found_by_its_tenant_behind_the_listed_ones() {
     fs::write(pushed.join("bundle.toml"), "name = \"notes\"\n").expect("it can be written");
     fs::write(pushed.join("roles/one.md"), role("scripted/calm")).expect("it can be written");
     let place = pushed.clone();
-    bed.intake.pushed = Arc::new(move |tenant, _| (tenant.as_str() == "web").then(|| place.clone()));
+    bed.intake.pushed = Arc::new(move |tenant, _| Ok((tenant.as_str() == "web").then(|| place.clone())));
     let bundle_of = |tenant: &str, name: &str| {
         let admitted = bed.admit(&caller(Some(tenant)), &json!({ "bundle": name }));
         admitted.map(|spec| spec.bundle).map_err(|problem| problem.code)
@@ -434,7 +431,7 @@ async fn an_archive_that_does_not_come_in_whole_is_refused() {
 async fn there_is_room_for_some_senders() {
     let bed = bed();
     let tenant = TenantId::default();
-    let places: Vec<_> = std::iter::from_fn(|| bed.intake.uploads.room(&tenant)).collect();
+    let places: Vec<_> = std::iter::from_fn(|| bed.intake.files.local.room(&tenant)).collect();
     let refused = sent(&bed, stream::pending().boxed()).await;
     assert_eq!(refused.expect_err("there is no place").code, &codes::SERVER_BUSY);
     drop(places);

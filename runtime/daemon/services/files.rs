@@ -1,0 +1,93 @@
+//! The uploads and pushed bundles of a daemon: in its data directory, or in a cluster's database with a local cache.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::files::FileStore;
+use anthill_contracts::ports::store::StoreError;
+use anthill_postgres::Database;
+use anthill_postgres::files::PgFiles;
+use anthill_store::{DirectoryFiles, UploadFolder};
+use tracing::warn;
+
+use crate::own_output;
+
+pub(crate) mod inputs;
+
+/// The directory in a node's data directory that caches uploads and bundles.
+const CACHE: &str = "cache";
+
+/// The time between two trims of the cache.
+const TRIM_INTERVAL: Duration = Duration::from_mins(10);
+
+/// The minimum age of what a trim deletes, in milliseconds: younger data may belong to a write in flight.
+const TRIM_AGE_MS: u64 = 60 * 60 * 1000;
+
+/// The file store, and its part on this machine. Clones are the same.
+#[derive(Clone)]
+pub struct Files {
+    /// The store for requests.
+    pub(crate) store: Arc<dyn FileStore>,
+    /// The local directory, which also receives archives.
+    pub(crate) local: Arc<UploadFolder>,
+    /// The same store, in a cluster.
+    shared: Option<PgFiles>,
+    data_dir: PathBuf,
+}
+
+impl Files {
+    /// Opens the files of a data directory that this process holds, or those of a cluster. Blocks on the disk.
+    pub fn open(data_dir: &Path, database: Option<&Database>) -> Result<Self, StoreError> {
+        let root = database.map_or_else(|| data_dir.to_owned(), |_| data_dir.join(CACHE));
+        let local = Arc::new(UploadFolder::open(&root)?);
+        let directory = DirectoryFiles::new(Arc::clone(&local));
+        let shared = database.map(|database| PgFiles::new(database.clone(), directory.clone()));
+        let store: Arc<dyn FileStore> = match shared.clone() {
+            Some(shared) => Arc::new(shared),
+            None => Arc::new(directory),
+        };
+        Ok(Self {
+            store,
+            local,
+            shared,
+            data_dir: own_output::real(data_dir),
+        })
+    }
+
+    /// Whether other nodes use the same store.
+    pub(crate) const fn is_shared(&self) -> bool {
+        self.shared.is_some()
+    }
+
+    /// Whether a path without links is in a directory that holds the uploads of all tenants.
+    pub(crate) fn holds(&self, path: &Path) -> bool {
+        self.local.holds(path) || (self.is_shared() && path.starts_with(&self.data_dir))
+    }
+
+    /// Deletes the remains of interrupted writes, and cached copies of removed items.
+    pub(crate) async fn trim(&self, now: Timestamp) -> Result<(), StoreError> {
+        self.store
+            .trim(Timestamp(now.0.saturating_sub(TRIM_AGE_MS)))
+            .await
+    }
+
+    /// Trims at intervals. Every node does, because only one collects garbage.
+    pub(crate) async fn keep_trimming((files, clock): (Self, Arc<dyn Clock>)) {
+        loop {
+            tokio::time::sleep(TRIM_INTERVAL).await;
+            if let Err(error) = files.trim(clock.now()).await {
+                warn!(%error, "cannot trim the cache of uploads and bundles");
+            }
+        }
+    }
+}
+
+/// Copies the uploads and pushed bundles of a data directory that this process holds to a database, verifies the copies, and returns
+/// their number. A repeated call copies only what is missing.
+pub async fn import(data_dir: &Path, database: &Database) -> Result<u64, UserError> {
+    let source = DirectoryFiles::new(Arc::new(UploadFolder::open(data_dir)?));
+    Ok(PgFiles::import(database.clone(), source).await?)
+}

@@ -1,0 +1,158 @@
+//! The inputs of journaled jobs, and their paths on this node.
+//!
+//! A cluster journals names, which every node resolves for itself: `FOLDER/PATH`, `upload/DIGEST/PATH`, or `upload@TENANT/DIGEST/PATH` for
+//! the upload of a tenant other than the job's. An absolute path is an owner's, or was journaled by a single daemon.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::files::{FileKey, FileKind, FileStore};
+use anthill_contracts::ports::sources::{SourceError, SourcesRef};
+use anthill_postgres::Database;
+use anthill_store::UploadFolder;
+use anthill_supervisors::node::OpenSources;
+use anthill_tools::inputs::SourceLimits;
+use futures::executor::block_on;
+
+use super::{CACHE, Files};
+use crate::config::{LiveConfig, ServeConfig};
+use crate::{boot, own_output};
+
+/// The meaning of an input's path.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Input<'a> {
+    /// A path below an upload.
+    Upload(FileKey, &'a Path),
+    /// A path below the entry of `serve.folders` with this name.
+    Folder(&'a str, &'a Path),
+    /// Any other path.
+    Local,
+}
+
+impl<'a> Input<'a> {
+    /// Interprets an input of a tenant's job.
+    pub(crate) fn of(path: &'a Path, tenant: &TenantId) -> Self {
+        if path.is_absolute() {
+            let own = stored_uploads(path).filter(|(key, _)| key.tenant == *tenant);
+            return own
+                .last()
+                .map_or(Self::Local, |(key, below)| Self::Upload(key, below));
+        }
+        let mut parts = path.iter();
+        let Some(name) = parts.next().and_then(OsStr::to_str) else {
+            return Self::Local;
+        };
+        let tenant = match name.split_once('@') {
+            None if name == UploadFolder::NAME => Some(tenant.clone()),
+            Some((UploadFolder::NAME, other)) => other.parse().ok(),
+            _ => return Self::Folder(name, parts.as_path()),
+        };
+        let digest = parts.next().and_then(|digest| digest.to_str()?.parse().ok());
+        tenant.zip(digest).map_or(Self::Local, |(tenant, digest)| {
+            let kind = FileKind::Upload;
+            Self::Upload(FileKey { tenant, kind, digest }, parts.as_path())
+        })
+    }
+}
+
+/// Returns the name under which a cluster journals an upload in a tenant's job.
+pub(crate) fn name_of(key: &FileKey, tenant: &TenantId) -> String {
+    if key.tenant == *tenant {
+        format!("{}/{}", UploadFolder::NAME, key.digest)
+    } else {
+        format!("{}@{}/{}", UploadFolder::NAME, key.tenant, key.digest)
+    }
+}
+
+/// Returns every upload that a job may read.
+pub(crate) fn uploads_of(spec: &JobSpec) -> impl Iterator<Item = FileKey> {
+    spec.inputs.iter().flat_map(|input| {
+        let named = match Input::of(&input.path, &spec.tenant) {
+            Input::Upload(key, _) => Some(key),
+            Input::Folder(..) | Input::Local => None,
+        };
+        stored_uploads(&input.path).map(|(key, _)| key).chain(named)
+    })
+}
+
+/// Returns the ancestors of a path that end like an upload in any data directory, each with the rest of the path.
+fn stored_uploads(path: &Path) -> impl Iterator<Item = (FileKey, &Path)> {
+    path.ancestors().filter_map(|folder| {
+        let key = FileKey {
+            digest: UploadFolder::digest_of(folder.file_name()?)?,
+            tenant: folder.parent()?.file_name()?.to_str()?.parse().ok()?,
+            kind: FileKind::Upload,
+        };
+        Some((key, path.strip_prefix(folder).ok()?))
+    })
+}
+
+/// Resolves the links of a path below a directory. Returns the whole path and its part below the directory, or `None` if it does not
+/// exist, is hidden, or leads elsewhere.
+pub(crate) fn inside(root: &Path, below: &Path) -> Option<(PathBuf, PathBuf)> {
+    let root = root.canonicalize().ok()?;
+    let full = below.iter().fold(root.clone(), |full, part| full.join(part));
+    let full = full.canonicalize().ok()?;
+    let below = full.strip_prefix(&root).ok()?.to_owned();
+    let is_hidden = below.iter().any(|part| part.as_encoded_bytes().starts_with(b"."));
+    (!is_hidden).then_some((full, below))
+}
+
+impl Files {
+    /// Returns the function with which a node of a cluster opens inputs. With a patient handle, it waits for the end of an outage.
+    pub(crate) fn open_sources(&self, serve: LiveConfig, database: &Database) -> Option<OpenSources> {
+        let (files, store) = (self.clone(), self.shared.as_ref()?.on(database.clone()));
+        Some(Arc::new(move |spec| files.open_named(spec, &store, &serve.now())))
+    }
+
+    /// Opens inputs by their names. Blocks on the disk and the store.
+    fn open_named(
+        &self,
+        spec: &JobSpec,
+        store: &dyn FileStore,
+        serve: &ServeConfig,
+    ) -> Result<SourcesRef, SourceError> {
+        let (mut inputs, mut labels) = (spec.inputs.clone(), Vec::new());
+        for (input, named) in inputs.iter_mut().zip(&spec.inputs) {
+            let path = named.path.display().to_string();
+            let mut label = None;
+            let found = match Input::of(&named.path, &spec.tenant) {
+                Input::Upload(key, below) => {
+                    let root = block_on(store.fetch(key)).map_err(|error| SourceError::Unreadable {
+                        path: path.clone(),
+                        detail: error.to_string(),
+                    })?;
+                    root.and_then(|root| inside(&root, below))
+                }
+                Input::Folder(name, below) => {
+                    // The paths of documents must not depend on the name of this node's directory.
+                    label = below.as_os_str().is_empty().then_some(name);
+                    let folder = serve
+                        .folders
+                        .get(name)
+                        .filter(|folder| folder.is_for(&spec.tenant));
+                    let found = folder.and_then(|folder| inside(&folder.path, below));
+                    found.filter(|(full, _)| !self.holds(full))
+                }
+                Input::Local => None,
+            };
+            match found {
+                Some((full, _)) => input.path = full,
+                None if input.path.is_absolute() => {}
+                None => return Err(SourceError::Missing { path }),
+            }
+            labels.push(label);
+        }
+        let mut own =
+            own_output::known(&self.data_dir, &inputs).map_err(|problem| SourceError::Unreadable {
+                path: self.data_dir.display().to_string(),
+                detail: problem.message,
+            })?;
+        own.add_received(own_output::real(&UploadFolder::below(&self.data_dir.join(CACHE))));
+        let sources = boot::open_inputs(&inputs, SourceLimits::of(&spec.work), &self.data_dir)?;
+        Ok(Arc::new(sources.labelled(&labels).without(own)))
+    }
+}
