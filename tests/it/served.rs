@@ -10,7 +10,7 @@ mod elsewhere;
 pub(crate) mod fleet;
 mod folders;
 mod holds;
-mod intake;
+pub(crate) mod intake;
 mod keys;
 mod kills;
 mod learned;

@@ -11,7 +11,7 @@ use tar::{Builder, EntryType, Header};
 use super::rig::Served;
 
 /// Sends an archive of this length, of which these bytes come.
-pub(super) fn send(served: &Served, key: &str, (length, bytes): (usize, &[u8])) -> (u16, Value) {
+pub(crate) fn send(served: &Served, key: &str, (length, bytes): (usize, &[u8])) -> (u16, Value) {
     let head = format!(
         "POST /v1/uploads HTTP/1.1\r\nHost: {}\r\nAuthorization: Bearer {key}\r\nConnection: close\r\n\
          Content-Length: {length}\r\n\r\n",
@@ -33,7 +33,7 @@ pub(super) fn send(served: &Served, key: &str, (length, bytes): (usize, &[u8])) 
 }
 
 /// A tar archive of these entries, each with its path and its text.
-pub(super) fn archive(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
+pub(crate) fn archive(entries: &[(EntryType, &str, &str)]) -> Vec<u8> {
     let mut builder = Builder::new(Vec::new());
     for (kind, path, text) in entries {
         let mut header = Header::new_gnu();
