@@ -3,10 +3,9 @@
 //! They lie apart from the documents that callers send. Those go when no job has read them for long, and a bundle stays as
 //! long as a name may lead to it.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::TenantId;
@@ -56,26 +55,6 @@ impl BundleFolder {
             .try_for_each(|folder| directory::sync(folder))
     }
 
-    /// The tenants that have pushed anything; blocks on the disk.
-    pub fn tenants(&self) -> Result<Vec<TenantId>, StoreError> {
-        let root = self.root();
-        let entries = match fs::read_dir(&root) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries.map_err(|error| io_failure(&root, &error))?,
-        };
-        let names = entries.flatten().map(|entry| entry.file_name());
-        Ok(names.filter_map(|name| name.to_str()?.parse().ok()).collect())
-    }
-
-    /// Removes whatever lies there for a tenant but the bodies with these addresses; blocks on the disk.
-    pub fn retain(&self, tenant: &TenantId, addresses: &BTreeSet<Digest>) -> Result<(), StoreError> {
-        let home = self.home(tenant);
-        let kept = addresses.iter().map(|address| self.place(tenant, *address));
-        let kept: BTreeSet<PathBuf> = kept.collect();
-        let removed = remove_others(&home, &kept);
-        removed.map_err(|error| io_failure(&home, &error))
-    }
-
     /// Reads a body at its place; nothing where another file or a folder lies there. Blocks on the disk.
     pub fn read(place: &Path) -> Option<Result<Blob, StoreError>> {
         let is_body = place.extension() == Some(OsStr::new(ENDING)) && place.is_file();
@@ -98,26 +77,6 @@ impl BundleFolder {
 fn name_of(address: Digest) -> String {
     let hash = blake3::Hash::from_bytes(*address.as_bytes());
     hash.to_hex().as_str().to_owned()
-}
-
-/// Removes the files of a folder but for some. What is gone already is as it should be.
-fn remove_others(home: &Path, kept: &BTreeSet<PathBuf>) -> io::Result<()> {
-    let is_gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-    let entries = match fs::read_dir(home) {
-        Err(error) if is_gone(&error) => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let path = entry?.path();
-        if kept.contains(&path) {
-            continue;
-        }
-        match fs::remove_file(&path) {
-            Err(error) if !is_gone(&error) => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -14,11 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, SystemTime};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::Upload;
 use anthill_contracts::ports::store::StoreError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -111,13 +109,6 @@ impl UploadFolder {
         self.root.canonicalize().is_ok_and(|root| path.starts_with(root))
     }
 
-    /// The folder with the documents of an upload, which is used from now on; nothing where the tenant has none that is
-    /// called so.
-    pub fn find(&self, tenant: &TenantId, name: &str) -> Option<PathBuf> {
-        let place = self.place(tenant, name.parse().ok()?);
-        touch(&place).then_some(place)
-    }
-
     /// Returns the current location of a missing path in a tenant's upload, after the data was moved or restored to `dir`.
     /// Blocks on the disk.
     pub fn relocated(dir: &Path, tenant: &TenantId, path: &Path) -> Option<PathBuf> {
@@ -146,36 +137,6 @@ impl UploadFolder {
                 touch(&root.join(tenant).join(upload));
             }
         }
-    }
-
-    /// The folders of all uploads that were not used since this moment, each with the bytes of its files. Blocks on the disk.
-    pub fn unused_since(&self, moment: Timestamp) -> Result<BTreeMap<PathBuf, u64>, StoreError> {
-        let root = self.root.canonicalize();
-        let root = root.map_err(|error| io_failure(&self.root, &error))?;
-        let mut unused = BTreeMap::new();
-        for tenant in folders(&root)? {
-            let uploads = folders(&tenant)?.into_iter();
-            for upload in uploads.filter(|upload| is_upload(upload) && is_older(upload, moment)) {
-                let bytes = bytes_of(&upload);
-                unused.insert(upload, bytes);
-            }
-        }
-        Ok(unused)
-    }
-
-    /// Removes an upload by its folder, unless it was used since this moment, and answers whether it did. Blocks on the disk.
-    pub fn remove(&self, upload: &Path, moment: Timestamp) -> Result<bool, StoreError> {
-        let draft = Draft(self.next_unfinished()?);
-        let finding = FINDING.lock().unwrap_or_else(PoisonError::into_inner);
-        if !is_older(upload, moment) {
-            return Ok(false);
-        }
-        fs::rename(upload, &draft.0).map_err(|error| io_failure(upload, &error))?;
-        drop(finding);
-        // A tenant that sends nothing more would keep what is known of it. One that does has its uploads measured again.
-        let mut sizes = self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
-        sizes.retain(|_, of_tenant| Arc::strong_count(of_tenant) > 1);
-        Ok(true)
     }
 
     /// Room for an archive of a tenant that is about to come in, until it is dropped; nothing where there is none.
@@ -277,7 +238,7 @@ impl UploadFolder {
 
     /// Has something with this many bytes put in its place for a tenant. That is refused as [`StoreError::TenantFull`] where it is
     /// new, and the uploads and bundles of the tenant would have more than `bytes_max` with it. Blocks on the disk.
-    pub fn keep(
+    fn keep(
         &self,
         tenant: &TenantId,
         (place, bytes): (&Path, u64),
@@ -336,13 +297,7 @@ fn touch(place: &Path) -> bool {
 fn update(sizes: &mut Sizes, homes: &[PathBuf]) -> Result<(), StoreError> {
     let mut found = Sizes::new();
     for home in homes {
-        let unreadable = |error: io::Error| io_failure(home, &error);
-        let entries = match fs::read_dir(home) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            entries => entries.map_err(unreadable)?,
-        };
-        for entry in entries {
-            let place = entry.map_err(unreadable)?.path();
+        for place in entries(home)? {
             let known = sizes.get(&place).copied();
             let bytes = known.unwrap_or_else(|| bytes_of(&place));
             found.insert(place, bytes);
@@ -478,26 +433,9 @@ impl Unpacked {
     }
 }
 
-/// The folders in a folder.
-fn folders(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
-    let entries = fs::read_dir(folder).map_err(|error| io_failure(folder, &error))?;
-    let paths: io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
-    let mut paths = paths.map_err(|error| io_failure(folder, &error))?;
-    paths.retain(|path| path.is_dir());
-    Ok(paths)
-}
-
 /// Whether a folder is called as uploads are.
 fn is_upload(folder: &Path) -> bool {
-    let name = folder.file_name().and_then(|name| name.to_str());
-    name.is_some_and(|name| format!("b3:{name}").parse::<Digest>().is_ok())
-}
-
-/// Whether a folder was last changed before this moment.
-fn is_older(folder: &Path, moment: Timestamp) -> bool {
-    let moment = SystemTime::UNIX_EPOCH + Duration::from_millis(moment.0);
-    let changed = fs::metadata(folder).and_then(|about| about.modified());
-    changed.is_ok_and(|changed| changed < moment)
+    folder.file_name().and_then(UploadFolder::digest_of).is_some()
 }
 
 /// Makes files and folders durable, several at once.

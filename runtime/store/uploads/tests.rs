@@ -1,8 +1,9 @@
 //! Archives of callers become folders, and hostile ones become nothing.
 
 use std::io::Cursor;
+use std::time::SystemTime;
 
-use anthill_contracts::digest::Blob;
+use anthill_contracts::ports::clock::Timestamp;
 use tar::{Builder, EntryType, Header};
 use tempfile::TempDir;
 
@@ -44,6 +45,11 @@ impl Bed {
         };
         assert!(detail.contains(why), "{detail}");
         assert_eq!(self.left(), [""; 0], "{detail}");
+    }
+
+    fn place(&self, upload: &Upload) -> PathBuf {
+        let key = crate::conformance::files::key_of(&tenant("web"), upload);
+        self.uploads.place(&key.tenant, key.digest)
     }
 
     /// Every file below the data directory.
@@ -93,7 +99,7 @@ const FILE: EntryType = EntryType::Regular;
 const FOLDER: EntryType = EntryType::Directory;
 
 #[test]
-fn documents_are_found_by_their_tenant_alone() {
+fn visible_documents_are_unpacked() {
     let bed = bed();
     let upload = bed
         .take(&archive(&[
@@ -105,23 +111,11 @@ fn documents_are_found_by_their_tenant_alone() {
         ]))
         .expect("it is taken in");
     assert_eq!((upload.files, upload.bytes), (2, 27));
-    let name = upload.path.strip_prefix("upload/").expect("its name begins so");
-    let place = bed.uploads.find(&tenant("web"), name).expect("it is there");
+    let place = bed.place(&upload);
     let text = |path: &str| fs::read_to_string(place.join(path)).expect("a document");
     assert_eq!(text("notes/ants.md"), "Ants lay trails.");
     assert_eq!(text("deep/down/bees.md"), "Bees dance.");
     assert_eq!(bed.left().len(), 2, "what is hidden is left out");
-    assert_eq!(bed.uploads.find(&tenant("shop"), name), None);
-    for other in [
-        "",
-        "web",
-        "..",
-        "b3:00",
-        &format!("{name}/notes"),
-        &format!("../web/{name}"),
-    ] {
-        assert_eq!(bed.uploads.find(&tenant("web"), other), None, "{other}");
-    }
 }
 
 #[cfg(unix)]
@@ -151,43 +145,24 @@ fn the_same_documents_have_the_same_name() {
     // A restart finds them, and removes what was not whole.
     let unfinished = bed.uploads.next_unfinished().expect("a path");
     fs::write(unfinished, "half").expect("it is written");
-    let uploads = UploadFolder::open(bed.folder.path()).expect("it opens");
-    let name = first.path.strip_prefix("upload/").expect("its name begins so");
-    assert!(uploads.find(&tenant("web"), name).is_some());
+    UploadFolder::open(bed.folder.path()).expect("it opens");
+    assert!(bed.place(&first).is_dir());
     assert_eq!(bed.left().len(), 4);
 }
 
 #[test]
-fn an_upload_goes_that_was_not_used_for_long() {
+fn reading_a_document_marks_its_upload_as_used() {
     let bed = bed();
-    let [old, used, read] = [b"old", b"new", b"one"].map(|text| {
-        let upload = bed.take(&archive(&[(FILE, "a", text)])).expect("it is taken in");
-        let name = upload
-            .path
-            .strip_prefix("upload/")
-            .expect("its name begins so")
-            .to_owned();
-        let place = bed.uploads.find(&tenant("web"), &name).expect("it is there");
-        let then = SystemTime::UNIX_EPOCH + Duration::from_secs(1);
-        let aged = File::open(&place).and_then(|folder| folder.set_modified(then));
-        aged.expect("its owner may");
-        (name, place.canonicalize().expect("a folder"))
-    });
-    let moment = Timestamp(2000);
-    let unused = || bed.uploads.unused_since(moment).expect("they are listed");
-    let all: BTreeMap<PathBuf, u64> = [&old, &used, &read].map(|(_, place)| (place.clone(), 3)).into();
-    assert_eq!(unused(), all);
-    // A job is given one of them at the last moment.
-    assert!(bed.uploads.find(&tenant("web"), &used.0).is_some());
-    assert_eq!(bed.uploads.remove(&used.1, moment), Ok(false));
-    // Another one goes on with a document of an upload.
-    let document = read.1.join("a");
-    UploadFolder::mark(bed.folder.path(), [document.as_path(), Path::new("/elsewhere")]);
-    assert_eq!(bed.uploads.remove(&read.1, moment), Ok(false));
-    assert_eq!(bed.uploads.remove(&old.1, moment), Ok(true));
-    assert_eq!((unused().len(), bed.left().len()), (0, 2));
-    assert_eq!(bed.uploads.find(&tenant("web"), &old.0), None);
-    assert!(bed.uploads.find(&tenant("web"), &used.0).is_some());
+    let upload = bed.take(&archive(&[(FILE, "a", b"1")])).expect("it is taken in");
+    let place = bed.place(&upload).canonicalize().expect("a folder");
+    let aged = File::open(&place).and_then(|folder| folder.set_modified(SystemTime::UNIX_EPOCH));
+    aged.expect("its owner may");
+    UploadFolder::mark(
+        bed.folder.path(),
+        [place.join("a").as_path(), Path::new("/elsewhere")],
+    );
+    let used = fs::metadata(&place).and_then(|about| about.modified());
+    assert!(used.is_ok_and(|used| used > SystemTime::UNIX_EPOCH));
 }
 
 #[test]
@@ -313,22 +288,6 @@ fn a_tenant_keeps_documents_up_to_its_bound() {
     assert_eq!(bed.left().len(), 1, "what was refused leaves nothing behind");
     assert_eq!(take("web", b"seven..", 17), Ok(7));
     assert_eq!(take("shop", b"seven..", 16), Ok(7));
-
-    // Bundles take the same room, and give it back when they are removed.
-    let (web, body) = (tenant("web"), Blob::new(*b"a bundle"));
-    let place = bed.uploads.bundles.place(&web, body.digest());
-    let push = |bytes_max| {
-        let put = || bed.uploads.bundles.keep(&web, &body);
-        bed.uploads.keep(&web, (&place, 8), Some(bytes_max), put)
-    };
-    assert_eq!(push(24), Err(StoreError::TenantFull { bytes_max: 24 }));
-    assert!(!place.exists());
-    assert_eq!(push(25), Ok(()));
-    assert_eq!(push(24), Ok(()), "it is there already");
-    assert!(take("web", b"one", 27).is_err());
-    let removed = bed.uploads.bundles.retain(&web, &BTreeSet::new());
-    removed.expect("it can be removed");
-    assert_eq!(take("web", b"one", 27), Ok(3));
 }
 
 #[test]

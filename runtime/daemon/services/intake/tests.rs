@@ -136,8 +136,8 @@ fn the_owner_names_any_path() {
     assert_eq!(Unrestricted.admit(&owner, forged), Ok(spec(&own)));
 }
 
-#[test]
-fn other_callers_name_what_is_listed() {
+#[tokio::test]
+async fn other_callers_name_what_is_listed() {
     let bed = bed();
     for (named, expected) in [
         ("docs", "served/docs"),
