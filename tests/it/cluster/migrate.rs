@@ -1,1 +1,143 @@
-//! A cluster's migrate.
+//! `anthill migrate` moves data directories of every format, and their jobs run in one place only.
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::cluster::Cluster;
+use anthill_kit::postgres::{PASSWORD, Postgres};
+use anthill_kit::served::Served;
+use anthill_kit::wait::wait_for;
+use serde_json::{Value, json};
+
+use crate::compat::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
+
+#[track_caller]
+fn wait_until(node: &Served, job_id: &str, status: &str) -> Value {
+    wait_for(status, || {
+        let job = node.admin(("GET", &format!("/v1/jobs/{job_id}")), None).json();
+        (job["status"] == status).then_some(job)
+    })
+}
+
+#[track_caller]
+fn submit(node: &Served, job: &Value) -> String {
+    let key = node.place.read("developer.key");
+    let reply = node.call(("POST", "/v1/jobs"), Some(key.trim()), Some(job));
+    assert_eq!(reply.status, 200, "{}", reply.text());
+    reply.json()["job_id"].as_str().expect("an id").to_owned()
+}
+
+#[test]
+fn directories_of_all_formats_move() {
+    let Some(postgres) = Postgres::start() else { return };
+    for release in FIXTURES {
+        let place = unpack(Workplace::default(), release).with_variable("ANTHILL_STORE", &postgres.url());
+        let (moved, audit) = (place.run(["migrate", "--json"]).json(), listed(&place, "audit"));
+        for count in ["jobs", "frames"] {
+            assert_eq!(moved[count], audit[count], "{count} of {release}");
+        }
+        assert!(moved["facts"].as_u64() > Some(0), "{release}: {moved}");
+        postgres.psql(&postgres.url(), "DROP SCHEMA anthill CASCADE");
+    }
+}
+
+#[test]
+fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
+    let Some(postgres) = Postgres::start() else { return };
+    let (url, place) = (postgres.url(), unpack(Workplace::default(), "a1f324c"));
+    let migrate = ["migrate", "--to", &url];
+    place.write("script.toml", "[[rules]]\nlatency = \"10m\"\n");
+    let mut daemon = Served::start_on_data(place, RETENTION);
+    let upload: Value = serde_json::from_str(&daemon.place.read("upload.json")).expect("it is JSON");
+    let job = json!({
+        "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml",
+        "inputs": [{ "path": upload["path"] }],
+    });
+    let running = submit(&daemon, &job);
+    daemon.place.run(migrate).refused(4, "AH0201");
+    daemon.kill();
+    let place = daemon.place;
+    let before = place.run(["audit", "verify", "--json"]).json();
+
+    // The move stalls at its last step, and is killed there.
+    let stall =
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); END';
+                 CREATE TRIGGER stall BEFORE UPDATE ON anthill.migration EXECUTE FUNCTION stall()";
+    postgres.psql(&url, stall);
+    let moving = place.launch(migrate);
+    let stalled = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    wait_for("the last step", || {
+        postgres
+            .psql(&url, &format!("SELECT 1 {stalled}"))
+            .contains('1')
+            .then_some(())
+    });
+    moving.kill();
+    postgres.psql(
+        &url,
+        &format!("SELECT pg_terminate_backend(pid) {stalled}; DROP FUNCTION stall CASCADE"),
+    );
+    let early = Workplace::default().run(["serve", "--store", &url]);
+    assert!(early.refused(4, "AH0811").contains("partly moved"));
+    for command in [&["serve"][..], &["run", "job.toml"]] {
+        let refused = place.run(command);
+        assert!(
+            refused.stderr().contains("belongs to a cluster"),
+            "{}",
+            refused.stderr()
+        );
+    }
+
+    let printed = place.run(migrate).ok();
+    assert!(
+        printed.contains("verified") && !printed.contains(PASSWORD),
+        "{printed}"
+    );
+    let again = place.run(["migrate", "--to", &url, "--json"]).json();
+    assert_eq!(
+        (&again["was_finished"], &again["frames"]),
+        (&json!(true), &before["frames"])
+    );
+    assert_eq!(again["audit_head"], before["trail"]["head"]);
+    let elsewhere = place.run(["migrate", "--to", &postgres.database()]);
+    assert!(elsewhere.refused(4, "AH0811").contains("already moved"));
+    let other = unpack(Workplace::default(), "journal-8");
+    other.run(migrate).refused(4, "AH0811");
+    other.run(["job", "list"]).ok();
+
+    // A node with an empty directory has the job, its upload, the keys, the hold, the bundle and the knowledge.
+    let fresh = Workplace::default();
+    for file in ["developer.key", ".anthill/admin.key"] {
+        fresh.write(file, place.read(file));
+    }
+    fresh.write(
+        "script.toml",
+        "[[rules]]\nwhen = { prompt = \"note\" }\ntext = \"A note.\"\n[[rules]]\nextract = true\n",
+    );
+    let mut cluster = Cluster::start(&url, 0, "");
+    let node = &*cluster.add(fresh, RETENTION);
+    wait_until(node, &running, "succeeded");
+    let held = submit(
+        node,
+        &json!({ "name": "note", "goal": "Write.", "bundle": "notes" }),
+    );
+    assert!(
+        wait_until(node, &held, "paused")
+            .to_string()
+            .contains("under review")
+    );
+    node.place.run(["resume", "bundle:notes"]).ok();
+    let question = job_id(&place, "question");
+    node.place
+        .run(["job", "answer", &question, "approve", "yes"])
+        .ok();
+    wait_until(node, &question, "succeeded");
+    assert!(
+        node.place
+            .run(["knowledge", "list", "--json"])
+            .ok()
+            .contains("Read the headings first.")
+    );
+
+    // Without its marker, the directory is as it was.
+    std::fs::remove_file(place.path(".anthill/cluster")).expect("the marker exists");
+    assert_eq!(place.run(["audit", "verify", "--json"]).json(), before);
+}

@@ -1,0 +1,103 @@
+//! `anthill migrate`: moves the local data directory into the database of a new cluster.
+
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use clap::Args;
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use crate::commands::{Common, backup};
+use crate::config::ClusterConfig;
+use crate::console::{Console, Failure};
+use crate::services::migration::{self, Summary};
+use crate::{blocking, boot, words};
+
+/// `anthill migrate`.
+#[derive(Debug, Args)]
+pub struct MigrateArguments {
+    /// Empty database, as `postgres://USER:PASSWORD@HOST/DATABASE`; `ANTHILL_STORE` or `ANTHILL_STORE_FILE` keeps the
+    /// password out of the process list
+    #[arg(long, value_name = "URL")]
+    to: Option<String>,
+}
+
+/// The result of `anthill migrate`.
+#[derive(Serialize)]
+struct MigrateReport {
+    data_dir: String,
+    /// The URL without credentials.
+    database: String,
+    #[serde(flatten)]
+    summary: Summary,
+}
+
+/// Moves the data directory, or finishes an interrupted move.
+pub(super) fn migrate(
+    common: &Common,
+    arguments: &MigrateArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = backup::local(common, "migrate")?;
+    let missing = || {
+        UserError::new(
+            &codes::USAGE,
+            "no database was given: pass `--to URL`, or set ANTHILL_STORE",
+        )
+    };
+    let url = ClusterConfig::store_of(arguments.to.as_deref())?.ok_or_else(missing)?;
+    let bar = if common.quiet || console.is_json() {
+        ProgressBar::hidden()
+    } else {
+        setting.bars.add(ProgressBar::new_spinner())
+    };
+    bar.enable_steady_tick(Duration::from_millis(100));
+    let progress = |text: String| bar.set_message(text);
+    let moved = blocking::block_on_all_cores(async {
+        Ok(Box::pin(migration::migrate(
+            &setting.config,
+            &url,
+            boot::clock(),
+            &progress,
+        ))
+        .await?)
+    });
+    bar.finish_and_clear();
+    let report = MigrateReport {
+        data_dir: setting.config.data.dir.display().to_string(),
+        database: url.to_string(),
+        summary: moved?,
+    };
+    if console.is_json() {
+        console.document(&report)?;
+    } else {
+        show(&report, console)?;
+    }
+    Ok(0)
+}
+
+fn show(report: &MigrateReport, console: &mut Console) -> Result<(), Failure> {
+    let (dir, database, summary) = (words::name(&report.data_dir), &report.database, &report.summary);
+    console.line(if summary.was_finished {
+        format!("{dir} was already moved to {database}:")
+    } else {
+        format!("moved {dir} to {database} and verified it:")
+    })?;
+    for (name, count) in [
+        ("jobs", summary.jobs),
+        ("  of which open", summary.open_jobs),
+        ("journal frames", summary.frames),
+        ("blobs", summary.blobs),
+        ("keys, holds and other records", summary.control_rows),
+        ("audit entries", summary.audit_entries),
+        ("uploads and bundles", summary.files),
+        ("knowledge facts", summary.facts),
+    ] {
+        console.line(format!("  {name:<30}{:>10}", words::count(count)))?;
+    }
+    console.line(
+        "the configuration, the policy file and imported prices are not moved: give them to each node, and start it \
+         with `anthill serve --store URL`",
+    )
+}

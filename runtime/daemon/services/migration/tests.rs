@@ -1,0 +1,42 @@
+//! Which pairs of a directory and a database a move accepts.
+
+use super::*;
+
+fn target(origin: Option<&str>, summary: Option<&str>, nodes: u64) -> Target {
+    Target {
+        origin: origin.map(str::to_owned),
+        summary: summary.map(str::to_owned),
+        nodes,
+        has_data: origin.is_some(),
+    }
+}
+
+#[test]
+fn a_move_starts_resumes_or_reports_only_on_its_own_database() {
+    let (origin, summary) = ("a".to_owned(), "{}".to_owned());
+    assert_eq!(decide("", target(None, None, 0)), Ok(Step::Start));
+    assert_eq!(decide("moving a", target(None, None, 0)), Ok(Step::Start));
+    let resume = Step::Resume {
+        origin: origin.clone(),
+    };
+    assert_eq!(decide("moving a", target(Some("a"), None, 0)), Ok(resume));
+    let report = Ok(Step::Report { origin, summary });
+    for note in ["moving a", "moved a"] {
+        assert_eq!(decide(note, target(Some("a"), Some("{}"), 3)), report);
+    }
+    let used = Target {
+        has_data: true,
+        ..target(None, None, 0)
+    };
+    for (note, target, words) in [
+        ("", target(None, None, 1), "has nodes"),
+        ("moving a", target(Some("a"), None, 1), "has nodes"),
+        ("", used, "a cluster's data"),
+        ("", target(Some("a"), None, 0), "another move"),
+        ("moving b", target(Some("a"), Some("{}"), 0), "another move"),
+        ("moved a", target(None, None, 0), "would run twice"),
+    ] {
+        let refusal = decide(note, target).expect_err("it is refused");
+        assert!(refusal.contains(words), "{refusal}");
+    }
+}
