@@ -177,9 +177,10 @@ impl Claim {
         let mut response = next.run(request).await;
         let mut given = None;
         if response.status().is_success() {
-            match response.extensions_mut().remove() {
-                Some(ToldOnce(again)) => given = copied(asked, conflict(&again)).await.1,
-                None => (response, given) = copied(asked, response).await,
+            if let Some(ToldOnce(again)) = response.extensions_mut().remove() {
+                given = copied(asked, conflict(&again)).await.1;
+            } else {
+                (response, given) = copied(asked, response).await;
             }
             given = given.or(interrupted);
         }

@@ -3,6 +3,6 @@
 //! `tests/compat/` holds what each release wrote and offered; its README explains how to add one.
 
 mod data;
-mod fixture;
+pub(crate) mod fixture;
 mod newer;
 mod surface;

@@ -2,6 +2,7 @@
 
 mod asked;
 mod callers;
+mod claims;
 mod drained;
 mod exchange;
 mod fickle;

@@ -366,9 +366,9 @@ impl HoldControl for HoldDesk {
                 // Jobs may have met it before it was taken back.
                 self.service.shared.jobs.go_on_with_held();
             }
-            let hold = held?;
+            let placed = held?;
             self.service.shared.cluster.applied_everywhere().await?;
-            Ok(hold)
+            Ok(placed)
         })
     }
 

@@ -20,7 +20,10 @@ async fn the_server_is_verified_as_the_url_asks() {
     let url = server.url();
     assert_eq!(is_encrypted(&url).await, Ok(false));
     let wrong = is_encrypted(&url.replace(PASSWORD, "wrong-pw")).await;
-    assert!(matches!(&wrong, Err(StoreError::Unusable { detail }) if !detail.contains("wrong-pw")), "{wrong:?}");
+    assert!(
+        matches!(&wrong, Err(StoreError::Unusable { detail }) if !detail.contains("wrong-pw")),
+        "{wrong:?}"
+    );
     let plain = is_encrypted(&format!("{url}?sslmode=require")).await;
     assert!(matches!(plain, Err(StoreError::Unusable { .. })), "{plain:?}");
 
@@ -61,13 +64,21 @@ async fn the_server_is_verified_as_the_url_asks() {
 
 #[tokio::test]
 async fn a_patient_handle_outlasts_the_outage_that_fails_a_prompt_one() {
-    let Some(mut server) = Postgres::start() else { return };
+    let Some(mut server) = Postgres::start() else {
+        return;
+    };
     let prompt = Database::new(&DatabaseUrl::parse(&server.url()).expect("it parses")).expect("a handle");
     let mut abandoned = prompt.connection().await.expect("it connects");
     abandoned.begin().await.expect("it starts");
-    abandoned.script("CREATE TABLE t ()").await.expect("it is created");
+    abandoned
+        .script("CREATE TABLE t ()")
+        .await
+        .expect("it is created");
     drop(abandoned);
-    prompt.execute("CREATE TABLE t ()", &[]).await.expect("the first one was rolled back");
+    prompt
+        .execute("CREATE TABLE t ()", &[])
+        .await
+        .expect("the first one was rolled back");
 
     server.crash();
     let patient = prompt.patient();

@@ -25,7 +25,12 @@ fn each_setting_that_can_lose_a_write_is_reported() {
         };
         let warnings = state.warnings();
         assert_eq!(warnings.len(), expected.iter().count(), "{state:?}");
-        assert!(warnings.iter().zip(expected).all(|(warning, start)| warning.starts_with(start)));
+        assert!(
+            warnings
+                .iter()
+                .zip(expected)
+                .all(|(warning, start)| warning.starts_with(start))
+        );
         state.oldest = Some((7, 301));
         assert!(state.warnings()[warnings.len()].starts_with("process 7 "));
     }

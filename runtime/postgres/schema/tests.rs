@@ -11,7 +11,10 @@ async fn a_format_is_adopted_only_when_every_live_node_reads_it() {
     let database = started.await.expect("nodes that start at once agree").remove(0);
     let join = |name: &str, event: u32| {
         let card = serde_json::json!({ "name": name, "formats": { "event": event } });
-        server.psql(&text, &format!("INSERT INTO anthill.nodes (node_id, card) VALUES ('{name}', '{card}')"));
+        server.psql(
+            &text,
+            &format!("INSERT INTO anthill.nodes (node_id, card) VALUES ('{name}', '{card}')"),
+        );
         Formats::from([("event".to_owned(), event)])
     };
     let old = join("old", 5);
@@ -23,12 +26,21 @@ async fn a_format_is_adopted_only_when_every_live_node_reads_it() {
 
     server.psql(&text, "DELETE FROM anthill.nodes WHERE node_id = 'old'");
     assert_eq!(database.adopt_formats(&new).await, Ok(Vec::new()));
-    assert!(matches!(database.adopt_formats(&old).await, Err(StoreError::TooNew { .. })));
+    assert!(matches!(
+        database.adopt_formats(&old).await,
+        Err(StoreError::TooNew { .. })
+    ));
 
-    server.psql(&text, "UPDATE anthill.formats SET number = 99 WHERE name = 'schema'");
+    server.psql(
+        &text,
+        "UPDATE anthill.formats SET number = 99 WHERE name = 'schema'",
+    );
     assert!(matches!(database.migrate().await, Err(StoreError::TooNew { .. })));
 
-    server.psql(&text, "ALTER ROLE CURRENT_USER SET default_transaction_isolation = serializable");
+    server.psql(
+        &text,
+        "ALTER ROLE CURRENT_USER SET default_transaction_isolation = serializable",
+    );
     let rejected = Database::connect(&url).await.err().expect("it is rejected");
     assert!(rejected.to_string().contains("ALTER ROLE"), "{rejected}");
 }

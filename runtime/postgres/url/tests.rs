@@ -48,7 +48,11 @@ fn tls_options_mean_what_they_do_in_libpq() {
     for (options, mode, check) in [
         ("", SslMode::Prefer, Check::Nothing),
         ("sslmode=require", SslMode::Require, Check::Nothing),
-        ("sslmode=require&sslrootcert=ca.pem", SslMode::Require, Check::Issuer),
+        (
+            "sslmode=require&sslrootcert=ca.pem",
+            SslMode::Require,
+            Check::Issuer,
+        ),
         ("sslmode=verify-full", SslMode::Require, Check::IssuerAndName),
         ("sslrootcert=system", SslMode::Require, Check::IssuerAndName),
     ] {

@@ -1,1 +1,103 @@
-//! A cluster's fleet.
+//! What a cluster learns outlives its nodes and its authority, and each outcome counts once.
+
+use anthill_kit::cli::Workplace;
+use anthill_kit::cluster::Cluster;
+use anthill_kit::postgres::Postgres;
+use anthill_kit::served::Served;
+use anthill_kit::wait::wait_for;
+use serde_json::{Value, json};
+
+use crate::served::fleet::wait_for_state;
+
+const CONFIG: &str = "[serve]\nbundles = { work = \"work\" }\n";
+
+const ANSWERS: &str = "[[rules]]\ntext = \"done\"\n";
+const HANGS_AT_THE_ROOF: &str =
+    "[[rules]]\nwhen = { contains = \"roof\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
+
+fn place(script: &str) -> Workplace {
+    let place = Workplace::default();
+    place.write("script.toml", script);
+    place.write("work/bundle.toml", "name = \"work\"\n");
+    let role = "---\nname: worker\nanthill:\n  input: item\n---\nLook at it.\n";
+    place.write("work/roles/worker.md", role);
+    place
+}
+
+fn teach(node: &Served, text: &str) {
+    node.place
+        .run(["knowledge", "contribute", "read", "--do", text])
+        .ok();
+}
+
+fn knows(node: &Served, text: &str) -> bool {
+    let signals = node.admin(("GET", "/v1/knowledge/signals"), None);
+    signals.text().contains(text)
+}
+
+#[test]
+fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
+    let Some(database) = Postgres::start() else { return };
+    let mut nodes = Cluster::start(&database.url(), 0, "");
+    let count = |rows: &str| {
+        let counted = database.psql(&database.url(), &format!("SELECT count(*) FROM anthill.{rows}"));
+        counted.trim().parse::<u64>().expect("a number")
+    };
+    let one = nodes.add(place(HANGS_AT_THE_ROOF), CONFIG);
+    let job = json!({
+        "name": "look", "goal": "Look around.", "bundle": "work", "model": "scripted/script.toml", "shape": "plan",
+        "plan": { "nodes": [
+            { "id": "each", "kind": "map", "role": "worker", "items": ["cellar", "roof"] },
+            { "id": "all", "kind": "reduce", "role": "join", "deps": ["each"] },
+        ] },
+    });
+    let job = one.admin(("POST", "/v1/jobs"), Some(&job)).json()["job_id"].clone();
+    let job = job.as_str().expect("an id");
+    wait_for("the first outcome", || (count("outcomes") == 1).then_some(()));
+
+    nodes.add(place(ANSWERS), CONFIG);
+    wait_for_state(&nodes[0], "two", "up");
+    teach(&nodes[0], "Count the windows from outside.");
+    wait_for("gossip", || knows(&nodes[1], "windows").then_some(()));
+    nodes[0].kill();
+    nodes[1].place.run(["node", "ca", "rotate"]).ok();
+    let get = |path: &str| -> Value {
+        nodes[1]
+            .admin(("GET", &format!("/v1/jobs/{job}{path}")), None)
+            .json()
+    };
+    wait_for("the job", || {
+        get("")
+            .to_string()
+            .contains("\"status\":\"succeeded\"")
+            .then_some(())
+    });
+    assert_eq!(count("outcomes"), 2);
+
+    // Only the dead node has issued this task's receipt.
+    let task = get("/tasks")["rows"][0]["task_id"].clone();
+    let verdict = ["job", "verdict", job, task.as_str().expect("an id"), "good"];
+    nodes[1].place.run(verdict).ok();
+    teach(&nodes[1], "Draw the stairs last.");
+    let export = |node: &Served| {
+        node.place.run(["knowledge", "export", "known", "--quiet"]).ok();
+        std::fs::read(node.place.path("known")).expect("it was written")
+    };
+    let known = export(&nodes[1]);
+    nodes[1].ask_to_stop();
+    wait_for("the last node to stop", || nodes[1].has_ended().then_some(()));
+
+    let three = nodes.add(place(ANSWERS), CONFIG);
+    assert!(knows(three, "windows") && knows(three, "stairs"));
+    let again = three.place.run(verdict);
+    assert!(again.stderr.contains("already recorded"), "{again:?}");
+
+    // The first node finds the receipt of the second task open on its disk.
+    nodes[0].restart();
+    wait_for_state(&nodes[2], "one", "up");
+    wait_for("the replay", || {
+        nodes[0].log().contains("reported run outcomes").then_some(())
+    });
+    assert_eq!((export(&nodes[0]), export(&nodes[2])), (known.clone(), known));
+    assert_eq!(count("outcomes"), 3);
+}

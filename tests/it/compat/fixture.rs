@@ -14,7 +14,7 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 2] = ["393d53f", "a1f324c"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(super) const FIXTURES: [&str; 7] = [
+pub(crate) const FIXTURES: [&str; 7] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -25,7 +25,7 @@ pub(super) const FIXTURES: [&str; 7] = [
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.
-pub(super) const RETENTION: &str =
+pub(crate) const RETENTION: &str =
     "[serve.keep]\njobs = \"100years\"\nuploads = \"100years\"\naudit = \"100years\"\n";
 
 /// The directory whose absolute path the journals store.
@@ -47,7 +47,7 @@ pub(super) fn compat_file(name: &str) -> PathBuf {
 }
 
 /// Unpacks the fixture of a release into a workplace, and adds `job.toml`.
-pub(super) fn unpack(place: Workplace, release: &str) -> Workplace {
+pub(crate) fn unpack(place: Workplace, release: &str) -> Workplace {
     let archive = File::open(compat_file(&format!("{release}.tar.gz"))).expect("the release has a fixture");
     let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(place.path(""));
     unpacked.expect("the fixture unpacks");
@@ -60,12 +60,12 @@ pub(super) fn unpack(place: Workplace, release: &str) -> Workplace {
 }
 
 /// Returns JSON that the release printed of its fixture.
-pub(super) fn listed(place: &Workplace, name: &str) -> Value {
+pub(crate) fn listed(place: &Workplace, name: &str) -> Value {
     serde_json::from_str(&place.read(format!("listed/{name}.json"))).expect("the release printed JSON")
 }
 
 /// Returns the id of the fixture's job of this name.
-pub(super) fn job_id(place: &Workplace, name: &str) -> String {
+pub(crate) fn job_id(place: &Workplace, name: &str) -> String {
     let listed = listed(place, "jobs");
     let mut jobs = listed["jobs"].as_array().expect("a list of jobs").iter();
     let job = jobs

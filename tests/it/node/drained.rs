@@ -32,7 +32,7 @@ const ENOUGH: usize = 100_000;
 const INTERRUPTED: (JobStatus, Option<ReasonCode>) = (JobStatus::Paused, Some(ReasonCode::Interrupted));
 
 /// A colony whose provider answers once the gate has permits.
-async fn gated() -> (Colony, Arc<Semaphore>) {
+pub(super) async fn gated() -> (Colony, Arc<Semaphore>) {
     let gate = Arc::new(Semaphore::new(0));
     let before = Arc::clone(&gate);
     let colony = colony_with(move |_, _| Act::Later(Arc::clone(&before))).await;
@@ -40,7 +40,7 @@ async fn gated() -> (Colony, Arc<Semaphore>) {
 }
 
 /// Jobs that a daemon has taken in, and whose process died at once.
-async fn left_open(colony: &Colony, jobs: usize) -> Vec<JobId> {
+pub(super) async fn left_open(colony: &Colony, jobs: usize) -> Vec<JobId> {
     let spec = JobSpec {
         submitter: Some("key ci".to_owned()),
         ..colony.spec(json!({"knowledge": {"use": false}}))

@@ -26,6 +26,8 @@ pub(super) enum Whim {
     Busy,
     /// An append of this frame panics, once.
     PanicsAt(u64),
+    /// The same, and the node has lost its lease by then.
+    LosesLeaseAt(u64),
     /// A body that this frame takes over from another job has just been removed with it.
     LacksBodyAt(u64),
 }
@@ -52,7 +54,7 @@ impl Fickle {
                 let shown = self.shown.fetch_add(1, Ordering::Relaxed);
                 (shown % 3 != 2).then_some(StoreError::Busy { queue_max: 1 })
             }
-            Whim::PanicsAt(at) if at == seq => {
+            Whim::PanicsAt(at) | Whim::LosesLeaseAt(at) if at == seq => {
                 let shown = self.shown.fetch_add(1, Ordering::Relaxed);
                 assert!(shown > 0, "the store is mad");
                 None
@@ -75,6 +77,10 @@ impl Close for Fickle {
 
 impl JournalStore for Fickle {
     fn take_lease(&self, job_id: JobId, holder: NodeId) -> Answer<'_, Lease> {
+        if matches!(self.whim, Whim::LosesLeaseAt(_)) && self.shown.load(Ordering::Relaxed) > 0 {
+            self.shown.fetch_add(1, Ordering::Relaxed);
+            return Box::pin(std::future::ready(Err(StoreError::LeaseLost)));
+        }
         self.store.take_lease(job_id, holder)
     }
 

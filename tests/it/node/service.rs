@@ -110,9 +110,20 @@ pub(super) fn service_by(
     (colony, facts): (&Colony, &Arc<Facts>),
     jobs_max: usize,
 ) -> JobService {
+    let cluster = Cluster::alone(colony.node.id(), Arc::clone(&clock));
+    service_in(cluster, clock, (colony, facts), jobs_max)
+}
+
+/// The same as a node of this cluster.
+pub(super) fn service_in(
+    cluster: Cluster,
+    clock: Arc<dyn Clock>,
+    (colony, facts): (&Colony, &Arc<Facts>),
+    jobs_max: usize,
+) -> JobService {
     JobService::new(JobServiceArguments {
         node: colony.node.clone(),
-        cluster: Cluster::alone(colony.node.id(), Arc::clone(&clock)),
+        cluster,
         store: Arc::clone(&colony.store),
         control: Some(Arc::clone(facts) as Arc<dyn ControlStore>),
         admission: Arc::new(Admits),

@@ -39,7 +39,9 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
     if from == "anthill-actors" && ["anthill-signals", "anthill-gossip"].contains(&to.name.as_str()) {
         return Some(format!("must reach `{}` through a port", to.name));
     }
-    if ["anthill-rules", "anthill-formats", "anthill-postgres"].contains(&to.name.as_str()) && from != "anthill-daemon" {
+    if ["anthill-rules", "anthill-formats", "anthill-postgres"].contains(&to.name.as_str())
+        && from != "anthill-daemon"
+    {
         return Some(format!("must reach `{}` through a port or the daemon", to.name));
     }
     let allowed = match rank(from) {

@@ -17,9 +17,18 @@ pub(super) fn checks(flag: Option<&str>) -> Result<Vec<Check>, Failure> {
         Err(problem) => return Ok(vec![Check::failed(NAME, problem)]),
     };
     let mut checks = vec![match state.check() {
-        Ok(()) => Check::new(NAME, Verdict::Good, format!("PostgreSQL {} at {url}", state.version)),
+        Ok(()) => Check::new(
+            NAME,
+            Verdict::Good,
+            format!("PostgreSQL {} at {url}", state.version),
+        ),
         Err(error) => Check::failed(NAME, error.into()),
     }];
-    checks.extend(state.warnings().into_iter().map(|warning| Check::new(NAME, Verdict::Warning, warning)));
+    checks.extend(
+        state
+            .warnings()
+            .into_iter()
+            .map(|warning| Check::new(NAME, Verdict::Warning, warning)),
+    );
     Ok(checks)
 }

@@ -25,7 +25,7 @@ use super::Shared;
 const FAILURES_MAX: u32 = 3;
 
 /// The wait before a job that failed to run is offered to the cluster again.
-const FAILURE_WAIT: Duration = Duration::from_secs(2);
+const FAILURE_WAIT: Duration = Duration::from_secs(1);
 
 /// The wait before a full tenant is tried again: a caller may see the end of a job just before that job is released.
 const RELEASE_WAIT: Duration = Duration::from_millis(100);
@@ -155,7 +155,7 @@ impl Shared {
         ];
         if !is_shared || !(self.places.is_closed() || passing.contains(&problem.code)) {
             *lock(&self.ownership.failures).entry(job_id).or_default() += 1;
-            if is_shared {
+            if is_shared && !self.has_given_up(job_id) {
                 warn!(%job_id, %problem, "cannot run the job on this node");
                 tokio::time::sleep(FAILURE_WAIT).await;
             }
