@@ -202,6 +202,7 @@ impl Rig {
             groups: BTreeSet::new(),
             guards: GuardMode::default(),
             embedder: None,
+            archive: None,
             toolbox: Arc::new(StandardToolbox::new()),
             answer_tool: post_artifact_spec(),
             open_sources: Arc::new(move |_| Ok(Arc::new(SyntheticSources { documents }))),

@@ -90,7 +90,7 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
     let three = nodes.add(place(ANSWERS), CONFIG);
     assert!(knows(three, "windows") && knows(three, "stairs"));
     let again = three.place.run(verdict);
-    assert!(again.stderr.contains("already recorded"), "{again:?}");
+    assert!(again.stderr().contains("already recorded"), "{again:?}");
 
     // The first node finds the receipt of the second task open on its disk.
     nodes[0].restart();

@@ -44,7 +44,7 @@ impl Model {
     }
 
     fn requests(&self, goal: &str) -> Vec<Value> {
-        let bodies = self.server.calls().into_iter().map(|call| call.body());
+        let bodies = self.server.calls().into_iter().map(|call| call.body().clone());
         bodies.filter(|body| goal_of(body) == goal).collect()
     }
 

@@ -1,7 +1,8 @@
 //! `anthill node` in a cluster.
 
-use anthill_kit::cli::{Finished, Workplace};
+use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;
+use anthill_kit::finished::Finished;
 use anthill_kit::postgres::Postgres;
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;

@@ -27,7 +27,7 @@ const SLOW: &str = "[[rules]]\nlatency = \"300ms\"\nextract = true\n";
 pub(super) const STUCK: &str = "[[rules]]\nlatency = \"10m\"\nextract = true\n";
 
 /// Writes the job and what it reads.
-pub(super) fn documents(place: &Workplace) {
+pub(crate) fn documents(place: &Workplace) {
     place.write("job.toml", JOB);
     place.write(
         "docs/tides.md",
