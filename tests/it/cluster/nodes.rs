@@ -38,7 +38,7 @@ fn wait_listed(by: &Served, name: &str, expected: &Value) {
 #[track_caller]
 fn refused(finished: &Finished, reason: &str) {
     assert!(
-        finished.code != Some(0) && finished.stderr.contains(reason),
+        finished.exit() != Some(0) && finished.stderr().contains(reason),
         "{finished:?}"
     );
 }
