@@ -371,7 +371,12 @@ async fn authenticate(
     let is_owner = caller.is_owner;
     request.extensions_mut().insert(Session { caller, colony });
     request.extensions_mut().insert(authentication.repeats);
-    let mut answer = next.run(request).await;
+    let is_change = !request.method().is_safe();
+    let mut answer = tokio::select! {
+        biased;
+        answer = next.run(request) => answer,
+        problem = async { authentication.gate.outage().await }, if is_change => return Err(Problem(problem)),
+    };
     if is_owner {
         answer = problem::in_full(answer);
     }

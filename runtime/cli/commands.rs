@@ -19,6 +19,7 @@ mod hold;
 mod job;
 mod key;
 mod knowledge;
+mod migrate;
 mod node;
 mod plan;
 mod policy;
@@ -61,6 +62,7 @@ pub use effect::EffectCommand;
 pub use hold::HoldCommand;
 pub use key::KeyCommand;
 pub use knowledge::KnowledgeCommand;
+pub use migrate::MigrateArguments;
 pub use node::NodeCommand;
 pub use policy::PolicyCommand;
 pub use prices::PricesCommand;
@@ -264,6 +266,11 @@ pub enum Command {
     /// Stop the daemon first. A restore makes API keys valid again that were revoked since the backup, and forgets
     /// the jobs, spending and writes since then.
     Restore(RestoreArguments),
+    /// Move the local data directory into the database of a new cluster
+    ///
+    /// Stop the daemon first. The copy is verified, and nothing is deleted from the directory. If the command is
+    /// interrupted, run it again.
+    Migrate(MigrateArguments),
     /// Check this machine for problems, or a daemon with `--server`
     ///
     /// `anthill doctor --server` checks the data directory's daemon. Exit code 7 means that a problem prevents the
@@ -1026,6 +1033,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Gc { dry_run } => gc::gc(&common, dry_run, console),
         Command::Backup(arguments) => backup::backup(&common, &arguments, console),
         Command::Restore(arguments) => backup::restore(&common, &arguments, console),
+        Command::Migrate(arguments) => migrate::migrate(&common, &arguments, console),
         Command::Doctor(doctor) => doctor::doctor(&common, &doctor, console),
         Command::Explain { code } => explain::explain(code.as_deref(), console),
         Command::Schema { file } => schema::schema(file, console),

@@ -17,6 +17,7 @@ pub mod intake;
 pub mod jobs;
 pub mod keys;
 pub mod knowledge;
+pub mod migration;
 pub(crate) mod peers;
 pub(crate) mod private_paths;
 mod rows;

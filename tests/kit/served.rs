@@ -12,7 +12,7 @@ use crate::finished::Finished;
 use crate::http::{Reply, asked};
 use crate::loopback::PROVIDERS;
 use crate::running::Running;
-use crate::wait::wait_for;
+use crate::wait::{WAIT_MAX, wait_for, wait_up_to};
 
 /// What stands before the configuration of a test: free ports, and the one script that callers may name.
 const CONFIG: &str = "[telemetry]\nmetrics_addr = \"127.0.0.1:0\"\n\
@@ -187,6 +187,29 @@ impl Served {
     #[track_caller]
     pub fn admin(&self, request: (&str, &str), body: Option<&Value>) -> Reply {
         self.call(request, Some(&self.admin_key), body)
+    }
+
+    /// Submits a job with a key, and returns its id.
+    #[track_caller]
+    pub fn submit(&self, key: &str, job: &Value) -> String {
+        let reply = self.call(("POST", "/v1/jobs"), Some(key), Some(job));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        reply.json()["job_id"].as_str().expect("an id").to_owned()
+    }
+
+    /// Returns the row of a job.
+    #[track_caller]
+    pub fn job(&self, job_id: &str) -> Value {
+        self.admin(("GET", &format!("/v1/jobs/{job_id}")), None).json()
+    }
+
+    /// Waits until a job has a status, and returns its row.
+    #[track_caller]
+    pub fn wait_until(&self, job_id: &str, status: &str) -> Value {
+        let found = wait_up_to(WAIT_MAX, || {
+            Some(self.job(job_id)).filter(|row| row["status"] == status)
+        });
+        found.unwrap_or_else(|| panic!("the job is still not {status}: {}", self.job(job_id)))
     }
 
     /// Returns the sum of all series of a metric, or `None` if it has none.

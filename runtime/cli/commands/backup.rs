@@ -188,7 +188,7 @@ fn show(report: &RestoreReport, setting: &Setting, console: &mut Console) -> Res
 }
 
 /// Loads the configuration of a command that never uses a daemon. A typed `--server` was already refused.
-fn local(common: &Common, command: &str) -> Result<Setting, Failure> {
+pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> {
     let setting = common.begin(None)?;
     if let Some(server) = &setting.server {
         notices::notice(&format!(

@@ -92,6 +92,11 @@ pub struct PrivatePath {
 pub trait ColonyGate: Send + Sync {
     /// The colony as this caller may use it; refused while its process has none open.
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError>;
+
+    /// Waits until a change in flight cannot finish soon, because the cluster's database is unavailable.
+    fn outage(&self) -> BoxFuture<'static, UserError> {
+        Box::pin(std::future::pending())
+    }
 }
 
 /// A job's summary and whether it is being run.

@@ -4,6 +4,7 @@
 //! Each service is asked for a view that belongs to the caller, so what a request holds can reach nothing else.
 
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use crate::services::holds::{HoldService, NameCheckedHolds};
 use crate::services::jobs::JobService;
@@ -15,6 +16,8 @@ use anthill_contracts::ports::colony::{Colony, ColonyGate};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
+use anthill_postgres::Database;
+use futures::future::BoxFuture;
 
 use crate::config::LiveConfig;
 use crate::services::bundles::{PushedBundles, RunsOn};
@@ -24,6 +27,9 @@ use crate::services::intake;
 use crate::services::keys::Keys;
 use crate::services::private_paths::PrivatePaths;
 use crate::services::upkeep::UpkeepService;
+
+/// The seconds of an outage after which a request stops waiting for its change.
+const OUTAGE_CHECKS: u32 = 2;
 
 /// The services of a daemon.
 pub(crate) struct LocalGate {
@@ -53,12 +59,16 @@ pub(crate) struct LocalGate {
     pub(crate) private_paths: PrivatePaths,
 }
 
-impl ColonyGate for LocalGate {
+impl LocalGate {
+    /// Whether the node cannot use its cluster's database.
+    fn is_cut_off(&self) -> bool {
+        self.upkeep.database.as_ref().is_some_and(Database::is_down) || !self.tenants.cluster.is_trusted()
+    }
+
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
-        // Without its lease a node may have missed the revocation of a key. Its owner can still diagnose it.
-        if !caller.is_owner && !self.tenants.cluster.is_trusted() {
-            let detail = "this node has not renewed its lease".to_owned();
-            return Err(StoreError::Unavailable { detail }.into());
+        // Such a node may have missed the revocation of a key. Its owner can still diagnose it.
+        if !caller.is_owner && self.is_cut_off() {
+            return Err(cut_off("the request was not started"));
         }
         let jobs = self.jobs.clone();
         let runs_on: RunsOn = Arc::new(move |tenant, bundle| {
@@ -107,6 +117,10 @@ impl LiveGate {
         self.lead_to(None);
     }
 
+    fn services(&self) -> Option<Arc<LocalGate>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     fn lead_to(&self, services: Option<Arc<LocalGate>>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = services;
     }
@@ -114,8 +128,7 @@ impl LiveGate {
 
 impl ColonyGate for LiveGate {
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
-        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        match services {
+        match self.services() {
             Some(services) => services.enter(caller),
             None => Err(UserError::new(
                 &codes::SERVER_BUSY,
@@ -123,4 +136,22 @@ impl ColonyGate for LiveGate {
             )),
         }
     }
+
+    fn outage(&self) -> BoxFuture<'static, UserError> {
+        let gate = self.clone();
+        Box::pin(async move {
+            let mut checks = 0;
+            while checks < OUTAGE_CHECKS {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let is_cut_off = gate.services().is_some_and(|services| services.is_cut_off());
+                checks = if is_cut_off { checks + 1 } else { 0 };
+            }
+            cut_off("the request may still take effect")
+        })
+    }
+}
+
+fn cut_off(consequence: &str) -> UserError {
+    let detail = format!("this node cannot reach it or renew its lease; {consequence}");
+    StoreError::Unavailable { detail }.into()
 }

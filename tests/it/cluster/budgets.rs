@@ -42,8 +42,7 @@ fn submit(node: &Served, key: &str, name: &str) {
             { "id": "all", "kind": "reduce", "role": "join", "deps": ["each"] },
         ] },
     });
-    let reply = node.call(("POST", "/v1/jobs"), Some(key), Some(&job));
-    assert_eq!(reply.status, 200, "{}", reply.text());
+    node.submit(key, &job);
 }
 
 /// Waits until the tenant has spent this many cents, and returns its row.

@@ -25,23 +25,6 @@ fn place() -> Workplace {
     place
 }
 
-#[track_caller]
-fn submit(node: &Served, name: &str) -> String {
-    let job = json!({ "name": name, "goal": name, "bundle": "work", "model": "fake/m" });
-    let reply = node.admin(("POST", "/v1/jobs"), Some(&job));
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    reply.json()["job_id"].as_str().expect("an id").to_owned()
-}
-
-/// Waits until a field of a job has a value, and returns the job.
-#[track_caller]
-fn wait_until(node: &Served, job_id: &str, field: &str, value: &str) -> Value {
-    wait_for(value, || {
-        let job = node.admin(("GET", &format!("/v1/jobs/{job_id}")), None).json();
-        (job[field] == value).then_some(job)
-    })
-}
-
 fn warnings(node: &Served) -> String {
     node.admin(("GET", "/v1/health"), None).json()["warnings"].to_string()
 }
@@ -71,7 +54,10 @@ fn control_is_cluster_wide() {
     an_idempotency_key_runs_once(&cluster);
 
     // Each node runs one job, whose call never returns.
-    let jobs = ["a", "b", "c"].map(|name| submit(&cluster[0], name));
+    let jobs = ["a", "b", "c"].map(|name| {
+        let job = json!({ "name": name, "goal": name, "bundle": "work", "model": "fake/m" });
+        cluster[0].submit(cluster.admin_key(), &job)
+    });
     wait_for("three calls", || (model.calls().len() == 3).then_some(()));
     cluster[0].place.run(["pause", "all"]).ok();
     for node in cluster.iter() {
@@ -82,16 +68,16 @@ fn control_is_cluster_wide() {
     }
     cluster[1].place.run(["kill", "all"]).ok();
     for job_id in &jobs {
-        wait_until(&cluster[2], job_id, "reason", "held");
+        assert_eq!(cluster[2].wait_until(job_id, "paused")["reason"], "held");
     }
     may_answer.store(true, Ordering::SeqCst);
     cluster[2].place.run(["resume", "all"]).ok();
     for job_id in &jobs {
-        let job = wait_until(&cluster[0], job_id, "status", "succeeded");
+        let job = cluster[0].wait_until(job_id, "succeeded");
         assert_eq!(job["draft"], true, "nodes without a policy apply the cluster's");
     }
 
-    cluster[1].place.run(["degrade", "all", "2"]).ok();
+    cluster[1].place.run(["degrade", "2"]).ok();
     wait_for("the level", || {
         let levels = cluster[2].admin(("GET", "/v1/levels"), None).json();
         (levels["rows"][0]["level"] == 2).then_some(())

@@ -22,13 +22,11 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
     let nodes = "SELECT node_id FROM anthill.nodes ORDER BY rank";
     let before = server.psql(&url, nodes);
     let job = json!({ "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml", "inputs": [{ "path": "docs" }] });
-    let submitted = cluster[0].admin(("POST", "/v1/jobs"), Some(&job)).json();
-    let path = format!("/v1/jobs/{}", submitted["job_id"].as_str().expect("an id"));
+    let job_id = cluster[0].submit(cluster.admin_key(), &job);
 
     server.crash();
     for node in cluster.iter() {
-        // A node is not ready once it no longer trusts its lease, so the outage lasts about a whole lease.
-        wait_for("the end of the lease", || {
+        wait_for("the node to notice", || {
             let reply = node.ask_after_health("/readyz");
             (reply.status == 503 && reply.text().contains("database")).then_some(())
         });
@@ -40,14 +38,17 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
         assert_eq!(node.ask_after_health("/healthz").status, 200);
         assert_eq!(node.metric("anthill_database_up"), Some(0.0));
     }
+    // The owner's change is accepted, and fails once the outage has lasted for a whole lease.
+    cluster[0].place.write(
+        "job.toml",
+        "name = \"own\"\ngoal = \"Say it.\"\n[[inputs]]\npath = \"docs\"\n",
+    );
+    cluster[0].place.run(["run", "job.toml"]).refused(7, "AH0810");
     let diagnosis = cluster[0].place.run(["doctor", "--server"]);
     assert!(diagnosis.stdout().contains("database"), "{}", diagnosis.stderr());
     server.restart();
 
-    wait_for("the end of the job", || {
-        (cluster[1].admin(("GET", &path), None).json()["status"] == "succeeded").then_some(())
-    });
-    assert_eq!(cluster[1].admin(("GET", &path), None).json()["epoch"], 1);
+    assert_eq!(cluster[1].wait_until(&job_id, "succeeded")["epoch"], 1);
     assert_eq!(server.psql(&url, nodes), before);
     assert!(
         cluster[1]

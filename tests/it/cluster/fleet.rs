@@ -5,7 +5,7 @@ use anthill_kit::cluster::Cluster;
 use anthill_kit::postgres::Postgres;
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::served::fleet::wait_for_state;
 
@@ -51,8 +51,7 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
             { "id": "all", "kind": "reduce", "role": "join", "deps": ["each"] },
         ] },
     });
-    let job = one.admin(("POST", "/v1/jobs"), Some(&job)).json()["job_id"].clone();
-    let job = job.as_str().expect("an id");
+    let job = &one.submit(&one.admin_key, &job);
     wait_for("the first outcome", || (count("outcomes") == 1).then_some(()));
 
     nodes.add(place(ANSWERS), CONFIG);
@@ -61,21 +60,12 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
     wait_for("gossip", || knows(&nodes[1], "windows").then_some(()));
     nodes[0].kill();
     nodes[1].place.run(["node", "ca", "rotate"]).ok();
-    let get = |path: &str| -> Value {
-        nodes[1]
-            .admin(("GET", &format!("/v1/jobs/{job}{path}")), None)
-            .json()
-    };
-    wait_for("the job", || {
-        get("")
-            .to_string()
-            .contains("\"status\":\"succeeded\"")
-            .then_some(())
-    });
+    nodes[1].wait_until(job, "succeeded");
     assert_eq!(count("outcomes"), 2);
 
     // Only the dead node has issued this task's receipt.
-    let task = get("/tasks")["rows"][0]["task_id"].clone();
+    let tasks = nodes[1].admin(("GET", &format!("/v1/jobs/{job}/tasks")), None);
+    let task = tasks.json()["rows"][0]["task_id"].clone();
     let verdict = ["job", "verdict", job, task.as_str().expect("an id"), "good"];
     nodes[1].place.run(verdict).ok();
     teach(&nodes[1], "Draw the stairs last.");

@@ -84,13 +84,6 @@ fn get(node: &Served, job_id: &str, part: &str) -> Value {
         .json()
 }
 
-#[track_caller]
-fn wait_until(node: &Served, job_id: &str, status: &str) -> Value {
-    wait_for(status, || {
-        Some(get(node, job_id, "")).filter(|row| row["status"] == status)
-    })
-}
-
 /// Opens a job's event stream, and waits until the node has started to send it.
 fn follow(node: &Served, job_id: &str, seen: Option<u64>) -> TcpStream {
     let stream = node.follow((&format!("/v1/jobs/{job_id}/events"), &node.admin_key), seen);
@@ -255,7 +248,7 @@ fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
     model.allow(&INNOCENT);
     check_complete(&cluster[1], &innocent[0], heard(stream));
     for (goal, job_id) in INNOCENT.iter().zip(&innocent) {
-        wait_until(&cluster[1], job_id, "succeeded");
+        cluster[1].wait_until(job_id, "succeeded");
         let requests = model.requests(goal);
         assert!(
             !requests[1..].contains(&requests[0]),
@@ -271,7 +264,7 @@ fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
     let second = owner(&postgres, &poison).expect("it has an owner");
     cluster[second].kill();
     let last = &cluster[3 - second];
-    assert_eq!(wait_until(last, &poison, "paused")["reason"], "poison");
+    assert_eq!(last.wait_until(&poison, "paused")["reason"], "poison");
     assert_eq!(
         model.requests("poison").len(),
         3,
@@ -279,5 +272,5 @@ fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
     );
     model.allow(&["poison"]);
     last.place.run(["job", "resume", &poison]).ok();
-    wait_until(last, &poison, "succeeded");
+    last.wait_until(&poison, "succeeded");
 }

@@ -9,22 +9,6 @@ use serde_json::{Value, json};
 
 use crate::compat::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
 
-#[track_caller]
-fn wait_until(node: &Served, job_id: &str, status: &str) -> Value {
-    wait_for(status, || {
-        let job = node.admin(("GET", &format!("/v1/jobs/{job_id}")), None).json();
-        (job["status"] == status).then_some(job)
-    })
-}
-
-#[track_caller]
-fn submit(node: &Served, job: &Value) -> String {
-    let key = node.place.read("developer.key");
-    let reply = node.call(("POST", "/v1/jobs"), Some(key.trim()), Some(job));
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    reply.json()["job_id"].as_str().expect("an id").to_owned()
-}
-
 #[test]
 fn directories_of_all_formats_move() {
     let Some(postgres) = Postgres::start() else { return };
@@ -51,7 +35,8 @@ fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
         "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml",
         "inputs": [{ "path": upload["path"] }],
     });
-    let running = submit(&daemon, &job);
+    let key = daemon.place.read("developer.key").trim().to_owned();
+    let running = daemon.submit(&key, &job);
     daemon.place.run(migrate).refused(4, "AH0201");
     daemon.kill();
     let place = daemon.place;
@@ -105,22 +90,20 @@ fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
 
     // A node with an empty directory has the job, its upload, the keys, the hold, the bundle and the knowledge.
     let fresh = Workplace::default();
-    for file in ["developer.key", ".anthill/admin.key"] {
-        fresh.write(file, place.read(file));
-    }
+    fresh.write(".anthill/admin.key", place.read(".anthill/admin.key"));
     fresh.write(
         "script.toml",
         "[[rules]]\nwhen = { prompt = \"note\" }\ntext = \"A note.\"\n[[rules]]\nextract = true\n",
     );
     let mut cluster = Cluster::start(&url, 0, "");
     let node = &*cluster.add(fresh, RETENTION);
-    wait_until(node, &running, "succeeded");
-    let held = submit(
-        node,
+    node.wait_until(&running, "succeeded");
+    let held = node.submit(
+        &key,
         &json!({ "name": "note", "goal": "Write.", "bundle": "notes" }),
     );
     assert!(
-        wait_until(node, &held, "paused")
+        node.wait_until(&held, "paused")
             .to_string()
             .contains("under review")
     );
@@ -129,7 +112,7 @@ fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
     node.place
         .run(["job", "answer", &question, "approve", "yes"])
         .ok();
-    wait_until(node, &question, "succeeded");
+    node.wait_until(&question, "succeeded");
     assert!(
         node.place
             .run(["knowledge", "list", "--json"])

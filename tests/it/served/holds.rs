@@ -28,30 +28,6 @@ const WAITING: u64 = 20;
 const PROGRAM: &str =
     "read -r task\necho '{\"tool\":{\"name\":\"list_files\",\"args\":{}}}'\nread -r files\nsleep 600\n";
 
-/// Hands in a job for the tenant of a key.
-#[track_caller]
-fn submitted(served: &Served, key: &str, job: &Value) -> String {
-    let reply = served.call(("POST", "/v1/jobs"), Some(key), Some(job));
-    assert_eq!(reply.status, 200, "{}", reply.text());
-    reply.json()["job_id"].as_str().expect("an id").to_owned()
-}
-
-/// How a job stands now.
-#[track_caller]
-fn row(served: &Served, job_id: &str) -> Value {
-    let path = format!("/v1/jobs/{job_id}");
-    served.call(("GET", &path), Some(&served.admin_key), None).json()
-}
-
-/// The job, once it stands so.
-#[track_caller]
-fn wait_until(served: &Served, job_id: &str, status: &str) -> Value {
-    wait_for(status, || {
-        let row = row(served, job_id);
-        (row["status"] == status).then_some(row)
-    })
-}
-
 #[test]
 fn a_tenant_is_held_back_until_it_is_let_go_on() {
     let may_answer = Arc::new(AtomicBool::new(false));
@@ -67,14 +43,14 @@ fn a_tenant_is_held_back_until_it_is_let_go_on() {
         "name": "sea", "goal": "What moves the sea?", "model": "fake/m", "inputs": [{ "path": "docs" }],
         "work": { "workers_max": 1 },
     });
-    let job_id = submitted(&served, &key, &job);
+    let job_id = served.submit(&key, &job);
     wait_for("a reader", || (model.calls().len() == 1).then_some(()));
 
     let pause = ["pause", "tenant:web", "--because", "too loud"];
     let told = served.place.run(pause).ok();
     assert!(told.contains("anthill resume tenant:web"), "{told}");
     may_answer.store(true, Ordering::SeqCst);
-    let paused = wait_until(&served, &job_id, "paused");
+    let paused = served.wait_until(&job_id, "paused");
     assert_eq!(paused["reason"], "held", "{paused}");
     assert!(paused["detail"].to_string().contains("too loud"), "{paused}");
     assert_eq!(model.calls().len(), 1, "no reader began behind the answer");
@@ -84,14 +60,14 @@ fn a_tenant_is_held_back_until_it_is_let_go_on() {
     let holds = place.run(["pause", "--json"]).json();
     assert_eq!(holds["holds"][0]["scope"], "tenant:web", "{holds}");
     assert_eq!(served.ready["open_jobs"], 0);
-    let standing = row(&served, &job_id);
+    let standing = served.job(&job_id);
     assert_eq!(
         standing["seq"], paused["seq"],
         "it is not begun only to pause again"
     );
 
     place.run(["resume", "tenant:web"]).ok();
-    wait_until(&served, &job_id, "succeeded");
+    served.wait_until(&job_id, "succeeded");
     place.run(["resume", "tenant:web"]).refused(6, "AH0710");
 }
 
@@ -113,9 +89,9 @@ fn jobs_that_have_paused_over_a_provider_go_on_at_one_command() {
     let job = json!({
         "name": "sea", "goal": "What moves the sea?", "model": "fake/m", "inputs": [{ "path": "docs" }],
     });
-    let job_ids = [(); 2].map(|()| submitted(&served, &key, &job));
+    let job_ids = [(); 2].map(|()| served.submit(&key, &job));
     for job_id in &job_ids {
-        assert_eq!(wait_until(&served, job_id, "paused")["reason"], "model_error");
+        assert_eq!(served.wait_until(job_id, "paused")["reason"], "model_error");
     }
     let place = &served.place;
     let why = place.run(["job", "why", &job_ids[0]]).ok();
@@ -128,7 +104,7 @@ fn jobs_that_have_paused_over_a_provider_go_on_at_one_command() {
 
     place.run(["resume", "provider:fake"]).ok();
     for job_id in &job_ids {
-        wait_until(&served, job_id, "succeeded");
+        served.wait_until(job_id, "succeeded");
     }
     place.run(["resume", "provider:fake"]).refused(6, "AH0710");
     let trail = place.run(["audit", "list", "--limit", "1", "--json"]).json();
@@ -147,7 +123,7 @@ fn a_program_under_way_is_cut_off() {
     );
     place.write("slow/programs/wait", PROGRAM);
     let job = json!({ "name": "slow", "goal": "Wait.", "bundle": "slow" });
-    let job_id = submitted(&served, &served.admin_key, &job);
+    let job_id = served.submit(&served.admin_key, &job);
     wait_for("a program that has asked", || {
         let events = place.run(["job", "events", &job_id]).ok();
         events.contains("step_recorded").then_some(())
@@ -155,15 +131,10 @@ fn a_program_under_way_is_cut_off() {
     place.run(["kill", "job:slow"]).ok();
     let clock = SystemClock::new();
     let ended = wait_up_to(WAIT_MAX, || {
-        let is_over = row(&served, &job_id)["reason"] == "held" && place.programs().is_empty();
+        let is_over = served.job(&job_id)["reason"] == "held" && place.programs().is_empty();
         is_over.then_some(())
     });
-    assert!(
-        ended.is_some(),
-        "{}: {:?}",
-        row(&served, &job_id),
-        place.programs()
-    );
+    assert!(ended.is_some(), "{}: {:?}", served.job(&job_id), place.programs());
     check_speed("ending the program", clock.mono(), KILL_TIME);
     let shown = wait_for("the way on", || {
         let shown = place.run(["job", "show", "slow"]).ok();
@@ -192,7 +163,7 @@ fn a_stop_is_acknowledged_at_once_and_nothing_begins_behind_it() {
     let mut job = shares::job("many", AGENTS + WAITING);
     job["model"] = json!("fake/m");
     job["work"] = json!({ "workers_max": AGENTS + WAITING });
-    let job_id = submitted(&served, &served.admin_key, &job);
+    let job_id = served.submit(&served.admin_key, &job);
     let calls = || model.calls().len() as u64;
     wait_for("all agents", || (calls() == 1 + AGENTS).then_some(()));
 
@@ -203,7 +174,7 @@ fn a_stop_is_acknowledged_at_once_and_nothing_begins_behind_it() {
     assert_eq!(reply.status, 200, "{}", reply.text());
     // No call in flight has been answered, so the acknowledgement waited for none of them.
     check_speed("the acknowledgement", taken, STOP_TIME);
-    assert_eq!(wait_until(&served, &job_id, "paused")["reason"], "held");
+    assert_eq!(served.wait_until(&job_id, "paused")["reason"], "held");
     assert_eq!(calls(), 1 + AGENTS, "some began behind the answer");
 }
 
@@ -229,12 +200,12 @@ fn a_job_whose_agents_wait_for_their_turn_pauses_at_once() {
     let job = json!({
         "name": "air", "goal": "What moves the air?", "model": "scripted/script.toml", "inputs": [{ "path": "docs" }],
     });
-    let job_id = submitted(&served, &served.admin_key, &job);
+    let job_id = served.submit(&served.admin_key, &job);
     wait_for("one of the second job", || {
         (waiting(&served) > before).then_some(())
     });
     served.place.run(["pause", &job_id]).ok();
-    assert_eq!(wait_until(&served, &job_id, "paused")["reason"], "held");
+    assert_eq!(served.wait_until(&job_id, "paused")["reason"], "held");
     drop(running);
 }
 
@@ -280,7 +251,7 @@ fn developers_pause_single_jobs() {
     let job = json!({
         "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml", "inputs": [{ "path": "docs" }],
     });
-    let scope = format!("job:{}", submitted(&served, &ci, &job));
+    let scope = format!("job:{}", served.submit(&ci, &job));
     let lifting = format!("/v1/holds?scope={scope}");
     for (holders, lifted) in [(&[&ci][..], 200), (&[&ci, &ops][..], 403)] {
         for holder in holders {
