@@ -223,7 +223,7 @@ impl Accounts {
         Ok(self.all_statements().await?.1)
     }
 
-    /// What all tenants have spent together, and what they may spend.
+    /// Returns the spending and the budget of all tenants together.
     pub async fn common_statement(&self) -> Result<Statement, StoreError> {
         Ok(self.all_statements().await?.0)
     }

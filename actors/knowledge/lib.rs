@@ -316,7 +316,7 @@ impl KnowledgeState {
             KnowledgeMessage::Cut { job_id, reply } => self.on_cut(job_id, reply, permit),
             KnowledgeMessage::Release { job_id } => self.on_release(job_id),
             KnowledgeMessage::GetReaders { reply } => {
-                drop(reply.send(Ok(self.cuts.keys().copied().collect())))
+                drop(reply.send(Ok(self.cuts.keys().copied().collect())));
             }
             KnowledgeMessage::Restore { facts, reply } => {
                 self.restore(facts);

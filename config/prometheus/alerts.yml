@@ -248,7 +248,7 @@ groups:
     rules:
       # A restart of the database or a promotion of its replica is usually over sooner.
       - alert: AnthillDatabaseDown
-        expr: anthill_database_up == 0
+        expr: anthill_database_up == 0 or anthill_cluster_lease_remaining_seconds == 0
         for: 1m
         labels:
           severity: page

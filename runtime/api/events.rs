@@ -146,7 +146,7 @@ pub(crate) fn written(
     Ok(text)
 }
 
-/// What has stopped a job that goes on by itself: a daemon opens its stores anew as soon as it can, and another node of a cluster
+/// Errors after which a job continues by itself: a daemon reopens its stores as soon as it can, and another node of a cluster
 /// continues the stream.
 fn delay_of(update: &Result<JobUpdate, UserError>) -> Option<String> {
     let problem = match update {

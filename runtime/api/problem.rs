@@ -28,6 +28,13 @@ static PASSING: [&Code; 7] = [
 /// Seconds until then.
 const RETRY_AFTER_SECONDS: u64 = 2;
 
+/// The errors of a cluster after which a request may have taken effect.
+pub(crate) static UNCERTAIN: [&Code; 2] = [&codes::DATABASE_UNAVAILABLE, &codes::OWNER_CHANGED];
+
+/// Marks the response to such an error.
+#[derive(Clone)]
+pub(crate) struct Uncertain;
+
 /// The party that must act to fix the problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -111,6 +118,9 @@ impl Problem {
         if is_any(code, &PASSING) {
             let wait = HeaderValue::from(RETRY_AFTER_SECONDS);
             response.headers_mut().insert(RETRY_AFTER, wait);
+        }
+        if is_any(code, &UNCERTAIN) {
+            response.extensions_mut().insert(Uncertain);
         }
         if status == StatusCode::UNAUTHORIZED {
             let scheme = HeaderValue::from_static("Bearer");

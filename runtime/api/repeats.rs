@@ -15,6 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -32,7 +33,7 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::extract::{InBytes, Session, header};
-use crate::problem::Problem;
+use crate::problem::{Problem, Uncertain};
 use crate::wire::IDEMPOTENCY_KEY;
 
 /// The header with the key, as the document describes it.
@@ -172,7 +173,13 @@ impl Claim {
                 let message = "this idempotency key was already used for a different request";
                 return Problem(UserError::new(&codes::SUBMISSION_DIFFERS, message)).into_response();
             }
-            Err(problem) => return Problem(problem).into_response(),
+            Err(problem) => {
+                if problem.code == &codes::DATABASE_UNAVAILABLE {
+                    // The claim may have been committed.
+                    self.end(None).await;
+                }
+                return Problem(problem).into_response();
+            }
         }
         let mut response = next.run(request).await;
         let mut given = None;
@@ -183,16 +190,30 @@ impl Claim {
                 (response, given) = copied(asked, response).await;
             }
             given = given.or(interrupted);
+        } else if response.extensions().get::<Uncertain>().is_some() {
+            given = interrupted;
         }
-        let ending = match given {
-            Some(given) => self.shared.given.keep(self.key.clone(), given),
-            None => self.shared.given.forget(self.key.clone()),
-        };
-        if let Err(problem) = ending.await {
-            // The request has run, so its caller gets its response.
-            warn!(%problem, "failed to store the outcome of a request with an idempotency key");
-        }
+        self.end(given).await;
         response
+    }
+
+    /// Stores the response, or frees the key. Waits through an outage, because other nodes reject a key that stays claimed.
+    async fn end(&self, given: Option<GivenAnswer>) {
+        loop {
+            let ending = match given.clone() {
+                Some(given) => self.shared.given.keep(self.key.clone(), given),
+                None => self.shared.given.forget(self.key.clone()),
+            };
+            match ending.await {
+                Ok(()) => return,
+                Err(problem) if problem.code == &codes::DATABASE_UNAVAILABLE => {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                }
+                Err(problem) => {
+                    return warn!(%problem, "failed to store the outcome of a request with an idempotency key");
+                }
+            }
+        }
     }
 }
 

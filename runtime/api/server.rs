@@ -371,11 +371,12 @@ async fn authenticate(
     let is_owner = caller.is_owner;
     request.extensions_mut().insert(Session { caller, colony });
     request.extensions_mut().insert(authentication.repeats);
-    let is_change = !request.method().is_safe();
+    // The owner can still diagnose a node without a database.
+    let needs_database = !is_owner || !request.method().is_safe();
     let mut answer = tokio::select! {
         biased;
+        problem = authentication.gate.outage(), if needs_database => return Err(Problem(problem)),
         answer = next.run(request) => answer,
-        problem = async { authentication.gate.outage().await }, if is_change => return Err(Problem(problem)),
     };
     if is_owner {
         answer = problem::in_full(answer);

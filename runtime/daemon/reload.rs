@@ -92,9 +92,6 @@ impl SharedSettings {
             );
             UserError::new(problem.code, message)
         })?;
-        if let Some(cluster) = self.peers.cluster().filter(|_| !changed.is_empty()) {
-            cluster.applied_everywhere().await?;
-        }
         reloaded.changed.extend(changed);
         Ok(reloaded)
     }
@@ -244,7 +241,13 @@ impl Reloader {
         }
         drop(ruled);
         self.record(caller, &reloaded).await;
-        reloaded
+        let reloaded = reloaded?;
+        if let Some(cluster) = self.shared.as_ref().and_then(|shared| shared.peers.cluster())
+            && reloaded.changed.iter().any(|key| key.starts_with("policy."))
+        {
+            cluster.applied_everywhere().await?;
+        }
+        Ok(reloaded)
     }
 
     /// Puts on record what has come of reading the configuration. What has begun to be written is written also where the caller goes

@@ -67,6 +67,11 @@ impl Account {
         }
     }
 
+    /// Whether the row is an estimate, and no node has a call in flight.
+    fn may_be_calm(&self) -> bool {
+        self.is_estimate && self.shares.values().all(|share| share.chunk.is_zero())
+    }
+
     fn spent_at(&self, period: Period, at: Timestamp) -> Option<Amount> {
         self.spent[period as usize].get(&period.start(at)).copied()
     }
@@ -97,6 +102,38 @@ impl Account {
         for (period, spent) in Period::ALL.into_iter().zip(&mut self.spent) {
             spent.retain(|start, _| period.end(*start) >= period.start(now) && *start <= period.end(now));
         }
+    }
+}
+
+/// The journals' sums, and the row that was read before them.
+///
+/// Reading the journals takes longer than a busy row stays unchanged, so a node that read them again after each conflict would starve.
+#[derive(Debug, Clone)]
+pub struct Count {
+    /// The row.
+    pub account: Account,
+    /// The time whose periods were read.
+    pub at: Timestamp,
+    /// The spending since the start of each period.
+    pub sums: [Amount; 3],
+}
+
+impl Count {
+    /// Returns the sums for a later row, by adding what was booked in between; `None` if the journals must be read again.
+    pub fn carried_to(&self, later: &Account, now: Timestamp) -> Option<[Amount; 3]> {
+        let is_recounted = self.account.is_estimate && !later.is_estimate;
+        if self.at.start_of_hour() != now.start_of_hour() || is_recounted || later.may_be_calm() {
+            return None;
+        }
+        let mut sums = self.sums;
+        for (period, sum) in Period::ALL.into_iter().zip(&mut sums) {
+            match (self.account.spent_at(period, now), later.spent_at(period, now)) {
+                (Some(before), Some(after)) => *sum = sum.plus(after.minus(before)),
+                (None, None) => {}
+                _ => return None,
+            }
+        }
+        Some(sums)
     }
 }
 
@@ -210,8 +247,9 @@ impl Chunk {
         room
     }
 
-    /// Books the cost of a call, and releases its reservation.
+    /// Books the cost of a call, and releases its reservation. The waiting calls must then ask again.
     pub fn settle(&mut self, reserved: Amount, cost: Amount, now: Timestamp) {
+        self.wants.clear();
         self.reserved = self.reserved.minus(reserved);
         if cost.is_zero() || !self.is_limited() {
             return;
@@ -255,7 +293,7 @@ impl Chunk {
     /// exchange is over without a write.
     ///
     /// `journals` is the spending since the start of each period of `now`, in the order of [`Period::ALL`]. It must be read after the
-    /// row, and include every committed frame.
+    /// row and include every committed frame, or be [carried](Count::carried_to) to the row.
     pub fn propose(
         &mut self,
         mut account: Account,
@@ -304,9 +342,7 @@ impl Chunk {
 
     /// Whether a call waits because of an estimate, and no call has been in flight on any node since the previous exchange.
     fn is_calm(&self, account: &Account) -> bool {
-        account.is_estimate
-            && self.blocked_at.as_ref() == Some(account)
-            && account.shares.values().all(|share| share.chunk.is_zero())
+        account.may_be_calm() && self.blocked_at.as_ref() == Some(account)
     }
 
     /// Returns the share that covers the calls in flight and no more.

@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use crate::Database;
+use crate::columns::{bigint, column};
 use crate::parameter::Parameter;
 
 mod import;
@@ -166,7 +167,7 @@ impl ControlStore for PgControl {
                        ORDER BY name LIMIT $3";
             let rows = self
                 .db
-                .query(sql, &[&space.as_str(), &after.as_bytes(), &signed(rows_max)])
+                .query(sql, &[&space.as_str(), &after.as_bytes(), &bigint(rows_max)])
                 .await?;
             Ok(rows.iter().map(|row| stored(row).listed(space)).collect())
         })
@@ -201,7 +202,7 @@ impl AuditedControl for PgControl {
         before: Option<u64>,
         rows_max: usize,
     ) -> Stored<'_, Vec<AuditEntry>> {
-        Box::pin(self.newest(tenant, before.map_or(i64::MAX, signed), signed(rows_max)))
+        Box::pin(self.newest(tenant, before.map_or(i64::MAX, bigint), bigint(rows_max)))
     }
 
     fn forget_trail(&self, before: Timestamp) -> Stored<'_, ()> {
@@ -227,16 +228,6 @@ fn stored(row: &Row) -> StoredRow {
 /// Reads a text from a `bytea` column. One that damage has made invalid then fails its hash.
 fn text(row: &Row, column: usize) -> String {
     String::from_utf8_lossy(row.get(column)).into_owned()
-}
-
-/// Returns one field of each item, as an array parameter.
-fn column<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Vec<F> {
-    items.iter().map(field).collect()
-}
-
-/// Converts a limit, saturating.
-fn signed(limit: impl TryInto<i64>) -> i64 {
-    limit.try_into().unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

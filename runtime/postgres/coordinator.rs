@@ -13,18 +13,20 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_store::ownership::{is_blank, normalized};
 use tokio::sync::Mutex;
 
+use crate::columns::{bigint, column, fixed};
 use crate::database::Database;
 use crate::parameter::Parameter;
 
 mod rows;
 
-use rows::{assignment, bytes, card_text, id, number, resources};
+use rows::{assignment, bytes, card_text, resources};
 
 /// A renewal that waited for the node's expiry updates nothing, while the snapshot still holds the row. So the renewing node's own
 /// row comes from the update alone.
 const POLL: &str = "
     WITH renewed AS (
-        UPDATE anthill.nodes SET renewals = renewals + 1, applied = $2, jobs = $3 WHERE node_id = $1 AND $2 IS NOT NULL RETURNING *
+        UPDATE anthill.nodes SET renewals = renewals + 1, applied = $2, jobs = $3
+        WHERE node_id = $1 AND $2 IS NOT NULL AND anthill.limit_lock_waits('1s') RETURNING *
     ), live AS (
         SELECT * FROM renewed UNION ALL SELECT * FROM anthill.nodes WHERE node_id <> $1 OR $2 IS NULL
     )
@@ -34,16 +36,23 @@ const POLL: &str = "
     UNION ALL (SELECT 'wake', '', ARRAY[wake_at] FROM anthill.jobs WHERE wake_at IS NOT NULL ORDER BY wake_at LIMIT 1)
     ORDER BY numbers";
 
-/// Rows of other owners are locked too, so that a repeat waits for the replica like the first attempt.
+/// Rows of other owners are locked too, so that a repeat waits for the replica like the first attempt. The row of a rejected
+/// submission, which has no journal, is deleted.
 const ASSIGN: &str = "
     WITH held AS MATERIALIZED (
-        SELECT job_id, owner FROM anthill.jobs WHERE job_id = ANY ($2) ORDER BY job_id FOR NO KEY UPDATE
+        SELECT job_id, owner, epoch FROM anthill.jobs WHERE job_id = ANY ($2) AND anthill.limit_lock_waits('5s')
+        ORDER BY job_id FOR NO KEY UPDATE
+    ), r AS (
+        SELECT r.*, epoch = 0 AND r.owner IS NULL AND wake_at IS NULL AND deaths = 0 AS is_void
+        FROM held JOIN unnest($2, $3, $4, $5, $6, $7, $8) r (job_id, tenant, owner, wake_at, needs, deaths, progress) USING (job_id)
+        WHERE held.owner = $1
+    ), void AS (
+        DELETE FROM anthill.jobs WHERE job_id = ANY (ARRAY(SELECT job_id FROM r WHERE is_void))
     )
     UPDATE anthill.jobs j
     SET tenant = r.tenant, owner = r.owner, wake_at = r.wake_at, needs = string_to_array(r.needs, E'\\n'), deaths = r.deaths,
         progress = r.progress, claim = NULL
-    FROM held JOIN unnest($2, $3, $4, $5, $6, $7, $8) r (job_id, tenant, owner, wake_at, needs, deaths, progress) USING (job_id)
-    WHERE j.job_id = held.job_id AND held.owner = $1";
+    FROM r WHERE j.job_id = r.job_id AND NOT is_void";
 
 const SEND: &str = "
     INSERT INTO anthill.commands AS c (id, sender, recipient, topic, body, reply)
@@ -125,8 +134,8 @@ impl Coordinator for PgCoordinator {
 
     fn poll(&self, poll: Poll) -> Stored<'_, Polled> {
         Box::pin(async move {
-            let applied = poll.renewal.map(|renewal| number(renewal.applied));
-            let jobs = poll.renewal.map(|renewal| number(renewal.jobs));
+            let applied = poll.renewal.map(|renewal| bigint(renewal.applied));
+            let jobs = poll.renewal.map(|renewal| bigint(renewal.jobs));
             let mut connection = self.polling.connection().await?;
             rows::polled(
                 &connection
@@ -140,7 +149,7 @@ impl Coordinator for PgCoordinator {
         Box::pin(async move {
             let observed = match departure {
                 Departure::Left => None,
-                Departure::Expired { renewals } => Some(number(renewals)),
+                Departure::Expired { renewals } => Some(bigint(renewals)),
             };
             let sql = "SELECT 1 WHERE anthill.depart($1, $2)";
             Ok(self.database.execute(sql, &[&bytes(node_id), &observed]).await? > 0)
@@ -153,7 +162,7 @@ impl Coordinator for PgCoordinator {
                 &bytes(acquisition.node_id),
                 &acquisition.job_id.as_bytes().as_slice(),
                 &acquisition.tenant.as_str(),
-                &acquisition.tenant_jobs_max.map(number),
+                &acquisition.tenant_jobs_max.map(bigint),
             ];
             let mut rows = self
                 .jobs("SELECT * FROM anthill.acquire($1, $2, $3, $4)", &parameters)
@@ -171,7 +180,7 @@ impl Coordinator for PgCoordinator {
     fn unclaimed(&self, now: Timestamp) -> Stored<'_, BTreeMap<Resources, u64>> {
         Box::pin(async move {
             let sql = "SELECT needs, count(*) FROM anthill.jobs WHERE wake_at <= $1 GROUP BY needs";
-            let found = self.database.query(sql, &[&number(now.0)]).await?;
+            let found = self.database.query(sql, &[&bigint(now.0)]).await?;
             let counts = found
                 .iter()
                 .map(|row| Ok((rows::needs(row)?, row.get::<_, i64>("count").cast_unsigned())));
@@ -185,14 +194,14 @@ impl Coordinator for PgCoordinator {
             let last = claims.entry(claim.node_id).or_default();
             let limits = claim.tenant_jobs_max.iter();
             let (tenants, limits): (Vec<_>, Vec<_>) = limits
-                .map(|(tenant, most)| (tenant.as_str(), number(*most)))
+                .map(|(tenant, most)| (tenant.as_str(), bigint(*most)))
                 .unzip();
             let parameters: [&dyn Parameter; _] = [
                 &bytes(claim.node_id),
                 &(*last + 1),
-                &number(claim.now.0),
+                &bigint(claim.now.0),
                 &resources(&claim.offers),
-                &number(claim.jobs_max),
+                &bigint(claim.jobs_max),
                 &tenants,
                 &limits,
             ];
@@ -204,9 +213,6 @@ impl Coordinator for PgCoordinator {
     }
 
     fn assign(&self, node_id: NodeId, rows: Vec<Assignment>) -> Stored<'_, ()> {
-        fn column<'a, T>(rows: &'a [Assignment], cell: impl Fn(&'a Assignment) -> T) -> Vec<T> {
-            rows.iter().map(cell).collect()
-        }
         Box::pin(async move {
             let rows = normalized(node_id, rows);
             let parameters: [&dyn Parameter; _] = [
@@ -214,7 +220,7 @@ impl Coordinator for PgCoordinator {
                 &column(&rows, |row| row.job_id.as_bytes().as_slice()),
                 &column(&rows, |row| row.tenant.as_str()),
                 &column(&rows, |row| row.owner.map(bytes)),
-                &column(&rows, |row| row.wake_at.map(|wake_at| number(wake_at.0))),
+                &column(&rows, |row| row.wake_at.map(|wake_at| bigint(wake_at.0))),
                 &column(&rows, |row| resources(&row.needs).join("\n")),
                 &column(&rows, |row| i32::try_from(row.deaths).unwrap_or(i32::MAX)),
                 &column(&rows, |row| row.progress.cast_signed()),
@@ -258,9 +264,9 @@ impl Coordinator for PgCoordinator {
             let rows = self.database.query(sql, &[&ids]).await?;
             let commands = rows.iter().map(|row| {
                 Ok(Command {
-                    id: CommandId(id(row.get("id"))?),
-                    from: NodeId::from_bytes(id(row.get("sender"))?),
-                    to: NodeId::from_bytes(id(row.get("recipient"))?),
+                    id: CommandId(fixed(row.get("id"))?),
+                    from: NodeId::from_bytes(fixed(row.get("sender"))?),
+                    to: NodeId::from_bytes(fixed(row.get("recipient"))?),
                     topic: row.get("topic"),
                     body: row.get("body"),
                     reply: row.get("reply"),

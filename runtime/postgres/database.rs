@@ -119,7 +119,7 @@ impl Database {
         }
     }
 
-    /// Whether the last attempt to connect failed, and no statement has succeeded since.
+    /// Whether the last attempt to connect failed or a statement timed out, and no statement has succeeded since.
     pub fn is_down(&self) -> bool {
         self.server.is_down.load(Ordering::Relaxed)
     }
@@ -259,17 +259,25 @@ impl Connection {
         let client = client.expect("a connection has its client until it is dropped");
         self.is_busy = true;
         let started = server.clock.mono();
-        let outcome = match timeout(TIMEOUT, statement(client)).await {
-            Ok(outcome) => outcome.map_err(|error| failure::of_statement(&error)),
-            Err(_) => Err(unavailable(format!("no response for {} s", TIMEOUT.as_secs()))),
-        };
+        let outcome = timeout(TIMEOUT, statement(client)).await;
         counter!(QUERIES).increment(1);
         histogram!(DURATION).record(server.clock.mono().saturating_sub(started));
-        if !matches!(outcome, Err(StoreError::Unavailable { .. })) {
-            self.is_busy = false;
-            server.note(None);
-        }
-        outcome
+        let error = match outcome {
+            Ok(Err(error)) if failure::is_connection_lost(&error) => failure::of_statement(&error),
+            Ok(outcome) => {
+                self.is_busy = false;
+                server.note(None);
+                return outcome.map_err(|error| failure::of_statement(&error));
+            }
+            Err(_) => {
+                let error = unavailable(format!("no response for {} s", TIMEOUT.as_secs()));
+                server.note(Some(&error));
+                error
+            }
+        };
+        // Whatever broke this connection has probably broken the idle ones too.
+        self.database.pool.retain(|_, _| false);
+        Err(error)
     }
 }
 
@@ -277,10 +285,6 @@ impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(client) = self.client.take_if(|_| self.is_busy || self.is_in_transaction) {
             drop(Object::take(client));
-        }
-        if self.is_busy {
-            // Whatever broke this connection has probably broken the idle ones too.
-            self.database.pool.retain(|_, _| false);
         }
     }
 }

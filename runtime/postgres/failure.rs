@@ -46,6 +46,14 @@ pub(crate) fn of_statement(error: &tokio_postgres::Error) -> StoreError {
     unusable(detail)
 }
 
+/// Whether an error concerns the connection or the server, and not only the statement and its locks.
+pub(crate) fn is_connection_lost(error: &tokio_postgres::Error) -> bool {
+    let code = error.code().map_or("", |code| code.code());
+    matches!(of_statement(error), StoreError::Unavailable { .. })
+        && !code.starts_with("40")
+        && code != "55P03"
+}
+
 /// Classifies the error of a connection attempt.
 pub(crate) fn of_connecting(error: &tokio_postgres::Error) -> StoreError {
     let cause = error.source().and_then(<dyn Error>::downcast_ref::<io::Error>);

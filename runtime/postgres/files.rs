@@ -20,6 +20,7 @@ use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use crate::Database;
+use crate::columns::bigint;
 use crate::failure::unavailable;
 
 mod parts;
@@ -118,7 +119,7 @@ impl PgFiles {
     ) -> Result<(), StoreError> {
         let database = &self.database;
         let (tenant, kind, digest) = columns(key);
-        let (size, limit) = (signed(bytes), bytes_max.map(signed));
+        let (size, limit) = (bigint(bytes), bytes_max.map(bigint));
         let publish = |draft: Option<Vec<u8>>| async move {
             let sql = "SELECT anthill.publish_file($1, $2, $3, $4, $5, $6)";
             let rows = database
@@ -249,7 +250,7 @@ impl FileStore for PgFiles {
     fn list(&self, filter: FileFilter) -> Stored<'_, Vec<StoredFile>> {
         Box::pin(async move {
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
-            let before = filter.used_before.map(|time| signed(time.0));
+            let before = filter.used_before.map(|time| bigint(time.0));
             let rows = self
                 .database
                 .query(LIST, &[&kind_name(filter.kind), &tenant, &before])
@@ -260,7 +261,7 @@ impl FileStore for PgFiles {
 
     fn remove(&self, file: StoredFile) -> Stored<'_, bool> {
         Box::pin(async move {
-            let ((tenant, kind, digest), used_at) = (columns(&file.key), signed(file.used_at.0));
+            let ((tenant, kind, digest), used_at) = (columns(&file.key), bigint(file.used_at.0));
             let removed = self
                 .database
                 .execute(REMOVE, &[&tenant, &kind, &digest, &used_at])
@@ -273,7 +274,7 @@ impl FileStore for PgFiles {
     fn trim(&self, before: Timestamp) -> Stored<'_, ()> {
         Box::pin(async move {
             let sql = "UPDATE anthill.files SET state = 'removed' WHERE state = 'draft' AND used_at < $1";
-            self.database.execute(sql, &[&signed(before.0)]).await?;
+            self.database.execute(sql, &[&bigint(before.0)]).await?;
             parts::purge(&self.database).await?;
             for kind in KINDS {
                 let cached = self.cache.list(every(kind, Some(before))).await?;
@@ -308,10 +309,6 @@ const fn kind_name(kind: FileKind) -> &'static str {
 
 fn columns(key: &FileKey) -> (&str, &'static str, &[u8]) {
     (key.tenant.as_str(), kind_name(key.kind), key.digest.as_bytes())
-}
-
-fn signed(number: u64) -> i64 {
-    number.try_into().unwrap_or(i64::MAX)
 }
 
 /// Decodes a row of a listing. No key can name a row that fails here.

@@ -1,5 +1,6 @@
 //! The store ports on `PostgreSQL`, through which several daemons form one cluster.
 
+mod columns;
 pub mod control;
 pub mod coordinator;
 mod database;

@@ -7,7 +7,8 @@ use crate::database::{Connection, Database};
 use crate::failure::unusable;
 use crate::url::DatabaseUrl;
 
-/// The scripts that lead to each version of the schema. A released version is never edited.
+/// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
+/// running when a script does, so it may only add to the schema.
 const MIGRATIONS: [&[&str]; 1] = [&[
     "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
     include_str!("schema/ownership.sql"),

@@ -28,16 +28,15 @@ use tracing::warn;
 
 use self::batch::Prepared;
 use self::blobs::Packed;
-use self::columns::{bigint, key, number, only};
 use self::projector::{Failures, Projector, Request};
 use self::writer::{Queue, Writer, Written};
 use crate::Database;
+use crate::columns::{self, bigint, key, number, only};
 
 mod audit;
 mod backlog;
 mod batch;
 mod blobs;
-mod columns;
 mod frames;
 mod heads;
 mod import;

@@ -744,8 +744,9 @@ pub(crate) async fn tell(knowledge: &dyn Knowledge, conclusion: RunReport) -> bo
 }
 
 /// Asks again while the knowledge is busy, which passes, and for a while where it is away; `None` where no answer comes in
-/// time.
+/// time. Outages of the database do not count.
 async fn patiently<'a, T>(
+    outages: &Outages,
     ask: impl Fn() -> BoxFuture<'a, Result<T, KnowledgeError>>,
 ) -> Option<Result<T, KnowledgeError>> {
     let asking = async {
@@ -759,7 +760,11 @@ async fn patiently<'a, T>(
             tokio::time::sleep(TELL_AGAIN).await;
         }
     };
-    tokio::time::timeout(RECALL_DEADLINE, asking).await.ok()
+    tokio::select! {
+        biased;
+        answer = asking => Some(answer),
+        () = outages.sleep(RECALL_DEADLINE) => None,
+    }
 }
 
 impl LeadShell {
@@ -767,8 +772,9 @@ impl LeadShell {
     pub(super) fn take_cut(&mut self, known: Option<Cut>) {
         let job_id = self.arguments.job_id;
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
+        let outages = self.arguments.services.outages.clone();
         self.spawn(async move {
-            let cut = match patiently(|| knowledge.cut(job_id)).await {
+            let cut = match patiently(&outages, || knowledge.cut(job_id)).await {
                 Some(Ok(cut)) => {
                     if known.is_some_and(|known| known != cut) {
                         warn!(%job_id, "the knowledge snapshot from the start of the job is gone; continuing with current knowledge");
@@ -791,8 +797,9 @@ impl LeadShell {
     /// Asks what an agent is to be shown.
     pub(super) fn recall(&mut self, key: AgentKey, request: RecallRequest) {
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
+        let outages = self.arguments.services.outages.clone();
         self.spawn(async move {
-            let receipt = match patiently(|| knowledge.recall(request.clone())).await {
+            let receipt = match patiently(&outages, || knowledge.recall(request.clone())).await {
                 Some(Ok(receipt)) => Some(Box::new(receipt)),
                 Some(Err(KnowledgeError::CutGone)) => return happened(LeadInput::CutLost { key }),
                 Some(Err(error)) => {

@@ -14,29 +14,29 @@ use crate::loopback::PROVIDERS;
 use crate::running::Running;
 use crate::wait::{WAIT_MAX, wait_for, wait_up_to};
 
-/// What stands before the configuration of a test: free ports, and the one script that callers may name.
+/// The start of every test's configuration: free ports, and the one script that callers may name.
 const CONFIG: &str = "[telemetry]\nmetrics_addr = \"127.0.0.1:0\"\n\
                       [models.scripts]\n\"script.toml\" = \"script.toml\"\n\
                       [serve]\nlisten = \"127.0.0.1:0\"\n";
 
-/// The usual script: every request is answered as the built-in model would. Written anew under a running daemon, it is
-/// what the next one reads.
+/// The usual script: every request is answered as the built-in model would. A change under a running daemon
+/// applies to the next one.
 pub const SCRIPT: &str = "[[rules]]\nextract = true\n";
 
 /// A running daemon. Its data directory is the one that every command finds in its folder, so commands that are run in
 /// `place` ask the daemon.
 #[derive(Debug)]
 pub struct Served {
-    /// Its folder, with its configuration `anthill.toml` and the script `script.toml`, which can be written anew until
+    /// Its folder, with its configuration `anthill.toml` and the script `script.toml`, which can be replaced until
     /// a job has asked for it.
     pub place: Workplace,
     /// `HOST:PORT`, where it answers callers with a key.
     pub http: String,
-    /// `HOST:PORT`, where it tells of its health.
+    /// `HOST:PORT`, where it reports its health.
     pub health: String,
     /// The key of its first admin.
     pub admin_key: String,
-    /// What it has said when it was ready.
+    /// The `ready` object that it printed.
     pub ready: Value,
     running: Running,
     /// The output of its earlier processes.
@@ -251,7 +251,7 @@ impl Served {
         Some(Reply::try_of(&self.http, ("GET", path), (&key, ""))?.status)
     }
 
-    /// How many files it has open; none where the system does not tell.
+    /// How many files it has open; none if the system does not report it.
     pub fn open_files(&self) -> Option<usize> {
         let folder = format!("/proc/{}/fd", self.running.id());
         Some(fs::read_dir(folder).ok()?.count())

@@ -14,23 +14,26 @@ use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
 use anthill_contracts::ports::store::{Store, StoreError};
-use anthill_policy::chunks::{Account, Chunk, Lack};
+use anthill_policy::chunks::{Account, Chunk, Count, Lack};
 use anthill_policy::periods::{Period, Shortage};
 use futures::{StreamExt as _, stream};
 use tokio::sync::Notify;
 use tokio::time::{self, MissedTickBehavior};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::{Budgets, lock};
 
 /// The interval at which unused chunks are returned and waiting calls look for room.
 const TICK: Duration = Duration::from_millis(250);
 
+/// The wait after an error that is no outage.
+const FAILURE_WAIT: Duration = Duration::from_secs(1);
+
 /// The maximum number of accounts that are exchanged at once.
 const EXCHANGES_MAX: usize = 4;
 
 /// The number of conflicts after which an exchange waits for the next tick.
-const TRIES_MAX: usize = 4;
+const TRIES_MAX: usize = 8;
 
 /// The name of the common budget's row, which is not a valid tenant name.
 const COMMON_ROW: &str = "*";
@@ -145,7 +148,12 @@ impl Chunks {
             let exchanges = stream::iter(due).for_each_concurrent(EXCHANGES_MAX, |whose| async move {
                 match self.exchange(&whose).await {
                     Ok(()) => self.freed.notify_waiters(),
-                    Err(error) => debug!(%error, tenant = ?whose, "cannot exchange a budget chunk; retrying"),
+                    // The outage is logged once by the store.
+                    Err(StoreError::Unavailable { .. }) => {}
+                    Err(error) => {
+                        warn!(%error, tenant = ?whose, "cannot draw from a budget, so its calls wait; retrying");
+                        time::sleep(FAILURE_WAIT).await;
+                    }
                 }
             });
             exchanges.await;
@@ -202,14 +210,25 @@ impl Chunks {
 
     async fn exchange(&self, whose: &Whose) -> Result<(), StoreError> {
         let name = whose.as_ref().map_or(COMMON_ROW, TenantId::as_str);
+        let mut count: Option<Count> = None;
         for _ in 0..TRIES_MAX {
             let (version, account) = self.read(name).await?;
             let now = self.clock.now();
-            let journals = if self.with(whose.clone(), |chunk, _| chunk.needs_journals(&account, now)) {
-                Some(self.sums(whose.as_ref(), now).await?)
-            } else {
-                None
-            };
+            let mut journals = None;
+            if self.with(whose.clone(), |chunk, _| chunk.needs_journals(&account, now)) {
+                journals = count.as_ref().and_then(|count| count.carried_to(&account, now));
+                if journals.is_none() {
+                    let (account, sums) = (account.clone(), self.sums(whose.as_ref(), now).await?);
+                    (journals, count) = (
+                        Some(sums),
+                        Some(Count {
+                            account,
+                            at: now,
+                            sums,
+                        }),
+                    );
+                }
+            }
             let Some(account) = self.with(whose.clone(), |chunk, _| chunk.propose(account, journals, now))
             else {
                 return Ok(());

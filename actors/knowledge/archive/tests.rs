@@ -305,8 +305,8 @@ async fn facts_from_before_the_cluster_are_uploaded_and_announced() {
 
     let [joined, imported]: [Arc<Memory>; 2] = Default::default();
     start(1, Some(&joined), alone.store).await.facts().await;
-    let importer = empty(3, &imported).await;
-    importer
+    let third = empty(3, &imported).await;
+    third
         .handle
         .import(&codec::snapshot_of(&facts))
         .await

@@ -29,6 +29,7 @@ use serde_json::json;
 
 use super::exchange::Exchange;
 use super::watch;
+use crate::problem::UNCERTAIN;
 use crate::wire::{
     Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, Judgement, REDACTED, Reply,
     RowsQuery, Submitted, WalkQuery,
@@ -249,7 +250,7 @@ impl JobControl for Jobs {
             let trace = spec.trace.take();
             // Without a key a second request would be a second job.
             let repeats = if key.is_some() { &REPEATS[..] } else { &[] };
-            let mut waits = repeats.iter();
+            let (mut waits, mut first) = (repeats.iter(), None);
             loop {
                 let mut request = self.0.post("/v1/jobs", &spec)?;
                 if let Some(key) = &key {
@@ -261,6 +262,11 @@ impl JobControl for Jobs {
                 match (self.0.answer::<Submitted>(request).await, waits.next()) {
                     (Err(problem), Some(wait)) if problem.code == &codes::SERVER_AWAY => {
                         tokio::time::sleep(*wait).await;
+                    }
+                    (Err(problem), wait) if UNCERTAIN.contains(&problem.code) => {
+                        // Only the first error may say that the job may exist.
+                        let first = first.get_or_insert(problem);
+                        tokio::time::sleep(*wait.ok_or_else(|| first.clone())?).await;
                     }
                     (answer, _) => return Ok(answer?.job_id),
                 }

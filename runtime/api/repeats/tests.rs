@@ -29,6 +29,10 @@ struct Bed {
 
 /// A route that answers with this status and this number of letters.
 fn bed(status: StatusCode, letters: usize) -> Bed {
+    bed_with(move || (status, "x".repeat(letters)).into_response())
+}
+
+fn bed_with(respond: impl Fn() -> Response + Copy + Send + Sync + 'static) -> Bed {
     let (kept, count) = (Arc::new(Kept::default()), Arc::new(AtomicUsize::new(0)));
     let room = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
     let (counted, taken) = (Arc::clone(&count), Arc::clone(&room));
@@ -38,7 +42,7 @@ fn bed(status: StatusCode, letters: usize) -> Bed {
             let permit = taken.acquire().await;
             permit.expect("it is never closed").forget();
             counted.fetch_add(1, Ordering::SeqCst);
-            (status, "x".repeat(letters)).into_response()
+            respond()
         }
     };
     let route = Route::post(PATH, Role::Viewer, "Send ants", handler);
@@ -160,6 +164,17 @@ async fn a_request_whose_answer_is_not_on_record_is_not_carried_out_again() {
 }
 
 /// The caller cannot know what has become of its request, and asks again.
+#[tokio::test]
+async fn a_request_that_a_dead_node_may_have_handled_is_not_repeated() {
+    let bed = bed_with(|| Problem(UserError::new(&codes::OWNER_CHANGED, "no reply")).into_response());
+    assert_eq!(
+        bed.send(("ci", "k"), "").await.status,
+        StatusCode::SERVICE_UNAVAILABLE
+    );
+    assert_eq!(bed.send(("ci", "k"), "").await.status, StatusCode::CONFLICT);
+    assert_eq!(bed.count(), 1);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_request_with_a_key_outlives_its_connection() {
     let bed = bed(StatusCode::OK, 1);

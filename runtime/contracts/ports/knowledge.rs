@@ -120,7 +120,7 @@ pub struct ArchivedFact {
 /// Changes of a [`FactArchive`] that are stored together or not at all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ArchiveBatch {
-    /// A random number, by which a batch that is sent again is told from another one with the same outcomes.
+    /// A random number that distinguishes a resent batch from another one with the same outcomes.
     pub id: i64,
     /// The facts, each key at most once.
     pub facts: Vec<ArchivedFact>,

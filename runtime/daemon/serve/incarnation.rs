@@ -17,6 +17,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::services::holds::{HoldService, HoldServiceArguments};
@@ -91,6 +92,8 @@ pub(super) struct Ground {
     /// The database, if the daemon is a node of a cluster. The handle is prompt.
     pub(super) database: Option<Database>,
     _directory: Option<NodeDirectory>,
+    /// Whether `node drain` was run on an earlier incarnation.
+    pub(super) is_drained: AtomicBool,
     uploads: Files,
     /// Bundles that callers push.
     bundles: PushedBundles,
@@ -158,6 +161,7 @@ impl Ground {
             control,
             database,
             _directory: directory,
+            is_drained: AtomicBool::default(),
             uploads,
             bundles,
             private_paths,
@@ -177,7 +181,7 @@ impl Ground {
             patient: Arc::new(store.patient()),
             prompt: Arc::new(store),
             open_sources: self.uploads.open_sources(self.live.clone(), patient?)?,
-            facts: Arc::new(PgFacts::new(self.database.as_ref()?.patient())),
+            facts: Arc::new(PgFacts::new(patient?.clone())),
             control: Arc::clone(&self.control) as _,
         })
     }
@@ -190,7 +194,7 @@ pub(super) struct Incarnation {
     /// The handle of the cluster's patient coordinator.
     patient: Option<Database>,
     own: OwnNode,
-    jobs: JobService,
+    pub(super) jobs: JobService,
     fleet: FleetService,
     /// How many jobs of earlier ones go on.
     pub(super) open_jobs: usize,
@@ -222,8 +226,8 @@ impl Incarnation {
         let config = &ruled.config;
         let mut shares = None;
         let identity = (Arc::clone(&ground.policy) as _, cluster.node_id());
-        let shared = ground.shared_stores(config, patient);
-        let starting = OwnNode::start_under(identity, shared, config, Arc::clone(&ground.clock), |store| {
+        let stores = ground.shared_stores(config, patient);
+        let starting = OwnNode::start_under(identity, stores, config, Arc::clone(&ground.clock), |store| {
             let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
             shares.insert(Arc::new(made)).gate(cluster.trust())
         });
@@ -310,21 +314,7 @@ impl Incarnation {
             holds,
             tenants: tenants.clone(),
             private_paths: ground.private_paths.clone(),
-            upkeep: UpkeepService {
-                serve: ground.live.clone(),
-                vitals: ground.vitals.clone(),
-                jobs: jobs.clone(),
-                reloader: Arc::clone(&ground.reloader),
-                collector: Arc::clone(&collector),
-                control: Arc::clone(&ground.control),
-                certificate: ground.certificate.clone(),
-                keys: ground.keys.clone(),
-                bundles: ground.bundles.clone(),
-                identities: ground.identities.clone(),
-                accounts: Arc::clone(&shares.accounts),
-                models: Arc::clone(&own.models),
-                database: ground.database.clone(),
-            },
+            upkeep: upkeep(ground, parts, &collector),
         });
         let mut services = services(ground, parts, (collector, fleet.clone(), tenants));
         if let Some(hashes) = hashes {
@@ -372,6 +362,10 @@ impl Incarnation {
     /// Takes leave of the fleet, stops the node and gives the data directory back.
     pub(super) async fn close(&self) -> Result<(), UserError> {
         self.patient.iter().for_each(Database::close);
+        if !self.cluster.is_trusted() {
+            // Otherwise the node would wait for pauses that cannot be written. Closing again reports any error.
+            let _ = self.own.store.close();
+        }
         self.fleet.end().await;
         let closed = self.own.close().await;
         self.cluster.leave().await;
@@ -424,6 +418,25 @@ fn services(
         })
 }
 
+/// Returns the service for reloads, garbage collection and diagnosis.
+fn upkeep(ground: &Ground, parts: &RuledParts, collector: &Arc<Collector>) -> UpkeepService {
+    UpkeepService {
+        serve: ground.live.clone(),
+        vitals: ground.vitals.clone(),
+        jobs: parts.jobs.clone(),
+        reloader: Arc::clone(&ground.reloader),
+        collector: Arc::clone(collector),
+        control: Arc::clone(&ground.control),
+        certificate: ground.certificate.clone(),
+        keys: ground.keys.clone(),
+        bundles: ground.bundles.clone(),
+        identities: ground.identities.clone(),
+        accounts: Arc::clone(&parts.shares.accounts),
+        models: Arc::clone(&parts.own.models),
+        database: ground.database.clone(),
+    }
+}
+
 /// The jobs of a node, for callers.
 fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) -> JobService {
     let pushed = ground.bundles.clone();
@@ -445,6 +458,9 @@ fn jobs(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster) 
         clock: Arc::clone(&own.clock),
         jobs_max: config.serve.jobs_max,
     });
+    if ground.is_drained.load(Ordering::Relaxed) {
+        jobs.stay_drained();
+    }
     let live = ground.live.clone();
     jobs.serve_drain(move || live.now().drain.duration());
     jobs

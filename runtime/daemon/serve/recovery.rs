@@ -8,6 +8,7 @@
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anthill_contracts::codes;
@@ -204,6 +205,9 @@ fn try_disk(dir: PathBuf) -> io::Result<()> {
 async fn begin_anew(ground: &Ground, present: &mut Option<Incarnation>) -> Result<(), UserError> {
     ground.gate.close();
     if let Some(stopped) = present.take() {
+        ground
+            .is_drained
+            .store(stopped.jobs.is_drained(), Ordering::Relaxed);
         // Other nodes own the jobs of a node that has lost its lease.
         if !stopped.cluster.is_lost() {
             stopped.drain(Duration::ZERO).await;

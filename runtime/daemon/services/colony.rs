@@ -28,7 +28,7 @@ use crate::services::keys::Keys;
 use crate::services::private_paths::PrivatePaths;
 use crate::services::upkeep::UpkeepService;
 
-/// The seconds of an outage after which a request stops waiting for its change.
+/// The seconds of an outage after which a request in flight fails.
 const OUTAGE_CHECKS: u32 = 2;
 
 /// The services of a daemon.
@@ -60,16 +60,12 @@ pub(crate) struct LocalGate {
 }
 
 impl LocalGate {
-    /// Whether the node cannot use its cluster's database.
+    /// Whether the node cannot use its cluster's database. It may then have missed the revocation of a key.
     fn is_cut_off(&self) -> bool {
         self.upkeep.database.as_ref().is_some_and(Database::is_down) || !self.tenants.cluster.is_trusted()
     }
 
-    fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
-        // Such a node may have missed the revocation of a key. Its owner can still diagnose it.
-        if !caller.is_owner && self.is_cut_off() {
-            return Err(cut_off("the request was not started"));
-        }
+    fn enter(&self, caller: &Caller) -> Colony {
         let jobs = self.jobs.clone();
         let runs_on: RunsOn = Arc::new(move |tenant, bundle| {
             let jobs = jobs.clone();
@@ -85,7 +81,7 @@ impl LocalGate {
             serve: self.serve.clone(),
             models: Arc::clone(&self.upkeep.models),
         };
-        Ok(Colony {
+        Colony {
             jobs,
             control: self.jobs.control(caller),
             knowledge: self.knowledge.reads(caller),
@@ -98,7 +94,7 @@ impl LocalGate {
             upkeep: self.upkeep.of(caller),
             fleet: self.fleet.of(caller),
             private_paths: self.private_paths.of(caller, &self.serve.now()),
-        })
+        }
     }
 }
 
@@ -129,7 +125,7 @@ impl LiveGate {
 impl ColonyGate for LiveGate {
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
         match self.services() {
-            Some(services) => services.enter(caller),
+            Some(services) => Ok(services.enter(caller)),
             None => Err(UserError::new(
                 &codes::SERVER_BUSY,
                 "the daemon is reopening its data directory",
@@ -140,11 +136,14 @@ impl ColonyGate for LiveGate {
     fn outage(&self) -> BoxFuture<'static, UserError> {
         let gate = self.clone();
         Box::pin(async move {
+            let is_cut_off = || gate.services().is_some_and(|services| services.is_cut_off());
+            if is_cut_off() {
+                return cut_off("the request was not started");
+            }
             let mut checks = 0;
             while checks < OUTAGE_CHECKS {
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let is_cut_off = gate.services().is_some_and(|services| services.is_cut_off());
-                checks = if is_cut_off { checks + 1 } else { 0 };
+                checks = if is_cut_off() { checks + 1 } else { 0 };
             }
             cut_off("the request may still take effect")
         })

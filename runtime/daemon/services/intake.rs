@@ -168,8 +168,11 @@ impl Admission for Intake {
             _ => return self.needs_before_admission(spec),
         };
         let mut needs = needs::of_inputs(spec);
-        needs.extend(needs::of_models(spec, roles.as_deref()));
-        needs.extend(needs::unlisted(spec, roles.as_deref()));
+        // If the roles cannot be read now, the node that claims the job works out the rest.
+        if let Some(roles) = roles {
+            needs.extend(needs::of_roles(spec, &roles));
+            needs.extend(needs::of_prices(spec, &roles));
+        }
         needs
     }
 
@@ -217,7 +220,7 @@ impl Intake {
         };
         // Any node can reject an invalid job.
         if let Some(roles) = roles.filter(|roles| planner::validate_spec(spec, roles).is_ok()) {
-            needs.extend(needs::of_models(spec, Some(&roles)));
+            needs.extend(needs::of_roles(spec, &roles));
         }
         needs
     }

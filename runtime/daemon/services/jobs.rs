@@ -208,7 +208,7 @@ impl JobService {
     ///
     /// A single daemon finds these jobs in its journals, and resumes them within about half of its slots, so that new jobs find
     /// room. If earlier daemons died repeatedly, it resumes the suspects in groups, and leaves the job with which they died to a
-    /// person. A node of a cluster looks for nothing and returns 0: the jobs of a node become due when it departs.
+    /// person. A node of a cluster looks only for held jobs, and returns 0: the jobs of a node become due when it departs.
     pub async fn open(&self) -> Result<usize, UserError> {
         let shared = &self.shared;
         let mut count = 0;
@@ -217,6 +217,8 @@ impl JobService {
             shared.publish_card().await?;
             self.tasks.spawn(claims::keep_card(Arc::clone(shared)));
             self.tasks.spawn(claims::record_outages(Arc::clone(shared)));
+            // This node may have started with a higher budget.
+            self.go_on_with_held();
         } else {
             let began = shared.clock.mono();
             let (jobs, admitting_groups) = starts::seed(Arc::clone(shared)).await?;

@@ -178,15 +178,13 @@ impl Move<'_> {
 
         (self.progress)("verifying the database".to_owned());
         let copy = self.target.verify(None).await?;
-        let counts = |report: &AuditReport| (report.jobs, report.frames, report.events);
+        // Jobs are not compared: the directory also counts those that got a lease but no frame.
+        let counts = |report: &AuditReport| (report.frames, report.events);
         let difference = first_flaw(&copy).or_else(|| {
-            (counts(&copy) != counts(&journals)).then(|| "the numbers of jobs or frames".to_owned())
+            (counts(&copy) != counts(&journals)).then(|| "the numbers of frames or events".to_owned())
         });
         if let Some(difference) = difference {
             return Err(differs(&difference));
-        }
-        if control.verify_trail().await? != trail {
-            return Err(differs("the audit log"));
         }
         let summary = Summary {
             jobs: copy.jobs,

@@ -20,6 +20,7 @@ use tracing::warn;
 
 use crate::config::{Config, LiveConfig, ServeConfig};
 use crate::services::cluster::Cluster;
+use crate::services::rows;
 
 /// The directories below the data directory that jobs refer to, with their names.
 const IN_DATA: [(&str, &str); 5] = [
@@ -33,8 +34,8 @@ const IN_DATA: [(&str, &str); 5] = [
 /// The prefix of the settings rows that hold paths. The rest of a name is the hash of the row.
 const ROWS: &str = "paths/";
 
-/// The maximum number of paths in a row, and of rows that are read at once.
-const PAGE: usize = 50;
+/// The number of paths in one row.
+const ENTRIES_PER_ROW: usize = 50;
 
 /// The time between two checks for a reloaded configuration.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -144,7 +145,7 @@ impl PrivatePaths {
     }
 
     async fn store(&self, control: &dyn ControlStore, serve: &ServeConfig) -> Result<(), StoreError> {
-        for entries in self.own(serve).chunks(PAGE) {
+        for entries in self.own(serve).chunks(ENTRIES_PER_ROW) {
             let value = serde_json::to_vec(entries).expect("names and flags are valid JSON");
             let row = ControlRow {
                 name: format!("{ROWS}{}", Digest::of(&value)),
@@ -157,20 +158,13 @@ impl PrivatePaths {
     }
 
     async fn load(&self, control: &dyn ControlStore) -> Result<(), StoreError> {
-        let mut after = ROWS.to_owned();
-        loop {
-            let mut rows = control.list(ControlSpace::Settings, after, PAGE).await?;
-            rows.retain(|row| row.name.starts_with(ROWS));
-            let read = rows
-                .iter()
-                .filter_map(|row| serde_json::from_slice::<Vec<Entry>>(&row.value).ok());
-            let mut of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
-            of_cluster.extend(read.flatten());
-            let Some(last) = rows.get(PAGE - 1) else {
-                return Ok(());
-            };
-            after = last.name.clone();
-        }
+        let rows = rows::with_prefix(control, ControlSpace::Settings, ROWS).await?;
+        let read = rows
+            .iter()
+            .filter_map(|row| serde_json::from_slice::<Vec<Entry>>(&row.value).ok());
+        let mut of_cluster = self.of_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        of_cluster.extend(read.flatten());
+        Ok(())
     }
 }
 

@@ -11,10 +11,20 @@ pub(super) async fn all(
     control: &dyn ControlStore,
     space: ControlSpace,
 ) -> Result<Vec<ControlRow>, StoreError> {
+    with_prefix(control, space, "").await
+}
+
+/// Returns the rows whose names continue a prefix, by name.
+pub(super) async fn with_prefix(
+    control: &dyn ControlStore,
+    space: ControlSpace,
+    prefix: &str,
+) -> Result<Vec<ControlRow>, StoreError> {
     let mut rows: Vec<ControlRow> = Vec::new();
     loop {
-        let after = rows.last().map(|last| last.name.clone()).unwrap_or_default();
-        let page = control.list(space, after, PAGE_ROWS).await?;
+        let after = rows.last().map_or(prefix, |last| &last.name).to_owned();
+        let mut page = control.list(space, after, PAGE_ROWS).await?;
+        page.retain(|row| row.name.starts_with(prefix));
         let is_last = page.len() < PAGE_ROWS;
         rows.extend(page);
         if is_last {

@@ -1,6 +1,7 @@
 //! Changes that callers ask for, on record before they begin: jobs and the knowledge lie elsewhere than the record, and go on when
 //! their caller is gone. A refusal is an entry of its own. To change the first one instead was rejected: entries are only added.
 
+use std::future::{Ready, ready};
 use std::sync::Arc;
 
 use anthill_contracts::fault::UserError;
@@ -17,6 +18,11 @@ impl Asked {
     pub(super) async fn record(control: Arc<dyn ControlStore>, entry: AuditEntry) -> Result<Self, UserError> {
         control.record(entry.clone(), None).await?;
         Ok(Self(Some((control, entry))))
+    }
+
+    /// Returns no record, for a change that is logged elsewhere or not at all.
+    pub(super) fn none() -> Ready<Result<Self, UserError>> {
+        ready(Ok(Self::default()))
     }
 
     /// Answers what has come of it, with another entry for a refusal.

@@ -153,7 +153,9 @@ impl Upkeep for CallersUpkeep {
     fn reload(&self) -> Answer<'_, Reloaded> {
         Box::pin(async move {
             self.demand_all_tenants()?;
-            self.service.reloader.reload(&self.caller).await
+            let (reloader, caller) = (Arc::clone(&self.service.reloader), self.caller.clone());
+            let reloading = async move { Ok((reloader.reload(&caller).await?, std::future::ready(()))) };
+            self.service.jobs.carry_out(reloading).await
         })
     }
 

@@ -46,9 +46,9 @@ struct World {
 }
 
 impl World {
-    fn new(budget: PeriodLimits) -> Self {
+    fn new(budget: &PeriodLimits) -> Self {
         let nodes = (0..3).map(|at| Node {
-            chunk: Chunk::new(NodeId::new(0, at.into()), budget),
+            chunk: Chunk::new(NodeId::new(0, at.into()), *budget),
             skew_ms: at * 1000,
             calls: Vec::new(),
             write: None,
@@ -166,7 +166,7 @@ impl World {
 
 #[test]
 fn most_calls_need_no_exchange_and_an_idle_node_returns_its_chunk() {
-    let mut world = World::new(hourly(LIMIT));
+    let mut world = World::new(&hourly(LIMIT));
     for _ in 0..50 {
         assert!(world.call(0, 1));
         world.end_call(0, 100);
@@ -180,7 +180,7 @@ fn most_calls_need_no_exchange_and_an_idle_node_returns_its_chunk() {
 
 #[test]
 fn a_node_without_a_budget_makes_no_exchange() {
-    let mut world = World::new(PeriodLimits::default());
+    let mut world = World::new(&PeriodLimits::default());
     assert!(world.try_call(0, LIMIT).is_ok());
     assert!(world.nodes[0].chunk.is_settled());
     world.end_call(0, 100);
@@ -190,7 +190,7 @@ fn a_node_without_a_budget_makes_no_exchange() {
 
 #[test]
 fn a_new_or_lowered_budget_counts_earlier_spending() {
-    let mut world = World::new(PeriodLimits::default());
+    let mut world = World::new(&PeriodLimits::default());
     assert!(world.call(0, 300));
     world.end_call(0, 100);
     world.nodes[1].chunk.set_budget(hourly(LIMIT));
@@ -204,7 +204,7 @@ fn a_new_or_lowered_budget_counts_earlier_spending() {
 
 #[test]
 fn a_call_is_lowered_to_what_all_nodes_have_left() {
-    let mut world = World::new(hourly(LIMIT));
+    let mut world = World::new(&hourly(LIMIT));
     assert!(world.call(0, 500));
     world.end_call(0, 100);
     let cost = |count| Amount {
@@ -229,7 +229,7 @@ proptest! {
     fn no_hour_exceeds_the_limit_and_the_rest_can_be_spent(
         steps in prop::collection::vec((0..3_usize, 0..24_u8, 1..=100_u64), 0..400),
     ) {
-        let mut world = World::new(hourly(LIMIT));
+        let mut world = World::new(&hourly(LIMIT));
         for (at, step, size) in steps {
             match step {
                 0..=7 => drop(world.try_call(at, size * 3)),
@@ -257,4 +257,27 @@ proptest! {
         world.exhaust(0);
         prop_assert_eq!(world.spent(|at| at.0 == HOUR_MS), LIMIT);
     }
+}
+
+#[test]
+fn a_joining_node_reads_the_journals_once_while_others_write_the_row() {
+    let now = Timestamp(HOUR_MS);
+    let row = |spent| Account {
+        spent: Period::ALL.map(|period| [(period.start(now), usd(spent))].into()),
+        ..Account::default()
+    };
+    // The journals hold 30 that the row lacks, and other nodes then book 200 more.
+    let count = Count {
+        account: row(100),
+        at: now,
+        sums: [usd(130); 3],
+    };
+    let mut chunk = Chunk::new(NodeId::new(0, 1), hourly(LIMIT));
+    let proposed = chunk.propose(row(300), count.carried_to(&row(300), now), now);
+    assert_eq!(
+        proposed.expect("a row").spent_at(Period::Hour, now),
+        Some(usd(330))
+    );
+    assert_eq!(count.carried_to(&row(300), Timestamp(2 * HOUR_MS)), None);
+    assert_eq!(count.carried_to(&Account::default(), now), None);
 }

@@ -6,7 +6,8 @@ use anthill_store::ControlDb;
 use anthill_store::control::hash_of;
 
 use super::trail::PAGE_ROWS;
-use super::{LogChange, PgControl, column};
+use super::{LogChange, PgControl};
+use crate::columns::column;
 
 /// The spaces that describe one daemon's process, or that only a cluster has.
 const NOT_IMPORTED: [ControlSpace; 5] = [

@@ -11,7 +11,8 @@ use anthill_store::control::trail::{COUNTED_EVERY, ENTRIES_MAX, Ends, ROOT, Seal
 use tokio_postgres::Row;
 use tracing::warn;
 
-use super::{LogChange, Outcome, PgControl, RowChange, column, signed, text};
+use super::{LogChange, Outcome, PgControl, RowChange, text};
+use crate::columns::{bigint, column};
 
 /// Entries that are read, removed or imported at once.
 pub(super) const PAGE_ROWS: u32 = 1000;
@@ -138,7 +139,7 @@ impl PgControl {
     pub(super) async fn cap(&self, chain: &str, entries_max: u32) -> Result<(), StoreError> {
         let sql = "SELECT number FROM anthill.audit WHERE tenant = $1 OR ($1 = '' AND tenant IS NULL)
                    ORDER BY number DESC LIMIT 1 OFFSET $2";
-        match self.db.query(sql, &[&chain, &signed(entries_max)]).await?.first() {
+        match self.db.query(sql, &[&chain, &bigint(entries_max)]).await?.first() {
             Some(last) => self.prune(Some(chain), last.get(0)).await,
             None => Ok(()),
         }
@@ -148,7 +149,7 @@ impl PgControl {
     pub(super) async fn expire(&self, before: Timestamp) -> Result<(), StoreError> {
         let sql =
             "SELECT coalesce(min(number) FILTER (WHERE at >= $1) - 1, max(number), 0) FROM anthill.audit";
-        for last in self.db.query(sql, &[&signed(before.0)]).await? {
+        for last in self.db.query(sql, &[&bigint(before.0)]).await? {
             self.prune(None, last.get(0)).await?;
         }
         loop {

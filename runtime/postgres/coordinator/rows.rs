@@ -9,13 +9,10 @@ use anthill_contracts::ports::control::ControlSpace;
 use anthill_contracts::ports::store::StoreError;
 use tokio_postgres::Row;
 
+use crate::columns::fixed;
+
 pub(super) fn bytes(node_id: NodeId) -> Vec<u8> {
     node_id.as_bytes().to_vec()
-}
-
-/// Returns a count or a time as a `bigint`, saturating.
-pub(super) fn number(value: impl TryInto<i64>) -> i64 {
-    value.try_into().unwrap_or(i64::MAX)
 }
 
 /// Returns resources as JSON strings, which contain neither NUL nor a line break.
@@ -28,13 +25,9 @@ pub(super) fn card_text(card: &NodeCard) -> String {
     serde_json::to_string(card).expect("a card is JSON")
 }
 
-pub(super) fn id(bytes: &[u8]) -> Result<[u8; 16], StoreError> {
-    bytes.try_into().map_err(corrupt)
-}
-
 pub(super) fn card(row: &Row) -> Result<(NodeId, NodeCard), StoreError> {
     let card = serde_json::from_str(row.get("card")).map_err(corrupt)?;
-    Ok((NodeId::from_bytes(id(row.get("node_id"))?), card))
+    Ok((NodeId::from_bytes(fixed(row.get("node_id"))?), card))
 }
 
 pub(super) fn needs(row: &Row) -> Result<Resources, StoreError> {
@@ -49,9 +42,9 @@ pub(super) fn assignment(row: &Row) -> Result<Assignment, StoreError> {
     let job_id = row
         .get::<_, Option<&[u8]>>("job_id")
         .ok_or(StoreError::LeaseLost)?;
-    let owner = row.get::<_, Option<&[u8]>>("owner").map(id).transpose()?;
+    let owner = row.get::<_, Option<&[u8]>>("owner").map(fixed).transpose()?;
     Ok(Assignment {
-        job_id: JobId::from_bytes(id(job_id)?),
+        job_id: JobId::from_bytes(fixed(job_id)?),
         tenant: row.get::<_, String>("tenant").try_into().map_err(corrupt)?,
         owner: owner.map(NodeId::from_bytes),
         wake_at: row
@@ -74,7 +67,7 @@ pub(super) fn polled(rows: &[Row]) -> Result<Polled, StoreError> {
             .map(i64::cast_unsigned);
         match (row.get("kind"), numbers.collect::<Vec<_>>().as_slice()) {
             ("node", &[rank, renewals, applied, jobs, card_version]) => polled.nodes.push(Heartbeat {
-                node_id: NodeId::from_bytes(id(key)?),
+                node_id: NodeId::from_bytes(fixed(key)?),
                 rank,
                 renewals,
                 applied,
@@ -90,7 +83,7 @@ pub(super) fn polled(rows: &[Row]) -> Result<Polled, StoreError> {
                     .versions
                     .insert(space.unwrap_or(ControlSpace::Settings), version);
             }
-            ("command", _) => polled.commands.push(CommandId(id(key)?)),
+            ("command", _) => polled.commands.push(CommandId(fixed(key)?)),
             (_, numbers) => polled.next_wake = numbers.first().copied().map(Timestamp),
         }
     }

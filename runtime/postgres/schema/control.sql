@@ -47,7 +47,7 @@ INSERT INTO anthill.audit_revision VALUES (0);
 CREATE FUNCTION anthill.control_write(
     write_id bigint, known_revision bigint,
     row_space text, row_name bytea, known_version bigint, new_value bytea, new_hash bytea, is_watched boolean
-) RETURNS text LANGUAGE plpgsql AS $$
+) RETURNS text LANGUAGE plpgsql SET lock_timeout = '5s' AS $$
 BEGIN
     -- Waits for an earlier attempt that is still running.
     PERFORM pg_advisory_xact_lock(write_id);

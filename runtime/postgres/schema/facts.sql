@@ -27,7 +27,7 @@ CREATE TRIGGER forget_outcomes AFTER DELETE ON anthill.jobs FOR EACH ROW EXECUTE
 -- again locks its rows, so its commit waits for a synchronous replica as well.
 CREATE FUNCTION anthill.write_facts(
     id bigint, jobs bytea[], receipts bytea[], keys bytea[], versions bytea[], contents bytea[], proofs bytea[], announced boolean
-) RETURNS boolean LANGUAGE plpgsql AS $$
+) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '5s' AS $$
 DECLARE
     counted bigint;
 BEGIN

@@ -82,7 +82,7 @@ CREATE TABLE anthill.spending (
 );
 CREATE INDEX spending_by_hour ON anthill.spending (hour);
 
--- Without `granted`, see `next_epoch`. A request that is repeated or arrives late returns the epoch that it already got.
+-- Without `granted`, see `next_epoch`. A repeat of the latest request returns the epoch that it already got.
 CREATE FUNCTION anthill.take_lease(
     job bytea, holder bytea, request bytea, OUT granted bigint, OUT last_seq bigint, OUT last_hash bytea, OUT owned_by bytea
 ) LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
@@ -108,7 +108,7 @@ CREATE FUNCTION anthill.append(
     reference_ids bytea[], reference_digests bytea[], are_needed boolean[],
     blob_digests bytea[], blob_sizes bigint[], blob_bodies bytea[],
     memo_ids bytea[], memo_seqs bigint[], memo_keys text[]
-) RETURNS bytea[] LANGUAGE plpgsql
+) RETURNS bytea[] LANGUAGE plpgsql SET lock_timeout = '5s'
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off
 AS $$
 DECLARE
@@ -163,7 +163,7 @@ END $$;
 CREATE FUNCTION anthill.project(
     ids bytea[], froms bigint[], tos bigint[], heads bytea[], tenants text[], statuses text[], reasons text[], summaries text[],
     row_ids bytea[], kinds text[], positions bigint[], numbers bigint[], keys text[], contents text[]
-) RETURNS bytea[] LANGUAGE plpgsql
+) RETURNS bytea[] LANGUAGE plpgsql SET lock_timeout = '5s'
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off
 AS $$
 DECLARE

@@ -52,6 +52,12 @@ CREATE TABLE anthill.commands (
 );
 CREATE INDEX commands_open ON anthill.commands (recipient, position) WHERE reply IS NULL;
 
+-- Limits the lock waits of this transaction. Without its synchronous replica a commit keeps its locks, and every retry that waited
+-- for them would keep a server connection after its client has given up.
+CREATE FUNCTION anthill.limit_lock_waits(timeout text) RETURNS boolean LANGUAGE sql AS $$
+    SELECT set_config('lock_timeout', timeout, true) IS NOT NULL
+$$;
+
 -- Raises the control version. The lock makes versions visible in their order, so call this last in a transaction.
 CREATE FUNCTION anthill.touch(changed text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -67,7 +73,7 @@ BEGIN
     IF current_setting('transaction_isolation') <> 'read committed' THEN
         RAISE 'anthill needs default_transaction_isolation = ''read committed''; set it with ALTER ROLE or ALTER DATABASE';
     END IF;
-    PERFORM pg_advisory_xact_lock_shared(1634628610, hashtext(node::text));
+    PERFORM anthill.limit_lock_waits('5s'), pg_advisory_xact_lock_shared(1634628610, hashtext(node::text));
     RETURN EXISTS (SELECT FROM anthill.nodes WHERE node_id = node);
 END $$;
 
@@ -99,7 +105,7 @@ BEGIN
 END $$;
 
 -- Removes a node, and fences and frees its jobs. `observed` is NULL if it leaves by itself.
-CREATE FUNCTION anthill.depart(node bytea, observed bigint) RETURNS boolean LANGUAGE plpgsql AS $$
+CREATE FUNCTION anthill.depart(node bytea, observed bigint) RETURNS boolean LANGUAGE plpgsql SET lock_timeout = '5s' AS $$
 BEGIN
     PERFORM pg_advisory_xact_lock(1634628610, hashtext(node::text));
     DELETE FROM anthill.nodes WHERE node_id = node AND (observed IS NULL OR renewals = observed);

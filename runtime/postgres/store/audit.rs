@@ -10,9 +10,9 @@ use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
 use anthill_store::journal::{Flaw, JournalHead, WalkError};
 
-use super::columns::{self, key};
 use super::{blobs, frames};
 use crate::Database;
+use crate::columns::{self, key};
 
 /// Number of sound blobs that are remembered, so that shared ones are read once.
 const SOUND_MAX: usize = 1_000_000;

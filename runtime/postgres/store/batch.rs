@@ -13,8 +13,8 @@ use anthill_contracts::ports::store::StoreError;
 use anthill_store::journal::{FrameHeader, JournalHead, chain};
 
 use super::blobs::Packed;
-use super::columns::{bigint, job_ids, key, only};
 use crate::Database;
+use crate::columns::{bigint, job_ids, key, only};
 
 /// Approximate size of a row and its index entries, without its body.
 const ROW_BYTES: usize = 100;

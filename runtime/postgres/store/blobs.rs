@@ -8,8 +8,8 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{Freed, StoreError};
 use anthill_store::packing::{Packing, check_length, pack, restore};
 
-use super::columns::{bigint, key, number, only};
 use crate::Database;
+use crate::columns::{bigint, key, number, only};
 
 /// Bytes above which compression and hashing run on the blocking pool.
 const INLINE_BYTES_MAX: usize = 32 * 1024;

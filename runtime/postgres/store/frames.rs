@@ -10,8 +10,8 @@ use anthill_store::journal::{
 };
 use tokio_postgres::Row;
 
-use super::columns::{bigint, hash, key, number, only};
 use crate::Database;
+use crate::columns::{bigint, hash, key, number, only};
 
 /// Maximum number of frames in one query.
 pub(super) const PAGE: usize = 512;

@@ -10,8 +10,8 @@ use anthill_contracts::ports::store::{Lease, StoreError};
 use anthill_store::journal::JournalHead;
 use tracing::error;
 
-use super::columns::{self, fixed, key, only};
 use crate::Database;
+use crate::columns::{self, fixed, key, only};
 
 /// Heads in each of the two generations. An older one is read from the database again.
 const GENERATION_MAX: usize = 32 * 1024;

@@ -10,9 +10,9 @@ use anthill_store::{ExportedFrame, SqliteStore};
 
 use super::batch::{self, Prepared, Run};
 use super::blobs::Packed;
-use super::columns::{bigint, key};
 use super::rows::costs_array;
 use super::{PgStore, heads};
+use crate::columns::{bigint, key};
 
 /// The author of imported frames, whose traces no node exports.
 const NO_AUTHOR: i64 = 0;

@@ -21,10 +21,10 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error};
 
 use super::backlog::{Backlog, Fresh};
-use super::columns::{job_id, key, number};
 use super::frames;
 use super::rows::Changes;
 use crate::Database;
+use crate::columns::{job_id, key, number};
 
 /// Maximum number of jobs in one statement, and of new frames for each of them.
 const JOBS_MAX: usize = 256;

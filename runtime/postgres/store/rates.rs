@@ -14,7 +14,7 @@ use anthill_store::{Engine as _, encode_events};
 use futures::future::join_all;
 
 use super::PgStore;
-use super::columns::{bigint, key};
+use crate::columns::{bigint, key};
 use crate::{Database, DatabaseUrl};
 
 /// Frames of each job in one slice.

@@ -7,8 +7,8 @@ use anthill_contracts::ports::store::{Costs, StoreError};
 use anthill_store::fold::{Delta, JobFold, MemoEntry};
 use serde::Serialize;
 
-use super::columns::{bigint, job_ids, key, only};
 use crate::Database;
+use crate::columns::{bigint, job_ids, key, only};
 
 /// The parameters of `anthill.project`.
 #[derive(Debug, Default)]

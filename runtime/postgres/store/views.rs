@@ -19,7 +19,7 @@ use anthill_store::listing::{add_open, calls_max, jobs_max};
 use serde::de::DeserializeOwned;
 
 use super::PgStore;
-use super::columns::{self, bigint, job_ids, key, number, only};
+use crate::columns::{self, bigint, job_ids, key, number, only};
 use crate::parameter::Parameter;
 
 /// The jobs that a read must be current for.

@@ -24,7 +24,7 @@ pub struct RawFrame {
 pub struct Flaw {
     /// The frame.
     pub seq: u64,
-    /// What is wrong with it.
+    /// A description of the flaw.
     pub detail: String,
 }
 

@@ -18,13 +18,11 @@ pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 13);
 pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 3);
 pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 2);
 
-/// Returns the newest formats that this version reads, which are those that it writes.
+/// Returns the newest formats of the data that the nodes of a cluster share.
 pub fn formats() -> Formats {
     let formats = [
         ("journal", JOURNAL.known),
         ("event", u32::from(EVENT_FORMAT)),
-        ("views", VIEWS.known),
-        ("control", CONTROL.known),
         ("knowledge", KNOWLEDGE.known),
     ];
     formats.map(|(name, number)| (name.to_owned(), number)).into()

@@ -58,7 +58,8 @@ async fn a_knowledge_that_is_away_is_asked_again_up_to_the_bound() {
     let cases = [(AWAY_MAX, Ok(())), (AWAY_MAX + 1, Err(KnowledgeError::Away))];
     for (away, expected) in cases {
         let asked = Cell::new(0);
-        let answer = patiently(|| {
+        let outages = Outages::new(Arc::new(anthill_contracts::ports::clock::SystemClock::new()));
+        let answer = patiently(&outages, || {
             asked.set(asked.get() + 1);
             let is_away = asked.get() <= away;
             let answer = if is_away {

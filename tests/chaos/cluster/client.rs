@@ -46,7 +46,8 @@ impl Client {
     }
 
     fn submit(&self, number: u64) -> String {
-        let key = &self.keys[usize::from(number % 5 == 4)];
+        // The period differs from the number of nodes, so that every node gets jobs of both tenants.
+        let key = &self.keys[usize::from(number % 4 == 3)];
         let headers = format!("Authorization: Bearer {key}\r\nIdempotency-Key: job-{number}\r\n");
         let (address, body) = (
             self.entry.address().to_string(),

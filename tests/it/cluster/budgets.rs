@@ -45,14 +45,20 @@ fn submit(node: &Served, key: &str, name: &str) {
     node.submit(key, &job);
 }
 
-/// Waits until the tenant has spent this many cents, and returns its row.
+/// Returns the tenant's row, and checks that it has spent at most this many cents.
+#[track_caller]
+fn tenant(node: &Served, cents: u64) -> Value {
+    let row = node.admin(("GET", "/v1/tenants"), None).json()["rows"][0].clone();
+    let spent = row["today"]["usd_micro"].as_u64().expect("an amount");
+    assert!(spent <= cents * 10_000, "{row}");
+    row
+}
+
+/// Waits until the tenant has spent exactly this many cents, and returns its row.
 #[track_caller]
 fn spent(node: &Served, cents: u64) -> Value {
     wait_for("the tenant's spending", || {
-        let row = node.admin(("GET", "/v1/tenants"), None).json()["rows"][0].clone();
-        let spent = row["today"]["usd_micro"].as_u64().expect("an amount");
-        assert!(spent <= cents * 10_000, "{row}");
-        (spent == cents * 10_000).then_some(row)
+        Some(tenant(node, cents)).filter(|row| row["today"]["usd_micro"] == cents * 10_000)
     })
 }
 
@@ -78,11 +84,11 @@ fn three_nodes_spend_a_budget_to_its_end_and_no_further() {
         submit(cluster.add(place(COSTS_A_CENT), CONFIG), &key, name);
     }
 
-    // The first node has returned what its calls do not need, and the others wait for what these may leave.
-    spent(&cluster[2], 10);
+    // The other nodes spend until they have to wait for the first node's calls.
     wait_for("the work of all nodes", || {
-        let row = spent(&cluster[2], 10);
-        (row["jobs"] == 3 && row["agents"] == 6).then_some(())
+        let row = tenant(&cluster[2], 10);
+        (row["jobs"] == 3 && row["agents"] == 6 && row["today"]["usd_micro"].as_u64() > Some(20_000))
+            .then_some(())
     });
     let top = cluster[1].place.run(["top", "--once"]).ok();
     assert!(top.contains("3 jobs running"), "{top}");
@@ -98,14 +104,14 @@ fn three_nodes_spend_a_budget_to_its_end_and_no_further() {
     let row = spent(&cluster[1], 10);
     assert_eq!(row["unknown"]["usd_micro"], 20_000, "the dead node's calls");
 
-    // Without the tenant's budget, the common one has two cents left.
-    for node in &cluster[1..] {
+    // A start wakes held jobs. Without the tenant's budget, the common one has two cents left.
+    for node in &mut cluster[1..] {
         let config = node
             .place
             .read("anthill.toml")
             .replace("usd = 0.1\n", "usd = 5.0\n");
         node.place.write("anthill.toml", config);
-        node.place.run(["reload"]).ok();
+        node.restart();
     }
     all_held(&cluster[2], "month");
     spent(&cluster[2], 12);

@@ -132,9 +132,10 @@ fn an_idempotency_key_runs_once(cluster: &Cluster) {
     let content = (&*headers, r#"{"name": "once", "role": "viewer"}"#);
     let mut statuses: Vec<u16> = thread::scope(|scope| {
         let send = |address| scope.spawn(move || Reply::of(address, ("POST", "/v1/keys"), content).status);
-        let sent: Vec<_> = cluster.iter().map(|node| send(&node.http)).collect();
-        sent.into_iter()
-            .map(|sent| sent.join().expect("a reply"))
+        let threads: Vec<_> = cluster.iter().map(|node| send(&node.http)).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a reply"))
             .collect()
     });
     statuses.sort_unstable();

@@ -2,7 +2,8 @@
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;
-use anthill_kit::postgres::{PASSWORD, Postgres};
+use anthill_kit::postgres::{PASSWORD, Postgres, with_hosts};
+use anthill_kit::tcp_proxy::TcpProxy;
 use anthill_kit::wait::wait_for;
 use serde_json::json;
 
@@ -12,7 +13,8 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
         return;
     };
     let (url, config) = (server.url(), "[serve.folders]\ndocs = \"docs\"\n");
-    let mut cluster = Cluster::start(&url, 0, "");
+    let link = TcpProxy::start([server.address()]);
+    let mut cluster = Cluster::start(&with_hosts(&url, &[link.address()]), 0, "");
     for _ in 0..2 {
         let place = Workplace::default();
         place.write("docs/sea.txt", "The moon moves the sea twice a day.\n");
@@ -24,7 +26,12 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
     let job = json!({ "name": "sea", "goal": "What moves the sea?", "model": "scripted/script.toml", "inputs": [{ "path": "docs" }] });
     let job_id = cluster[0].submit(cluster.admin_key(), &job);
 
+    // A request that is in flight when the database stops responding fails once the lease has run out.
+    link.black_hole();
+    let stuck = cluster[0].admin(("POST", "/v1/jobs"), Some(&job));
+    assert_eq!((stuck.status, &stuck.json()["code"]), (503, &json!("AH0810")));
     server.crash();
+    link.heal();
     for node in cluster.iter() {
         wait_for("the node to notice", || {
             let reply = node.ask_after_health("/readyz");
@@ -38,12 +45,7 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
         assert_eq!(node.ask_after_health("/healthz").status, 200);
         assert_eq!(node.metric("anthill_database_up"), Some(0.0));
     }
-    // The owner's change is accepted, and fails once the outage has lasted for a whole lease.
-    cluster[0].place.write(
-        "job.toml",
-        "name = \"own\"\ngoal = \"Say it.\"\n[[inputs]]\npath = \"docs\"\n",
-    );
-    cluster[0].place.run(["run", "job.toml"]).refused(7, "AH0810");
+    cluster[0].place.run(["pause", "all"]).refused(7, "AH0810");
     let diagnosis = cluster[0].place.run(["doctor", "--server"]);
     assert!(diagnosis.stdout().contains("database"), "{}", diagnosis.stderr());
     server.restart();

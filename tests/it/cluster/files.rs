@@ -81,7 +81,8 @@ fn inputs_and_bundles_are_usable_on_every_node_and_after_a_failover() {
     assert_eq!(submit(&cluster[0], &key, &[&json!("typo")]), Err(json!("AH0105")));
     wait_for("the first document to be read", || {
         let tasks = cluster[0].admin(("GET", &format!("{job}/tasks")), None).json();
-        let is_read = |task: &Value| task.to_string().contains("docs/tides.md") && task["status"] == "done";
+        let is_read =
+            |task: &Value| task.to_string().contains("docs/tides.md") && task["status"] == "succeeded";
         tasks["rows"].as_array()?.iter().any(is_read).then_some(())
     });
 

@@ -13,7 +13,7 @@ const CONFIG: &str = "[serve]\nbundles = { work = \"work\" }\n";
 
 const ANSWERS: &str = "[[rules]]\ntext = \"done\"\n";
 const HANGS_AT_THE_ROOF: &str =
-    "[[rules]]\nwhen = { contains = \"roof\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
+    "[[rules]]\nwhen = { prompt = \"roof\" }\nlatency = \"10m\"\n[[rules]]\ntext = \"done\"\n";
 
 fn place(script: &str) -> Workplace {
     let place = Workplace::default();

@@ -27,7 +27,7 @@ impl Model {
         let (open, begun) = (Arc::<Mutex<Vec<String>>>::default(), Mutex::new(Vec::new()));
         let allowed = Arc::clone(&open);
         let server = ModelServer::start(move |call| {
-            let goal = goal_of(&call.body());
+            let goal = goal_of(call.body());
             let has = |goals: &Mutex<Vec<String>>| goals.lock().expect("no panic").contains(&goal);
             if has(&begun) {
                 wait_for("the test", || has(&allowed).then_some(()));

@@ -23,6 +23,28 @@ fn directories_of_all_formats_move() {
     }
 }
 
+/// Starts a move, makes it stall at its last step, and kills it there.
+fn kill_at_last_step(postgres: &Postgres, place: &Workplace) {
+    let url = postgres.url();
+    let stall =
+        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); END';
+         CREATE TRIGGER stall BEFORE UPDATE ON anthill.migration EXECUTE FUNCTION stall()";
+    postgres.psql(&url, stall);
+    let moving = place.launch(["migrate", "--to", &url]);
+    let stalled = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    wait_for("the last step", || {
+        postgres
+            .psql(&url, &format!("SELECT 1 {stalled}"))
+            .contains('1')
+            .then_some(())
+    });
+    moving.kill();
+    postgres.psql(
+        &url,
+        &format!("SELECT pg_terminate_backend(pid) {stalled}; DROP FUNCTION stall CASCADE"),
+    );
+}
+
 #[test]
 fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
     let Some(postgres) = Postgres::start() else { return };
@@ -42,24 +64,7 @@ fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
     let place = daemon.place;
     let before = place.run(["audit", "verify", "--json"]).json();
 
-    // The move stalls at its last step, and is killed there.
-    let stall =
-        "CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); END';
-                 CREATE TRIGGER stall BEFORE UPDATE ON anthill.migration EXECUTE FUNCTION stall()";
-    postgres.psql(&url, stall);
-    let moving = place.launch(migrate);
-    let stalled = "FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
-    wait_for("the last step", || {
-        postgres
-            .psql(&url, &format!("SELECT 1 {stalled}"))
-            .contains('1')
-            .then_some(())
-    });
-    moving.kill();
-    postgres.psql(
-        &url,
-        &format!("SELECT pg_terminate_backend(pid) {stalled}; DROP FUNCTION stall CASCADE"),
-    );
+    kill_at_last_step(&postgres, &place);
     let early = Workplace::default().run(["serve", "--store", &url]);
     assert!(early.refused(4, "AH0811").contains("partly moved"));
     for command in [&["serve"][..], &["run", "job.toml"]] {

@@ -54,8 +54,8 @@ fn any_node_lists_drains_and_revokes_nodes() {
             { "id": "all", "kind": "reduce", "role": "join", "deps": ["each"] },
         ] },
     });
-    let submitted = nodes.add(place(), CONFIG).admin(("POST", "/v1/jobs"), Some(&job));
-    assert_eq!(submitted.status, 200, "{}", submitted.text());
+    let first = nodes.add(place(), CONFIG);
+    first.submit(&first.admin_key, &job);
     nodes.add(place(), &format!("{CONFIG}budget.day = {{ usd = 9.0 }}\n"));
     let (one, two) = (&nodes[0], &nodes[1]);
     wait_listed(
@@ -68,21 +68,7 @@ fn any_node_lists_drains_and_revokes_nodes() {
         "two",
         &json!({ "jobs": 0, "is_leader": false, "differing_settings": ["serve.budget"] }),
     );
-    for command in [
-        &["node", "ca", "init"][..],
-        &["node", "join-token"],
-        &["node", "join", "127.0.0.1:1", "token"],
-    ] {
-        refused(&two.place.run(command), "needs no tokens");
-    }
-    let of_tenant = one.key("web", "admin", "web");
-    for path in ["/v1/nodes/drain", "/v1/authority/rotate"] {
-        assert_eq!(
-            two.call(("POST", path), Some(&of_tenant), Some(&json!({})))
-                .status,
-            403
-        );
-    }
+    commands_of_plain_fleets_and_tenants_are_refused(one, two);
 
     let drained = two.place.run(["node", "drain", "one", "--json"]).json();
     assert_eq!((&drained["name"], &drained["jobs"]), (&json!("one"), &json!(1)));
@@ -93,6 +79,15 @@ fn any_node_lists_drains_and_revokes_nodes() {
         listed.contains("leader, draining") && listed.contains("serve.budget"),
         "{listed}"
     );
+
+    // A drained node stays drained when it joins again.
+    one.freeze();
+    wait_listed(two, "two", &json!({ "is_leader": true }));
+    one.thaw();
+    wait_listed(two, "one", &json!({ "is_draining": true, "is_leader": false }));
+    wait_for("the node to be ready", || {
+        (one.ask_after_health("/readyz").status == 200).then_some(())
+    });
 
     wait_for_state(one, "two", "up");
     let revoked = one.place.run(["node", "revoke", "two"]).ok();
@@ -124,7 +119,10 @@ fn any_node_lists_drains_and_revokes_nodes() {
         &nodes[1].place.run(["serve", "--config", "anthill.toml"]),
         "permanently revoked",
     );
+    a_member_of_a_plain_fleet_is_no_node(&database);
+}
 
+fn a_member_of_a_plain_fleet_is_no_node(database: &Postgres) {
     let member = Workplace::default();
     member.run(["node", "ca", "init", "--listen", "127.0.0.1:0"]).ok();
     for command in [&["node", "drain"][..], &["node", "ca", "rotate"]] {
@@ -139,4 +137,22 @@ fn any_node_lists_drains_and_revokes_nodes() {
         &member.run(["serve", "--config", "anthill.toml"]),
         "belongs to another fleet",
     );
+}
+
+fn commands_of_plain_fleets_and_tenants_are_refused(one: &Served, two: &Served) {
+    for command in [
+        &["node", "ca", "init"][..],
+        &["node", "join-token"],
+        &["node", "join", "127.0.0.1:1", "token"],
+    ] {
+        refused(&two.place.run(command), "needs no tokens");
+    }
+    let of_tenant = one.key("web", "admin", "web");
+    for path in ["/v1/nodes/drain", "/v1/authority/rotate"] {
+        assert_eq!(
+            two.call(("POST", path), Some(&of_tenant), Some(&json!({})))
+                .status,
+            403
+        );
+    }
 }

@@ -158,7 +158,7 @@ async fn resumes_after_every_frame(own: Value) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_brief_resumes_after_every_frame_and_asks_what_it_would_have_asked() {
-    let steps = resumes_after_every_frame(reviewed()).await;
+    let steps = Box::pin(resumes_after_every_frame(reviewed())).await;
     assert_eq!(
         steps, 10,
         "4 pieces of work, 3 opinions, and 3 more for the detours"
@@ -167,13 +167,16 @@ async fn a_brief_resumes_after_every_frame_and_asks_what_it_would_have_asked() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_agent_resumes_after_every_frame_and_asks_what_it_would_have_asked() {
-    let steps = resumes_after_every_frame(json!({"shape": "single", "review": {"opinion": true}})).await;
+    let steps = Box::pin(resumes_after_every_frame(
+        json!({"shape": "single", "review": {"opinion": true}}),
+    ))
+    .await;
     assert!(steps >= 4, "tools, an answer and an opinion");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_planned_job_resumes_after_every_frame_and_asks_what_it_would_have_asked() {
-    let steps = resumes_after_every_frame(json!({"shape": "model"})).await;
+    let steps = Box::pin(resumes_after_every_frame(json!({"shape": "model"}))).await;
     assert!(steps >= 5, "a plan and what it asks for");
 }
 

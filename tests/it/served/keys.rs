@@ -38,8 +38,15 @@ fn filled(path: &str, value: impl Fn(&str) -> String) -> String {
 fn least(method: &str, path: &str) -> &'static str {
     match (method, path) {
         (_, path) if path.starts_with("/v1/keys") => "admin",
-        (_, "/v1/reload" | "/v1/collect" | "/v1/join-tokens" | "/v1/nodes/revoke") => "admin",
-        (_, "/v1/nodes/drain" | "/v1/authority/rotate") => "admin",
+        (
+            _,
+            "/v1/reload"
+            | "/v1/collect"
+            | "/v1/join-tokens"
+            | "/v1/nodes/revoke"
+            | "/v1/nodes/drain"
+            | "/v1/authority/rotate",
+        ) => "admin",
         (_, "/v1/bundles/{name}") => "developer",
         (
             _,

@@ -59,7 +59,7 @@ impl Equipment {
                 match &entry.tenants {
                     None => drop(offers.insert(format!("{kind}:{name}"))),
                     Some(tenants) => {
-                        offers.extend(tenants.iter().map(|tenant| format!("{kind}:{name}@{tenant}")))
+                        offers.extend(tenants.iter().map(|tenant| format!("{kind}:{name}@{tenant}")));
                     }
                 }
             }
@@ -117,32 +117,27 @@ pub(super) fn of_path(path: &Path) -> String {
     format!("path:{}", path.display())
 }
 
-/// Returns the providers and scripts of a job's models.
-pub(super) fn of_models<'a>(
-    spec: &'a JobSpec,
-    roles: Option<&'a Roles>,
-) -> impl Iterator<Item = String> + 'a {
+/// Returns the providers, scripts and programs that a job's roles use.
+pub(super) fn of_roles(spec: &JobSpec, roles: &Roles) -> Resources {
     let configured = models(spec, roles).filter(|model| **model != ModelName::default());
-    configured.map(|model| match model.provider() {
+    let models = configured.map(|model| match model.provider() {
         SCRIPTED => format!("script:{}", model.name()),
         provider => format!("provider:{provider}"),
-    })
+    });
+    models.chain(of_programs(roles.bundle())).collect()
 }
 
-/// Returns the programs and prices that a journaled job needs. No card lists these, so they cannot decide where a new job is sent.
-pub(super) fn unlisted(spec: &JobSpec, roles: Option<&Roles>) -> Resources {
-    let mut needs = roles.map_or_else(Resources::new, |roles| of_programs(roles.bundle()));
-    if spec.budget.usd.is_some() {
-        needs.extend(models(spec, roles).map(|model| format!("price:{model}")));
-    }
-    needs
+/// Returns the prices that a job needs under a dollar limit.
+pub(super) fn of_prices(spec: &JobSpec, roles: &Roles) -> Resources {
+    let priced = models(spec, roles).filter(|_| spec.budget.usd.is_some());
+    priced.map(|model| format!("price:{model}")).collect()
 }
 
-/// Returns the models that a node checks before it runs a job; without roles, those of the job itself.
-fn models<'a>(spec: &'a JobSpec, roles: Option<&'a Roles>) -> impl Iterator<Item = &'a ModelName> {
-    let asking = roles.map(|roles| planner::asking(spec, roles));
-    let asks = spec.shape == Shape::Model || asking.as_ref().is_none_or(|roles| !roles.is_empty());
-    let workers = spec.models(asking.into_iter().flatten().map(|role| &role.spec));
+/// Returns the models that a node checks before it runs a job.
+fn models<'a>(spec: &'a JobSpec, roles: &'a Roles) -> impl Iterator<Item = &'a ModelName> {
+    let asking = planner::asking(spec, roles);
+    let asks = spec.shape == Shape::Model || !asking.is_empty();
+    let workers = spec.models(asking.into_iter().map(|role| &role.spec));
     let opinion = spec.review.model.iter().filter(|_| spec.review.opinion);
     workers.into_iter().chain(opinion).filter(move |_| asks)
 }

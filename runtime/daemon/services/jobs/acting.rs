@@ -11,6 +11,7 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::Resumption;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
@@ -24,6 +25,7 @@ use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
 use super::wall::Wall;
 use super::{Room, Shared, peers};
+use crate::services::trail::Asked;
 
 /// A change to a job that exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +64,26 @@ impl Acting {
             spec.tenant = own.clone();
         }
         spec
+    }
+
+    /// Returns the resources that a new job needs. Paths that a caller may not use are left out: admission rejects them, and the
+    /// error must not depend on whether they exist.
+    pub(super) async fn needs(&self, spec: &JobSpec) -> Result<Resources, UserError> {
+        let mut needs = self.shared.needs(self.own_spec(spec.clone())).await?;
+        needs.retain(|need| {
+            let is_path = need.starts_with("path:") || need.starts_with("script:");
+            self.caller.is_owner || !is_path || self.shared.are_listed(&[need.clone()].into())
+        });
+        Ok(needs)
+    }
+
+    /// Fails unless this node meets these needs.
+    pub(super) async fn check_met(&self, needs: &Resources) -> Result<(), UserError> {
+        let unmet = self.shared.unmet(needs).await?;
+        unmet
+            .is_empty()
+            .then_some(())
+            .ok_or_else(|| peers::no_node(&unmet, &self.caller))
     }
 
     /// Submits a job on this node, or finds the one that was submitted under the same key.
@@ -196,7 +218,7 @@ impl Acting {
         checking.await?
     }
 
-    /// What the caller is told of a job that cannot begin. Flaws in the operator's files are for the owner, and for the log.
+    /// Returns the caller's error for a job that cannot start. Faults in the operator's files are shown only to the owner and in the log.
     pub(super) fn without_places(&self, problem: UserError) -> UserError {
         if self.caller.is_owner || problem.code != &codes::BUNDLE_INVALID {
             return problem;
@@ -205,12 +227,13 @@ impl Acting {
         problem.in_short()
     }
 
-    /// Changes a job on this node. Returns the end of a cancelled job.
+    /// Changes a job on this node, and returns the end of a cancelled one. `logging` runs once the request has its turn.
     pub(super) async fn change(
         self: &Arc<Self>,
         tasks: &Tasks,
         job_id: JobId,
         change: Change,
+        logging: impl Future<Output = Result<Asked, UserError>>,
     ) -> Result<Option<JobEnd>, UserError> {
         self.wall.pass(job_id).await?;
         // A lead that lets calls end before it pauses takes its time, and meanwhile others may want to cancel the job.
@@ -220,27 +243,29 @@ impl Acting {
             return Ok(None);
         }
         let (acting, turn) = (Arc::clone(self), self.shared.turn_with(job_id).await);
+        let asked = logging.await?;
         let changing = tasks.carry_out(async move {
-            let row = acting.wall.row(job_id).await?;
-            let (end, begun) = match change {
-                Change::Resume(how) => (None, acting.resume(&row, how).await?),
-                Change::Cancel => (Some(acting.cancel(&row).await?), None),
-                Change::Compensate => (None, acting.compensate(&row).await?),
-                Change::Request(request) => (None, acting.resume_for(&row, request).await?),
-            };
+            let (end, begun) = asked.settled(acting.apply(job_id, change).await).await?;
             drop(turn);
             Ok((end, to_the_end(begun)))
         });
         changing.await
     }
 
+    async fn apply(&self, job_id: JobId, change: Change) -> Result<(Option<JobEnd>, Begun), UserError> {
+        let row = self.wall.row(job_id).await?;
+        Ok(match change {
+            Change::Resume(how) => (None, self.resume(&row, how).await?),
+            Change::Cancel => (Some(self.cancel(&row).await?), None),
+            Change::Compensate => (None, self.compensate(&row).await?),
+            Change::Request(request) => (None, self.resume_for(&row, request).await?),
+        })
+    }
+
     /// Takes room for a run of a job on this node, and acquires the job.
     async fn room_for(&self, row: &JobRow) -> Result<Room, UserError> {
         let shared = &self.shared;
-        let unmet = shared.unmet(&shared.needs_of(row.job_id).await?).await?;
-        if !unmet.is_empty() {
-            return Err(peers::no_node(&unmet, &self.caller));
-        }
+        self.check_met(&shared.needs_of(row.job_id).await?).await?;
         let room = shared.room(&self.caller, &row.tenant)?;
         shared.acquire_to_run(row.job_id, &row.tenant).await?;
         Ok(room)
@@ -347,8 +372,8 @@ impl Acting {
     }
 }
 
-/// Whether the daemon goes on with a job by itself that was written to while it was paused. What a command carries out is left
-/// to it, and so are documents that could not be read to the person who mends them.
+/// Whether the daemon resumes a paused job by itself after a write to it. It resumes neither a command's job, nor one whose
+/// documents could not be read.
 fn goes_on_by_itself(row: &JobRow) -> bool {
     row.submitter.is_some() && !row.reason.is_some_and(ReasonCode::ends_partial)
 }

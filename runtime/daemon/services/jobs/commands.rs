@@ -10,23 +10,32 @@ use serde::de::DeserializeOwned;
 
 use super::routing::Router;
 use super::{JobService, peers, why};
+use crate::services::trail::Asked;
 
 /// Starts to handle them.
 pub(super) fn serve(service: &JobService) {
     for_callers(
         service,
         peers::SUBMIT,
-        |Router { acting, tasks }, (spec, key)| async move { acting.submit(&tasks, spec, key).await },
+        |Router { acting, tasks }, (spec, key)| async move {
+            acting.check_met(&acting.needs(&spec).await?).await?;
+            acting.submit(&tasks, spec, key).await
+        },
     );
     for_callers(
         service,
         peers::FORECAST,
-        |Router { acting, tasks }, spec| async move { acting.forecast(&tasks, spec).await },
+        |Router { acting, tasks }, spec| async move {
+            acting.check_met(&acting.needs(&spec).await?).await?;
+            acting.forecast(&tasks, spec).await
+        },
     );
     for_callers(
         service,
         peers::CHANGE,
-        |Router { acting, tasks }, (job_id, change)| async move { acting.change(&tasks, job_id, change).await },
+        |Router { acting, tasks }, (job_id, change)| async move {
+            acting.change(&tasks, job_id, change, Asked::none()).await
+        },
     );
     for_callers(service, peers::WHY, |Router { acting, .. }, job_id| async move {
         why::explain_here(&acting.wall, job_id).await

@@ -41,8 +41,11 @@ impl Control {
         job_id: JobId,
         change: Change,
     ) -> Result<Option<JobEnd>, UserError> {
-        let asked = self.record(command, job_id).await?;
-        asked.settled(self.0.change(job_id, change).await).await
+        let (Router { acting, tasks }, logging) = (&self.0, self.record(command, job_id));
+        if !acting.shared.cluster.is_shared() {
+            return acting.change(tasks, job_id, change, logging).await;
+        }
+        logging.await?.settled(self.0.change(job_id, change).await).await
     }
 
     /// Records the caller's answer to a call in its job's journal, and returns the call as it is then.
@@ -56,8 +59,7 @@ impl Control {
         calls::current(&self.0.acting.wall, call).await
     }
 
-    /// Puts on record what the caller is about to do with a job: its journal tells who has submitted it and who has answered, and
-    /// not who has done the rest.
+    /// Logs a command on a job. The journal records only who submitted the job and who answered it.
     async fn record(&self, command: &str, job_id: JobId) -> Result<Asked, UserError> {
         self.record_on((command, &job_id.to_string()), job_id).await
     }

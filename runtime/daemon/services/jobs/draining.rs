@@ -48,6 +48,16 @@ impl JobService {
         handing.await
     }
 
+    /// Whether the node starts no more jobs.
+    pub fn is_drained(&self) -> bool {
+        self.shared.places.is_closed()
+    }
+
+    /// Makes a service that is not open yet start no jobs, because its predecessor was drained.
+    pub fn stay_drained(&self) {
+        self.shared.places.close();
+    }
+
     /// Lets any node of the cluster ask for [`Self::hand_over`], with the patience that is configured by then.
     pub fn serve_drain(&self, patience: impl Fn() -> Duration + Send + Sync + 'static) {
         commands::on(self, peers::DRAIN, move |service, ()| {

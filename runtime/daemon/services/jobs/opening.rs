@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
@@ -90,11 +91,25 @@ pub(super) async fn find_open(
 pub(super) async fn wake_held(shared: Arc<Shared>) {
     // Before the look at the store: a job that pauses behind that look has missed it, and sees so.
     shared.liftings.fetch_add(1, Ordering::SeqCst);
-    let is_free = |job: &JobRow| job.reason == Some(ReasonCode::Held) && shared.is_due(job);
-    match find(&*shared.store, &[JobStatus::Paused], is_free).await {
-        Ok(jobs) => wake(&shared, jobs, None).await,
-        Err(problem) => {
-            warn!(%problem, "cannot list the jobs paused by a hold or limit; retrying in the next hour");
+    let is_due = |job: &JobRow| {
+        shared
+            .wake_of(job, Held::MayResume)
+            .is_some_and(|at| at <= shared.clock.now())
+    };
+    let is_free = |job: &JobRow| job.reason == Some(ReasonCode::Held) && is_due(job);
+    loop {
+        match find(&*shared.store, &[JobStatus::Paused], is_free).await {
+            Ok(jobs) => {
+                // The cause of a failed run may have been fixed with the same reload.
+                for job in &jobs {
+                    shared.ownership.forgive(job.job_id);
+                }
+                return wake(&shared, jobs, None).await;
+            }
+            Err(StoreError::Unavailable { .. }) => tokio::time::sleep(Duration::from_secs(1)).await,
+            Err(problem) => {
+                return warn!(%problem, "cannot list the jobs paused by a hold or limit; retrying in the next hour");
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::{Acquired, Acquisition, Assignment, Resources};
 use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
 use anthill_supervisors::metrics;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::Shared;
 
@@ -131,8 +131,17 @@ impl Shared {
             return;
         }
         let wakes = rows.iter().any(|row| row.wake_at.is_some());
-        if let Err(problem) = self.cluster.patient().assign(self.cluster.node_id(), rows).await {
-            debug!(%problem, "cannot release jobs; they become due when this node departs");
+        // The jobs of a node that has departed are due anyway.
+        while let Err(problem) = self
+            .cluster
+            .patient()
+            .assign(self.cluster.node_id(), rows.clone())
+            .await
+            && self.cluster.is_shared()
+            && !self.cluster.is_lost()
+        {
+            warn!(%problem, "cannot release jobs; retrying");
+            tokio::time::sleep(FAILURE_WAIT).await;
         }
         drop(writing);
         if wakes && self.cluster.is_shared() {

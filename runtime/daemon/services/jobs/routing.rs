@@ -23,6 +23,7 @@ use super::acting::{Acting, Change};
 use super::peers::{self, Forwarded};
 use super::tasks::Tasks;
 use super::watching::end_told_by;
+use crate::services::trail::Asked;
 
 /// How often a request follows a job that keeps changing its owner.
 const TRIES_MAX: u32 = 50;
@@ -75,8 +76,7 @@ impl Router {
         request: (&'static str, &Q),
     ) -> Result<A, UserError> {
         let Acting { shared, caller, .. } = &*self.acting;
-        let spec = self.acting.own_spec(spec.clone());
-        let needs = shared.needs(spec.clone()).await?;
+        let mut needs = self.acting.needs(spec).await?;
         let refusal = if shared.unmet(&needs).await?.is_empty() {
             match here.await {
                 Err(problem) if is_local(&problem) => problem,
@@ -85,6 +85,8 @@ impl Router {
         } else {
             peers::no_node(&shared.lacking(&needs).await?, caller)
         };
+        // No card lists programs, so each peer checks them itself.
+        needs.retain(|need| !need.starts_with("program:"));
         match self
             .ask_in_turn(shared.peers_with(&needs), request, refusal)
             .await
@@ -92,7 +94,7 @@ impl Router {
         {
             // A name that no node knows gets the error of a single daemon, which reveals nothing of other tenants.
             Err(problem) if problem.code == &codes::NO_NODE && !shared.are_listed(&needs) => {
-                let precise = self.acting.forecast(&self.tasks, spec).await.err();
+                let precise = self.acting.forecast(&self.tasks, spec.clone()).await.err();
                 Err(precise.filter(|precise| !is_local(precise)).unwrap_or(problem))
             }
             outcome => outcome,
@@ -157,7 +159,11 @@ impl Router {
             Ok(None) => {}
             Err(problem) => return Forwarded::Replied(Err(problem)),
         }
-        match self.acting.change(&self.tasks, job_id, change.clone()).await {
+        match self
+            .acting
+            .change(&self.tasks, job_id, change.clone(), Asked::none())
+            .await
+        {
             Err(refusal) if is_local(&refusal) => {
                 // A stored job may need what no card lists, such as a path.
                 let nodes = shared.peers_with(&Resources::new());

@@ -96,7 +96,12 @@ fn a_new_job_needs_its_folders_paths_bundle_and_providers() {
     let job = json!({ "bundle": "work", "model": "scripted/calm" });
     assert_eq!(
         needs(&intake, job),
-        ["bundle:work@web", "provider:anthropic", "script:calm"]
+        [
+            "bundle:work@web",
+            "program:sh",
+            "provider:anthropic",
+            "script:calm"
+        ]
     );
     assert_eq!(needs(&intake, json!({ "bundle": "other" })), ["bundle:other@web"]);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Conversions between the values of the port and the columns of the store's tables.
+//! Conversions between the values of the ports and columns.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
@@ -7,19 +7,24 @@ use anthill_store::journal::{GENESIS, JournalHead};
 use tokio_postgres::Row;
 
 /// Converts a number to a `bigint`. No stored number is as large as those that it saturates.
-pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
+pub(crate) fn bigint(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }
 
+/// Returns one field of each item, as an array parameter.
+pub(crate) fn column<'a, T, F>(items: &'a [T], field: impl Fn(&'a T) -> F) -> Vec<F> {
+    items.iter().map(field).collect()
+}
+
 /// Reads a `bigint`, and NULL as 0.
-pub(super) fn number(row: &Row, column: usize) -> u64 {
+pub(crate) fn number(row: &Row, column: usize) -> u64 {
     row.get::<_, Option<i64>>(column)
         .unwrap_or_default()
         .cast_unsigned()
 }
 
 /// Converts the bytes of an id or a digest.
-pub(super) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError> {
+pub(crate) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError> {
     bytes.try_into().map_err(|_| StoreError::Corrupt {
         detail: format!(
             "an id or hash in the database has {} bytes instead of {N}",
@@ -29,24 +34,24 @@ pub(super) fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], StoreError>
 }
 
 /// Reads a hash, and NULL as the hash before the first frame.
-pub(super) fn hash(row: &Row, column: usize) -> Result<Digest, StoreError> {
+pub(crate) fn hash(row: &Row, column: usize) -> Result<Digest, StoreError> {
     let bytes: Option<&[u8]> = row.get(column);
     bytes.map_or(Ok(GENESIS), |bytes| fixed(bytes).map(Digest::from_bytes))
 }
 
 /// Reads a job's id.
-pub(super) fn job_id(row: &Row, column: usize) -> Result<JobId, StoreError> {
+pub(crate) fn job_id(row: &Row, column: usize) -> Result<JobId, StoreError> {
     fixed(row.get(column)).map(JobId::from_bytes)
 }
 
 /// Reads an array of job ids.
-pub(super) fn job_ids(row: &Row, column: usize) -> Result<Vec<JobId>, StoreError> {
+pub(crate) fn job_ids(row: &Row, column: usize) -> Result<Vec<JobId>, StoreError> {
     let ids = row.get::<_, Vec<&[u8]>>(column).into_iter();
     ids.map(|bytes| fixed(bytes).map(JobId::from_bytes)).collect()
 }
 
 /// Reads an epoch, a frame number and a hash from the first three columns.
-pub(super) fn head(row: &Row) -> Result<JournalHead, StoreError> {
+pub(crate) fn head(row: &Row) -> Result<JournalHead, StoreError> {
     Ok(JournalHead {
         epoch: number(row, 0),
         last_seq: number(row, 1),
@@ -55,11 +60,11 @@ pub(super) fn head(row: &Row) -> Result<JournalHead, StoreError> {
 }
 
 /// Converts a job's id to a parameter.
-pub(super) fn key(job_id: &JobId) -> &[u8] {
+pub(crate) fn key(job_id: &JobId) -> &[u8] {
     job_id.as_bytes()
 }
 
 /// Returns the row of a statement that always has one.
-pub(super) fn only(rows: &[Row]) -> &Row {
+pub(crate) fn only(rows: &[Row]) -> &Row {
     rows.first().expect("the statement returns one row")
 }
