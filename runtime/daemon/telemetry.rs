@@ -76,7 +76,9 @@ pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, Use
     })?;
     // It warns of each element that stands at a wrong place in a table: one document could fill the log.
     let silent = "html5ever=off".parse().expect("it is a directive");
-    Ok(filter.add_directive(silent))
+    // The pool warns of each broken connection; the store logs an outage once.
+    let quiet = "deadpool.postgres=error".parse().expect("it is a directive");
+    Ok(filter.add_directive(silent).add_directive(quiet))
 }
 
 /// Installs the recorder, and begins to serve metrics and health on a thread of their own. It succeeds at most once

@@ -184,8 +184,7 @@ fn five_daemons_lose_no_job_and_repeat_no_effect() {
         submitting.join().expect("every job is acknowledged")
     });
 
-    let is_held =
-        |job: &Value| job["tenant"] == CAPPED && job["status"] == "paused" && !job["until"].is_null();
+    let is_held = |job: &Value| job["tenant"] == CAPPED && job["reason"] == "held";
     let mut doubts = finish(&system.nodes[0], &servers, is_held);
     let spent = check_accounts(&system.nodes);
     assert!(

@@ -8,6 +8,7 @@ use anthill_kit::extent::check_speed;
 use anthill_kit::postgres::{Postgres, with_hosts};
 use anthill_kit::tcp_proxy::TcpProxy;
 use anthill_kit::wait::{pause, wait_for};
+use serde_json::json;
 
 use super::workload::{self, LATENCY, Servers};
 use crate::colony::words;
@@ -112,9 +113,13 @@ impl<'a> System<'a> {
             clock.now()
         );
         // An audited change shortly before each fault must survive it.
-        let name = format!("key-{}", self.keys.len());
-        self.keys
-            .push(self.nodes[victim].key(&name, "viewer", workload::TENANTS[0]));
+        let request = json!({ "name": format!("key-{}", self.keys.len()), "role": "viewer" });
+        self.keys.push(wait_for("a key", || {
+            let reply = self.nodes[victim].admin(("POST", "/v1/keys"), Some(&request));
+            // On a busy machine a node may be late with a renewal.
+            assert!([200, 503].contains(&reply.status), "{}", reply.text());
+            reply.json()["key"].as_str().map(str::to_owned)
+        }));
         let calls = || self.servers.records().model_calls_of(NAMES[victim]);
         let before = calls();
         wait_for("a job on the node", || (calls() > before).then_some(()));

@@ -34,16 +34,19 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
     link.heal();
     for node in cluster.iter() {
         wait_for("the node to notice", || {
-            let reply = node.ask_after_health("/readyz");
-            (reply.status == 503 && reply.text().contains("database")).then_some(())
+            (node.metric("anthill_database_up") == Some(0.0)).then_some(())
         });
+        let ready = node.ask_after_health("/readyz");
+        assert!(
+            ready.status == 503 && ready.text().contains("database"),
+            "{ready:?}"
+        );
         let rejected = node.admin(("POST", "/v1/jobs"), Some(&job));
         assert_eq!(
             (rejected.status, &rejected.json()["code"]),
             (503, &json!("AH0810"))
         );
         assert_eq!(node.ask_after_health("/healthz").status, 200);
-        assert_eq!(node.metric("anthill_database_up"), Some(0.0));
     }
     cluster[0].place.run(["pause", "all"]).refused(7, "AH0810");
     let diagnosis = cluster[0].place.run(["doctor", "--server"]);

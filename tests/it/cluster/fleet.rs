@@ -64,8 +64,11 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
     assert_eq!(count("outcomes"), 2);
 
     // Only the dead node has issued this task's receipt.
-    let tasks = nodes[1].admin(("GET", &format!("/v1/jobs/{job}/tasks")), None);
-    let task = tasks.json()["rows"][0]["task_id"].clone();
+    let tasks = nodes[1]
+        .admin(("GET", &format!("/v1/jobs/{job}/tasks")), None)
+        .json();
+    let mut rows = tasks["rows"].as_array().expect("a list").iter();
+    let task = &rows.find(|row| row["label"] == "cellar").expect("a task")["task_id"];
     let verdict = ["job", "verdict", job, task.as_str().expect("an id"), "good"];
     nodes[1].place.run(verdict).ok();
     teach(&nodes[1], "Draw the stairs last.");
@@ -86,7 +89,7 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
     nodes[0].restart();
     wait_for_state(&nodes[2], "one", "up");
     wait_for("the replay", || {
-        nodes[0].log().contains("reported run outcomes").then_some(())
+        (nodes[0].metric("anthill_supervisors_caught_up_conclusions_total") > Some(0.0)).then_some(())
     });
     assert_eq!((export(&nodes[0]), export(&nodes[2])), (known.clone(), known));
     assert_eq!(count("outcomes"), 3);
