@@ -4,6 +4,7 @@ pub mod forecast;
 pub mod lead;
 pub mod metrics;
 pub mod node;
+pub mod outages;
 pub mod tenant;
 #[cfg(test)]
 mod testing;

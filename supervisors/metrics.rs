@@ -43,9 +43,9 @@ pub const RECALL_TIMEOUTS: &str = "anthill_supervisors_recall_timeouts_total";
 /// Open jobs of an earlier daemon that could not go on, and wait for a person.
 pub const JOBS_LEFT: &str = "anthill_supervisors_left_jobs_total";
 /// Jobs that this node took over from a node whose lease had expired.
-pub const FAILOVERS: &str = "anthill_cluster_failovers_total";
+pub const FAILOVERS: &str = "anthill_supervisors_failovers_total";
 /// Jobs of the cluster that are due and have no owner. Every node reports the same number.
-pub const JOBS_UNCLAIMED: &str = "anthill_cluster_jobs_unclaimed";
+pub const JOBS_UNCLAIMED: &str = "anthill_supervisors_unclaimed_jobs";
 /// Rounds in which a daemon could not remove what need not be kept any longer.
 pub const COLLECTIONS_FAILED: &str = "anthill_supervisors_failed_collections_total";
 /// Frames that leads have had acknowledged.

@@ -48,15 +48,14 @@ use runs::{NotBegun, Run, Runs};
 use tracing::info;
 
 use crate::lead::shell::{ControlRequest, LeadArguments, LeadServices, NoSources, NodePorts};
+use crate::outages::Outages;
 use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
-pub use outages::Outages;
 
 pub(crate) mod bundles;
 mod draft;
-mod outages;
 mod outcome_replay;
 mod parked;
 mod resuming;

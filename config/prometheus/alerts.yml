@@ -248,7 +248,7 @@ groups:
     rules:
       # A restart of the database or a promotion of its replica is usually over sooner.
       - alert: AnthillDatabaseDown
-        expr: anthill_database_up == 0 or anthill_cluster_lease_remaining_seconds == 0
+        expr: anthill_postgres_ready == 0 or anthill_daemon_lease_remaining_seconds == 0
         for: 1m
         labels:
           severity: page
@@ -257,7 +257,7 @@ groups:
           runbook: anthill explain AnthillDatabaseDown
 
       - alert: AnthillLeaseLost
-        expr: increase(anthill_cluster_leases_lost_total[15m]) > 0
+        expr: increase(anthill_daemon_lost_leases_total[15m]) > 0
         for: 0m
         labels:
           severity: ticket
@@ -267,7 +267,7 @@ groups:
 
       # Jobs that a node hands over when it stops are not counted.
       - alert: AnthillJobsFailedOver
-        expr: increase(anthill_cluster_failovers_total[15m]) > 0
+        expr: increase(anthill_supervisors_failovers_total[15m]) > 0
         for: 0m
         labels:
           severity: ticket
@@ -276,7 +276,7 @@ groups:
           runbook: anthill explain AnthillJobsFailedOver
 
       - alert: AnthillJobsUnclaimed
-        expr: anthill_cluster_jobs_unclaimed > 0
+        expr: anthill_supervisors_unclaimed_jobs > 0
         for: 5m
         labels:
           severity: ticket
@@ -286,7 +286,7 @@ groups:
 
       # Settings differ for a while during every rolling change.
       - alert: AnthillSettingsDiffer
-        expr: anthill_cluster_settings_differing > 0
+        expr: anthill_daemon_differing_settings > 0
         for: 15m
         labels:
           severity: ticket

@@ -72,16 +72,16 @@ tests:
       - {series: 'anthill_actors_knowledge_missing_facts{instance="b", peer="two"}', values: '1000x599'}
 
       # Cluster. `b` sees a quick promotion, a short lack of room and a rolling change of its settings.
-      - {series: 'anthill_database_up{instance="a"}', values: '1x59 0x179 1x359'}
-      - {series: 'anthill_database_up{instance="b"}', values: '1x59 0 1x538'}
-      - {series: 'anthill_cluster_leases_lost_total{instance="a"}', values: '0x59 1+1x179 180x359'}
-      - {series: 'anthill_cluster_leases_lost_total{instance="b"}', values: '0x599'}
-      - {series: 'anthill_cluster_failovers_total{instance="a"}', values: '0x59 1+1x179 180x359'}
-      - {series: 'anthill_cluster_failovers_total{instance="b"}', values: '4x599'}
-      - {series: 'anthill_cluster_jobs_unclaimed{instance="a"}', values: '0x59 2x179 0x359'}
-      - {series: 'anthill_cluster_jobs_unclaimed{instance="b"}', values: '0x59 9x3 0x535'}
-      - {series: 'anthill_cluster_settings_differing{instance="a"}', values: '0x59 1x179 0x359'}
-      - {series: 'anthill_cluster_settings_differing{instance="b"}', values: '0x59 1x9 0x529'}
+      - {series: 'anthill_postgres_ready{instance="a"}', values: '1x59 0x179 1x359'}
+      - {series: 'anthill_postgres_ready{instance="b"}', values: '1x59 0 1x538'}
+      - {series: 'anthill_daemon_lost_leases_total{instance="a"}', values: '0x59 1+1x179 180x359'}
+      - {series: 'anthill_daemon_lost_leases_total{instance="b"}', values: '0x599'}
+      - {series: 'anthill_supervisors_failovers_total{instance="a"}', values: '0x59 1+1x179 180x359'}
+      - {series: 'anthill_supervisors_failovers_total{instance="b"}', values: '4x599'}
+      - {series: 'anthill_supervisors_unclaimed_jobs{instance="a"}', values: '0x59 2x179 0x359'}
+      - {series: 'anthill_supervisors_unclaimed_jobs{instance="b"}', values: '0x59 9x3 0x535'}
+      - {series: 'anthill_daemon_differing_settings{instance="a"}', values: '0x59 1x179 0x359'}
+      - {series: 'anthill_daemon_differing_settings{instance="b"}', values: '0x59 1x9 0x529'}
 
       # Knowledge. `b` is new: its gain is not known yet, and it has few lookups and few timeouts. `idle`
       # serves no lookups.

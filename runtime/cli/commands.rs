@@ -239,7 +239,7 @@ pub enum Command {
     /// Inspect the daemon's tenants and their spending
     #[command(subcommand)]
     Tenant(TenantCommand),
-    /// Manage a fleet of daemons that share what they learn
+    /// Manage the nodes of a fleet or a cluster
     #[command(subcommand)]
     Node(NodeCommand),
     /// Show the audit log and tool calls, and verify the journal

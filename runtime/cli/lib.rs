@@ -120,7 +120,7 @@ fn usage(error: &clap::Error) -> Result<u8, Failure> {
         _ => None,
     };
     let hint = missing.map_or_else(String::new, |command| format!("; `anthill {command}` lists them"));
-    Err(UserError::new(&codes::USAGE, usage_line(&text) + &hint).into())
+    Err(UserError::new(&codes::USAGE, without_database_url(usage_line(&text)) + &hint).into())
 }
 
 /// The command that lists what the first missing argument could be.
@@ -150,6 +150,18 @@ fn usage_line(rendered: &str) -> String {
         .map(|line| line.trim_start_matches("error: ").replacen("tip: ", "- ", 1))
         .collect::<Vec<_>>()
         .join(" ")
+}
+
+/// Removes a quoted database URL, which may hold a password.
+fn without_database_url(line: String) -> String {
+    let mut schemes = ["postgres://", "postgresql://"].into_iter();
+    match schemes.find_map(|scheme| line.split_once(scheme)) {
+        Some((before, rest)) => format!(
+            "{before}postgres://...{}",
+            rest.rfind('\'').map_or("", |end| &rest[end..])
+        ),
+        None => line,
+    }
 }
 
 fn defect(panic: &(dyn std::any::Any + Send)) -> UserError {

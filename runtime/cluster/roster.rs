@@ -359,8 +359,8 @@ fn damaged(row: &ControlRow) -> UserError {
 
 fn other_fleet(folder: &Path) -> UserError {
     let message = format!(
-        "`{0}` belongs to another fleet or cluster: start the node with an empty `--data-dir`, move this one into the database with \
-         `anthill migrate`, or rename `{0}` to bring only its knowledge into this cluster",
+        "`{0}` belongs to another fleet or cluster: check the database URL, start the node with an empty `--data-dir`, move this one \
+         into the database with `anthill migrate`, or rename `{0}` to bring only its knowledge into this cluster",
         folder.display()
     );
     UserError::new(&codes::FLEET_INVALID, message)

@@ -255,11 +255,13 @@ codes! {
     /// The database is unavailable.
     DATABASE_UNAVAILABLE = "AH0810", 7, "the database is unavailable", "check the PostgreSQL server; nodes continue by themselves when it is back";
     /// Cannot use the database.
-    DATABASE_UNUSABLE = "AH0811", 4, "cannot use the database", "fix the reported problem; `anthill doctor` checks the database";
+    DATABASE_UNUSABLE = "AH0811", 4, "cannot use the database", "fix the reported problem; `anthill explain AH0811` lists the requirements";
     /// The job is moving to another node.
     OWNER_CHANGED = "AH0812", 7, "the job is moving to another node", "try again in a few seconds";
     /// No node can run the job.
     NO_NODE = "AH0813", 7, "no node can run the job", "configure the missing folder, bundle or provider on a node, or start such a node";
+    /// A command needs a data directory with its own jobs.
+    NODE_DIRECTORY = "AH0814", 4, "the data directory belongs to a cluster", "start its node with `anthill serve --store URL`, or reach a running node with `--server`";
 }
 
 /// The code of this id, whatever its case.

@@ -27,6 +27,7 @@ use anthill_tools::inputs::{FolderSources, SourceLimits};
 use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
 
 use crate::config::{self, Config};
+pub use crate::entropy::random;
 use crate::{learning, notices, own_output, policy, prices};
 
 pub use anthill_formats::extract_if_requested;
@@ -63,11 +64,10 @@ pub fn reject_node_directory(dir: &Path) -> Result<(), UserError> {
         return Ok(());
     }
     let message = format!(
-        "the data directory `{}` belongs to a cluster, and no node is running on it: start one with `anthill serve \
-         --store URL`, or use `--server` to reach another node",
+        "the data directory `{}` belongs to a cluster, and no node is running on it",
         dir.display()
     );
-    Err(UserError::new(&codes::SERVER_AWAY, message))
+    Err(UserError::new(&codes::NODE_DIRECTORY, message))
 }
 
 /// Fails if a newer version wrote any database of the data directory.
@@ -286,15 +286,4 @@ pub(crate) fn extractor() -> Arc<dyn Extractor> {
 /// Draws the id of a node that is about to start.
 pub fn new_node_id(clock: &dyn Clock) -> NodeId {
     NodeId::new(clock.now().0, random())
-}
-
-/// Sixteen random bytes.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "this is the edge at which chance is drawn"
-)]
-pub fn random() -> u128 {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
-    u128::from_le_bytes(bytes)
 }

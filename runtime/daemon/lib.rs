@@ -7,6 +7,7 @@ mod certificate;
 pub mod config;
 mod degrade;
 pub mod document;
+mod entropy;
 pub mod learning;
 mod manager;
 pub mod metrics;

@@ -24,17 +24,17 @@ pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
 /// Spans of jobs by what has become of them at the collector of traces: `sent`, `refused`, or `delayed` because it was away.
 pub const SPANS: &str = "anthill_daemon_spans_total";
 /// Configuration keys whose values differ between the nodes of a cluster.
-pub const SETTINGS_DIFFERING: &str = "anthill_cluster_settings_differing";
+pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
 /// 1, with the `version` and `commit` of the program.
 pub const BUILD_INFO: &str = "anthill_daemon_build_info";
 /// Live nodes of the cluster.
-pub const CLUSTER_NODES: &str = "anthill_cluster_nodes";
+pub const CLUSTER_NODES: &str = "anthill_daemon_cluster_nodes";
 /// Time for which the node trusts its lease.
-pub const LEASE_REMAINING_SECONDS: &str = "anthill_cluster_lease_remaining_seconds";
+pub const LEASE_REMAINING_SECONDS: &str = "anthill_daemon_lease_remaining_seconds";
 /// Leases of other nodes that this one has expired.
-pub const LEASES_EXPIRED: &str = "anthill_cluster_leases_expired_total";
+pub const LEASES_EXPIRED: &str = "anthill_daemon_expired_leases_total";
 /// Leases of this node that another one has expired.
-pub const LEASES_LOST: &str = "anthill_cluster_leases_lost_total";
+pub const LEASES_LOST: &str = "anthill_daemon_lost_leases_total";
 /// Time that processors have worked for the process.
 pub const CPU_SECONDS: &str = "process_cpu_seconds_total";
 /// Memory that it takes.

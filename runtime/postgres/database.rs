@@ -13,7 +13,7 @@ use metrics::{counter, gauge, histogram};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::failure::{self, unavailable, unusable};
 use crate::metrics::{DURATION, QUERIES, RETRIES, UP};
@@ -77,7 +77,8 @@ impl Server {
         let was_down = self.is_down.swap(outage.is_some(), Ordering::Relaxed);
         match outage {
             Some(error) if !was_down => warn!(database = %self.url, %error, "cannot reach the database"),
-            None if was_down => info!(database = %self.url, "the database is available"),
+            // At the level of the outage, so that a log shows both.
+            None if was_down => warn!(database = %self.url, "the database is available again"),
             _ => {}
         }
     }

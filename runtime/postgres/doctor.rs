@@ -15,6 +15,8 @@ pub struct ServerState {
     /// The server's version.
     pub version: String,
     has_fsync: bool,
+    /// Whether the role may use the schema, or create it.
+    has_rights: bool,
     synchronous_commit: String,
     names_standbys: bool,
     replicas: i64,
@@ -25,8 +27,14 @@ pub struct ServerState {
 }
 
 impl ServerState {
-    /// Fails if a power cut can corrupt the database.
+    /// Fails if the role lacks rights, or a power cut can corrupt the database.
     pub fn check(&self) -> Result<(), StoreError> {
+        if !self.has_rights {
+            return Err(unusable(
+                "the role can neither use nor create the schema `anthill`: connect as its owner, or run `GRANT CREATE ON DATABASE \
+                 NAME TO ROLE` if it does not exist yet",
+            ));
+        }
         if self.has_fsync {
             return Ok(());
         }
@@ -66,7 +74,8 @@ impl Database {
             .await?;
         let sql = "
             SELECT current_setting('server_version'), current_setting('fsync')::boolean, current_setting('synchronous_commit'),
-                   current_setting('synchronous_standby_names') <> '', replicas, asynchronous, pid, seconds
+                   current_setting('synchronous_standby_names') <> '', replicas, asynchronous, pid, seconds,
+                   coalesce(has_schema_privilege(to_regnamespace('anthill'), 'USAGE'), has_database_privilege(current_database(), 'CREATE'))
             FROM (SELECT count(*) AS replicas, count(*) FILTER (WHERE sync_state IN ('async', 'potential')) AS asynchronous
                   FROM pg_stat_replication) r
             LEFT JOIN (SELECT pid, extract(epoch FROM now() - xact_start)::bigint AS seconds FROM pg_stat_activity
@@ -79,6 +88,7 @@ impl Database {
         Ok(ServerState {
             version: row.get(0),
             has_fsync: row.get(1),
+            has_rights: row.get(8),
             synchronous_commit: row.get(2),
             names_standbys: row.get(3),
             replicas: row.get(4),

@@ -3,13 +3,13 @@
 use ::metrics::{Unit, describe_counter, describe_gauge, describe_histogram};
 
 /// 1 if the last statement or connection attempt got a response, otherwise 0.
-pub const UP: &str = "anthill_database_up";
+pub const UP: &str = "anthill_postgres_ready";
 /// Statements sent.
-pub const QUERIES: &str = "anthill_database_queries_total";
+pub const QUERIES: &str = "anthill_postgres_queries_total";
 /// Seconds that a statement took.
-pub const DURATION: &str = "anthill_database_query_duration_seconds";
+pub const DURATION: &str = "anthill_postgres_query_duration_seconds";
 /// Operations that were repeated because the database was unavailable.
-pub const RETRIES: &str = "anthill_database_retries_total";
+pub const RETRIES: &str = "anthill_postgres_retries_total";
 
 /// Describes the metrics to the recorder.
 pub fn describe() {

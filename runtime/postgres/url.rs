@@ -57,7 +57,13 @@ impl DatabaseUrl {
         }
         // The driver would read an `@` in an option as the end of credentials.
         let parsed = format!("postgres://{server}?{}", options.join("&").replace('@', "%40")).parse();
-        let mut config: Config = parsed.map_err(|error| invalid(&causes(&error)))?;
+        let mut config: Config = parsed.map_err(|error| {
+            // The driver names an unknown option, which may be the rest of a password with an unencoded `&`.
+            if query.contains("password=") {
+                return invalid("it has an invalid option: percent-encode the password");
+            }
+            invalid(&causes(&error))
+        })?;
         if let Some(credentials) = credentials {
             let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
             config.user(decoded(user));

@@ -48,8 +48,8 @@ use super::journal::fold;
 use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
-use crate::node::Outages;
 use crate::node::bundles::Bundles;
+use crate::outages::Outages;
 use crate::watch::{JobEnd, JobProgress};
 
 pub(crate) use slot::{ControlRequest, LeadSlot};

@@ -10,9 +10,9 @@ fn what_is_rare_is_counted_under_its_name() {
     job_left();
     recorded.check("anthill_supervisors_left_jobs_total 1");
     job_failed_over();
-    recorded.check("anthill_cluster_failovers_total 1");
+    recorded.check("anthill_supervisors_failovers_total 1");
     jobs_unclaimed(3);
-    recorded.check("anthill_cluster_jobs_unclaimed 3");
+    recorded.check("anthill_supervisors_unclaimed_jobs 3");
     collection_failed();
     recorded.check("anthill_supervisors_failed_collections_total 1");
     role_known(&TenantId::default(), ("digger", 2));

@@ -68,7 +68,7 @@ pub(super) fn backup(
     arguments: &BackupArguments,
     console: &mut Console,
 ) -> Result<u8, Failure> {
-    let setting = local(common, "backup")?;
+    let setting = single(common, "backup")?;
     let existing = if arguments.replace {
         Existing::Replace
     } else {
@@ -106,7 +106,7 @@ pub(super) fn restore(
     arguments: &RestoreArguments,
     console: &mut Console,
 ) -> Result<u8, Failure> {
-    let setting = local(common, "restore")?;
+    let setting = single(common, "restore")?;
     let (dir, file) = (&setting.config.data.dir, &arguments.file);
     blocking::block_on(async {
         if arguments.dry_run {
@@ -195,6 +195,17 @@ pub(super) fn local(common: &Common, command: &str) -> Result<Setting, Failure> 
             "`{command}` works on the local data directory `{}`, not on the daemon at {server} (ANTHILL_SERVER)",
             setting.config.data.dir.display()
         ));
+    }
+    Ok(setting)
+}
+
+/// The same for a command that does not work on the directory of a cluster's node.
+fn single(common: &Common, command: &str) -> Result<Setting, Failure> {
+    let setting = local(common, command)?;
+    if anthill_store::NodeDirectory::is_marked(&setting.config.data.dir) {
+        let message =
+            format!("`{command}` is for single daemons: use PostgreSQL's own tools on a cluster's database");
+        return Err(UserError::new(&codes::NODE_DIRECTORY, message).into());
     }
     Ok(setting)
 }

@@ -16,6 +16,7 @@ use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use anthill_contracts::ports::tool::ToolRun;
 use anthill_daemon::policy::{self, Author, PolicyFile};
+use anthill_store::NodeDirectory;
 use comfy_table::Table;
 use serde::Serialize;
 use serde_json::json;
@@ -386,15 +387,16 @@ fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
     let setting = common.begin(None)?;
     let lines = blocking::block_on(async {
         let named = match connect::server(&setting, None).await? {
-            Some(colony) => colony.bundles.list().await?,
-            None => Vec::new(),
+            Some(colony) => Some(colony.bundles.list().await?),
+            None => None,
         };
         // The jobs of a daemon that was named may be recorded elsewhere.
         let ran = match setting.server {
             Some(_) => None,
+            None if NodeDirectory::is_marked(&setting.config.data.dir) && named.is_some() => None,
             None => Some(of_newest_jobs(&*boot::open_read_only(&setting.config)?).await?),
         };
-        Ok(lines(named, ran))
+        Ok(lines(named.unwrap_or_default(), ran))
     })?;
     if console.is_json() {
         console.document(&lines)?;

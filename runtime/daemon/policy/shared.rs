@@ -16,7 +16,7 @@ use tracing::info;
 
 use super::{LivePolicy, Source};
 use crate::services::cluster::Cluster;
-use crate::{boot, notices};
+use crate::{entropy, notices};
 
 /// The name of the row that points at the current policy.
 const HEAD: &str = "policy";
@@ -182,7 +182,7 @@ impl SharedPolicy {
         let json = encoded(source)?;
         let chunks = json.chunks(ControlRow::VALUE_BYTES_MAX);
         let head = Head {
-            id: format!("{:032x}", boot::random()),
+            id: format!("{:032x}", entropy::random()),
             chunks: chunks.len(),
             digest: Digest::of(&json),
             node: self.node.clone(),

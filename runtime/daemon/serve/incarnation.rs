@@ -38,6 +38,7 @@ use anthill_postgres::facts::PgFacts;
 use anthill_postgres::store::PgStore;
 use anthill_store::{NodeDirectory, SqliteStore};
 use rustix::process::geteuid;
+use tokio::time::sleep;
 
 use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
@@ -356,16 +357,34 @@ impl Incarnation {
     /// Lets running calls end for so long, and pauses what is left. Answers how each run ended. Reads are answered until the
     /// incarnation is closed.
     pub(super) async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
-        self.jobs.drain(patience).await
+        let giving_up = async {
+            sleep(patience).await;
+            while !self.give_up_if_cut_off() {
+                sleep(Duration::from_millis(200)).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            ends = self.jobs.drain(patience) => ends,
+            never = giving_up => never,
+        }
+    }
+
+    /// Ends the waits for the database if the lease has run out, because no pause can be written then.
+    fn give_up_if_cut_off(&self) -> bool {
+        let is_cut_off = !self.cluster.is_trusted();
+        if is_cut_off {
+            self.patient.iter().for_each(Database::close);
+            // Closing the node reports any error.
+            let _ = self.own.store.close();
+        }
+        is_cut_off
     }
 
     /// Takes leave of the fleet, stops the node and gives the data directory back.
     pub(super) async fn close(&self) -> Result<(), UserError> {
         self.patient.iter().for_each(Database::close);
-        if !self.cluster.is_trusted() {
-            // Otherwise the node would wait for pauses that cannot be written. Closing again reports any error.
-            let _ = self.own.store.close();
-        }
+        self.give_up_if_cut_off();
         self.fleet.end().await;
         let closed = self.own.close().await;
         self.cluster.leave().await;

@@ -273,7 +273,11 @@ impl FleetService {
             );
             return Err(UserError::new(&codes::FLEET_INVALID, message));
         }
-        let refused = |error: io::Error| taken(&endpoint.listen, (&error, "fleet.listen"));
+        let key = parts
+            .shared
+            .as_ref()
+            .map_or("fleet.listen", |_| "--node-address` or `fleet.listen");
+        let refused = |error: io::Error| taken(&endpoint.listen, (&error, key));
         let listener = parts.bind(&endpoint.listen).await.map_err(refused)?;
         let bound = listener.local_addr().map_err(refused)?;
         let address = parts.config.address.clone();

@@ -1,3 +1,5 @@
+//! When a node trusts its lease, and when it expires another.
+
 use anthill_contracts::ports::cluster::Heartbeat;
 use anthill_contracts::ports::control::ControlSpace;
 

@@ -1,3 +1,5 @@
+//! The coordinator on a real server.
+
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::cluster::Renewal;
 use anthill_kit::postgres::Postgres;

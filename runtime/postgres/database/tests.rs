@@ -1,3 +1,5 @@
+//! Connections to a real server: TLS, and outages.
+
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;

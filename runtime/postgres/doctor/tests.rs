@@ -1,3 +1,5 @@
+//! The warnings for each setup of a server.
+
 use super::*;
 
 #[test]
@@ -17,6 +19,7 @@ fn each_setting_that_can_lose_a_write_is_reported() {
         let mut state = ServerState {
             version: "15.1".to_owned(),
             has_fsync: true,
+            has_rights: true,
             synchronous_commit: commit.to_owned(),
             names_standbys,
             replicas,

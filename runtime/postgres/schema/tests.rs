@@ -1,3 +1,5 @@
+//! Creating the schema, and agreeing on formats.
+
 use anthill_kit::postgres::Postgres;
 
 use super::*;

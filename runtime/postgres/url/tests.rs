@@ -1,3 +1,5 @@
+//! URLs as people write them.
+
 use super::*;
 
 fn parsed(text: &str) -> DatabaseUrl {

@@ -1,3 +1,5 @@
+//! The tables in memory pass the conformance suite.
+
 use std::sync::Arc;
 
 use super::*;

@@ -13,7 +13,7 @@ use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
-const DIFFERING: &str = "anthill_cluster_settings_differing";
+const DIFFERING: &str = "anthill_daemon_differing_settings";
 
 fn place() -> Workplace {
     let place = Workplace::default();

@@ -34,7 +34,7 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
     link.heal();
     for node in cluster.iter() {
         wait_for("the node to notice", || {
-            (node.metric("anthill_database_up") == Some(0.0)).then_some(())
+            (node.metric("anthill_postgres_ready") == Some(0.0)).then_some(())
         });
         let ready = node.ask_after_health("/readyz");
         assert!(
@@ -67,8 +67,11 @@ fn nodes_wait_for_their_database_and_blame_nobody() {
     }
 
     cluster[0].kill();
-    let message = cluster[0].place.run(["job", "list"]).refused(7, "AH0703");
-    assert!(message.contains("belongs to a cluster"), "{message}");
+    let message = cluster[0].place.run(["job", "list"]).refused(4, "AH0814");
+    assert!(message.contains("--store"), "{message}");
+    let message = cluster[1].place.run(["backup", "copy"]).refused(4, "AH0814");
+    assert!(message.contains("PostgreSQL"), "{message}");
+    cluster[1].place.run(["bundle", "list"]).ok();
 }
 
 #[test]
@@ -80,6 +83,17 @@ fn a_database_that_cannot_be_used_is_reported_without_its_password() {
     assert!(
         message.contains("authentication failed") && !message.contains("the/password"),
         "{message}"
+    );
+
+    let misplaced = place.run(["serve", &url]).refused(2, "AH0114");
+    assert!(!misplaced.contains(PASSWORD), "{misplaced}");
+    server.psql(&url, &format!("CREATE ROLE weak LOGIN PASSWORD '{PASSWORD}'"));
+    let weak = url.replacen("//anthill:", "//weak:", 1);
+    assert!(
+        place
+            .run(["doctor", "--store", &weak])
+            .stdout()
+            .contains("GRANT CREATE")
     );
 
     let unsynced = place.run(["doctor", "--store", &url]);

@@ -196,7 +196,7 @@ fn any_node_answers_for_jobs_that_run_where_their_folder_is() {
     });
     assert_eq!(submit(bare, "late", "docs").json()["code"], "AH0813");
     wait_for("the gauge", || {
-        bare.metric("anthill_cluster_jobs_unclaimed")
+        bare.metric("anthill_supervisors_unclaimed_jobs")
             .filter(|jobs| *jobs > 0.5)
     });
 
@@ -216,7 +216,7 @@ fn any_node_answers_for_jobs_that_run_where_their_folder_is() {
     wait_for("the new card", || {
         Some(submit(&cluster[second], "kept", "docs")).filter(|reply| reply.status == 200)
     });
-    assert_eq!(bare.metric("anthill_cluster_failovers_total"), Some(0.0));
+    assert_eq!(bare.metric("anthill_supervisors_failovers_total"), Some(0.0));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn jobs_of_a_dead_node_continue_and_one_that_kills_nodes_is_set_aside() {
     }
     let failovers = cluster[1..]
         .iter()
-        .filter_map(|node| node.metric("anthill_cluster_failovers_total"));
+        .filter_map(|node| node.metric("anthill_supervisors_failovers_total"));
     // The top-up may have resumed its job before a node claimed it.
     assert!((3.0..=4.0).contains(&failovers.sum::<f64>()));
 

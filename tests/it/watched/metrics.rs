@@ -270,17 +270,17 @@ const UNMOVED: [(&str, &str, &str); 28] = [
 
 /// The metrics that only a cluster moves. The test of its alerts checks each through its panel.
 const MOVED_IN_CLUSTER: &str = "
-anthill_cluster_failovers_total
-anthill_cluster_jobs_unclaimed
-anthill_cluster_lease_remaining_seconds
-anthill_cluster_leases_expired_total
-anthill_cluster_leases_lost_total
-anthill_cluster_nodes
-anthill_cluster_settings_differing
-anthill_database_queries_total
-anthill_database_query_duration_seconds
-anthill_database_retries_total
-anthill_database_up
+anthill_supervisors_failovers_total
+anthill_supervisors_unclaimed_jobs
+anthill_daemon_lease_remaining_seconds
+anthill_daemon_expired_leases_total
+anthill_daemon_lost_leases_total
+anthill_daemon_cluster_nodes
+anthill_daemon_differing_settings
+anthill_postgres_queries_total
+anthill_postgres_query_duration_seconds
+anthill_postgres_retries_total
+anthill_postgres_ready
 ";
 
 /// Labels whose values come with configurations and jobs; all other counters are there from the start.

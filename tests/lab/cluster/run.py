@@ -145,7 +145,7 @@ class Daemon:
 
     def queries(self) -> float:
         lines = self.ask(self.metrics_port, "/metrics").decode().splitlines()
-        name = "anthill_database_queries_total"
+        name = "anthill_postgres_queries_total"
         return sum(float(line.split()[1]) for line in lines if line.startswith(name))
 
     def run(self, spec: dict[str, object], event: bytes, count: int) -> None:

@@ -104,7 +104,7 @@ async fn parts_that_panic_are_begun_anew_and_the_daemon_ends_when_that_does_not_
         let rig = start(format!("{gauge} twice")).await;
         let passed = async {
             while !wire.is_passed() {
-                time::sleep(Duration::from_millis(10)).await;
+                sleep(Duration::from_millis(10)).await;
             }
         };
         time::timeout(PATIENCE, passed).await.expect("it is begun anew");

@@ -151,7 +151,7 @@ impl Cluster {
     }
 
     async fn send(&self, to: NodeId, topic: &str, body: Vec<u8>) -> Result<Vec<u8>, UserError> {
-        let id = CommandId(crate::boot::random().to_le_bytes());
+        let id = CommandId(crate::entropy::random().to_le_bytes());
         let ((reply, replied), at) = (oneshot::channel(), self.0.clock.mono());
         lock(&self.0.commands.sent).insert(id, Sent { to, at, reply });
         let command = Command {

@@ -132,7 +132,7 @@ pub fn find(nodes: &[FleetNode], wanted: &str) -> Result<(u64, String), UserErro
         )),
         [(one, _), (other, _), ..] => Err(UserError::new(
             &codes::ID_AMBIGUOUS,
-            format!("`{wanted}` is ambiguous: it matches {one:016x} and {other:016x}"),
+            format!("`{wanted}` is ambiguous: it matches {one:016x} and {other:016x}; use one of these IDs"),
         )),
     }
 }

@@ -84,7 +84,7 @@ fn a_node_that_is_cut_off_fires_the_alerts_and_moves_the_panels_of_a_cluster() {
     let healed = episode(&FIRED[3..]);
     configure(&nodes[1], ["usd = 6.0", "usd = 5.0"]);
     wait_for("two healthy nodes", || {
-        let faults = "anthill_cluster_settings_differing > 0 or anthill_cluster_jobs_unclaimed > 0";
+        let faults = "anthill_daemon_differing_settings > 0 or anthill_supervisors_unclaimed_jobs > 0";
         let healthy = format!("sum(anthill_daemon_ready) == 2 unless on () ({faults})");
         (!prometheus.query(&healthy).is_empty()).then_some(())
     });

@@ -736,34 +736,34 @@ fn leases() -> Vec<Panel> {
     vec![
         Panel::lines("Live nodes", Count)
             .about("Nodes with a lease, as each node last saw them. `anthill node list` names them.")
-            .max(&["instance"], "anthill_cluster_nodes{instance}")
+            .max(&["instance"], "anthill_daemon_cluster_nodes{instance}")
             .moves(),
         Panel::lines("Remaining lease", Seconds)
             .about("A node starts no call at 0. Dips mean that it stalls or that the database is slow.")
-            .max(&["instance"], "anthill_cluster_lease_remaining_seconds{instance}")
+            .max(&["instance"], "anthill_daemon_lease_remaining_seconds{instance}")
             .moves(),
         Panel::lines("Ended leases", Count)
             .about("Per hour: leases of others that a node expired, and its own that it lost while running.")
             .bad_from(1.0)
-            .hourly(&["instance"], "anthill_cluster_leases_expired_total{instance}")
+            .hourly(&["instance"], "anthill_daemon_expired_leases_total{instance}")
             .named("expired")
             .moves()
-            .hourly(&["instance"], "anthill_cluster_leases_lost_total{instance}")
+            .hourly(&["instance"], "anthill_daemon_lost_leases_total{instance}")
             .named("lost")
             .moves(),
         Panel::lines("Failovers", Count)
             .about("Jobs per hour that a node took over. See `anthill explain AnthillJobsFailedOver`.")
-            .hourly(&["instance"], "anthill_cluster_failovers_total{instance}")
+            .hourly(&["instance"], "anthill_supervisors_failovers_total{instance}")
             .moves(),
         Panel::lines("Unclaimed jobs", Count)
             .about("Due jobs that no node has room or resources for. See `anthill explain AnthillJobsUnclaimed`.")
             .bad_from(1.0)
-            .shows("jobs", "max(anthill_cluster_jobs_unclaimed{instance})")
+            .shows("jobs", "max(anthill_supervisors_unclaimed_jobs{instance})")
             .moves(),
         Panel::lines("Differing settings", Count)
             .about("Limits and prices that are not equal on all nodes. `anthill doctor --server` names them.")
             .bad_from(1.0)
-            .max(&["instance"], "anthill_cluster_settings_differing{instance}")
+            .max(&["instance"], "anthill_daemon_differing_settings{instance}")
             .moves(),
     ]
 }
@@ -773,19 +773,19 @@ fn database() -> Vec<Panel> {
         Panel::lines("Database up", Count)
             .about("1 while a node reaches the database. See `anthill explain AnthillDatabaseDown`.")
             .bad_below(1.0)
-            .max(&["instance"], "anthill_database_up{instance}")
+            .max(&["instance"], "anthill_postgres_ready{instance}")
             .moves(),
         Panel::lines("Queries", PerSecond)
             .about("An idle node makes at most five per second.")
-            .rate(&["instance"], "anthill_database_queries_total{instance}")
+            .rate(&["instance"], "anthill_postgres_queries_total{instance}")
             .moves(),
         Panel::lines("Query latency (p95)", Seconds)
             .about("If it rises on all nodes, check the database's disk and its synchronous replica.")
-            .p95(&["instance"], "anthill_database_query_duration_seconds{instance}")
+            .p95(&["instance"], "anthill_postgres_query_duration_seconds{instance}")
             .moves(),
         Panel::lines("Retries", PerMinute)
             .about("Operations that were sent again after a lost connection or a deadlock.")
-            .rate(&["instance"], "anthill_database_retries_total{instance}")
+            .rate(&["instance"], "anthill_postgres_retries_total{instance}")
             .moves(),
     ]
 }
