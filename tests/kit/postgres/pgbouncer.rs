@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 
-use rustix::process::geteuid;
+use rustix::process::{Signal, geteuid};
 use tempfile::TempDir;
 
 use super::process::{Process, command};
@@ -16,7 +16,7 @@ use crate::loopback::free_address;
 #[derive(Debug)]
 pub struct Pgbouncer {
     url: String,
-    _process: Process,
+    process: Process,
     _folder: TempDir,
 }
 
@@ -53,7 +53,7 @@ impl Pgbouncer {
         process.wait_until(|| TcpStream::connect(address).is_ok());
         Some(Self {
             url: with_hosts(url, &[address]),
-            _process: process,
+            process,
             _folder: folder,
         })
     }
@@ -61,5 +61,12 @@ impl Pgbouncer {
     /// The URL of the database through the pooler.
     pub fn url(&self) -> String {
         self.url.clone()
+    }
+}
+
+impl Drop for Pgbouncer {
+    fn drop(&mut self) {
+        // Older versions have no handler for `SIGQUIT`, which a background job ignores.
+        self.process.end(Signal::KILL);
     }
 }

@@ -17,7 +17,7 @@ const NOBODY: u32 = 65534;
 
 /// Runs a server beside a watcher. If standard input closes without a line, the test was killed, and the watcher cleans up.
 const WATCHED: &str = r#"exec 3<&0 </dev/null
-( (trap '' INT TERM; read -r _ <&3 || { kill -QUIT $$; sleep 2; rm -rf "$0"; }) & )
+( (trap '' INT TERM; read -r _ <&3 || { kill -QUIT $$; sleep 2; kill -KILL $$; rm -rf "$0"; }) & )
 exec "$@" 3<&-"#;
 
 /// A running server. Dropping it stops the server without a checkpoint.

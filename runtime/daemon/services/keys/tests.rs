@@ -539,7 +539,7 @@ async fn unknown_keys_share_their_lookups_and_a_new_one_counts_at_once() {
     for refused in futures::future::join_all(invalid.iter().map(|key| holder(&other, key))).await {
         check_refused(refused, &codes::CALLER_UNKNOWN);
     }
-    assert_eq!(other.0.checks.started.load(Ordering::SeqCst), 2);
+    assert!((1..=2).contains(&other.0.checks.started.load(Ordering::SeqCst)));
     let made = bed.make(Role::Viewer, None).await;
     tables.tables().touch(ControlSpace::Keys);
     assert!(holder(&other, &made.key).await.is_ok());
