@@ -10,12 +10,14 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
 
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{oneshot, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
 /// Bytes that are carried at once: a message of daemons that have little to say.
 const WINDOW_BYTES: usize = 16 * 1024;
@@ -50,6 +52,9 @@ struct Shared {
     /// Its process.
     processes: Mutex<Vec<u32>>,
     faults: watch::Sender<Faults>,
+    /// The last reading of [`CONNECTIONS`], with its start. A reading is slow, so connections that arrive together share one.
+    connections: tokio::sync::Mutex<(Duration, String)>,
+    clock: SystemClock,
 }
 
 impl Network {
@@ -69,6 +74,8 @@ impl Network {
             processes: Mutex::new(vec![0; nodes.len()]),
             nodes,
             faults: watch::Sender::default(),
+            connections: tokio::sync::Mutex::default(),
+            clock: SystemClock::new(),
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime can be made");
@@ -156,7 +163,9 @@ async fn accept(listener: TcpListener, place: usize, shared: Arc<Shared>) {
 
 /// Carries one connection both ways until either end closes it.
 async fn carry(stream: TcpStream, (from, to): (SocketAddr, usize), shared: Arc<Shared>) -> io::Result<()> {
-    let by = shared.node_behind([from.port(), stream.local_addr()?.port()]);
+    let by = shared
+        .node_behind([from.port(), stream.local_addr()?.port()])
+        .await;
     let node = TcpStream::connect(shared.nodes[to]).await?;
     for end in [&stream, &node] {
         end.set_nodelay(true)?;
@@ -195,13 +204,21 @@ async fn pass(
 
 impl Shared {
     /// The node that has connected from the first port to the second one; nothing where another process has.
-    fn node_behind(&self, ports: [u16; 2]) -> Option<usize> {
-        let connections = fs::read_to_string(CONNECTIONS).ok()?;
+    async fn node_behind(&self, [from, to]: [u16; 2]) -> Option<usize> {
+        let arrived = self.clock.mono();
+        let mut connections = self.connections.lock().await;
+        if connections.0 <= arrived {
+            let (began, reading) = (
+                self.clock.mono(),
+                spawn_blocking(|| fs::read_to_string(CONNECTIONS)),
+            );
+            *connections = (began, reading.await.ok()?.ok()?);
+        }
         // As the system writes 127.0.0.1.
-        let ends = ports.map(|port| format!("0100007F:{port:04X}"));
-        let mut rows = connections.lines().map(str::split_whitespace);
-        let mut row = rows.find(|row| row.clone().skip(1).take(2).eq(ends.iter()))?;
-        let socket = format!("socket:[{}]", row.nth(9)?);
+        let (_, row) = connections
+            .1
+            .split_once(&format!("0100007F:{from:04X} 0100007F:{to:04X}"))?;
+        let socket = format!("socket:[{}]", row.split_whitespace().nth(6)?);
         let processes = self
             .processes
             .lock()

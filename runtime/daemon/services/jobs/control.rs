@@ -42,7 +42,8 @@ impl Control {
         change: Change,
     ) -> Result<Option<JobEnd>, UserError> {
         let (Router { acting, tasks }, logging) = (&self.0, self.record(command, job_id));
-        if !acting.shared.cluster.is_shared() {
+        // A request may reach a running lead without a turn, and a change in a cluster may go to another node.
+        if !acting.shared.cluster.is_shared() && !matches!(change, Change::Request(_)) {
             return acting.change(tasks, job_id, change, logging).await;
         }
         logging.await?.settled(self.0.change(job_id, change).await).await
