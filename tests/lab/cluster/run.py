@@ -25,7 +25,7 @@ ROOT = HERE.parents[2]
 PARTS = ("appends", "workloads", "nodes")
 FAN_JOBS, FAN_TASKS = 5, 1000
 CHAIN_JOBS, CHAIN_STEPS = 20, 100
-SMALL_JOBS, SMALL_TASKS, CALLERS = 300, 10, 12
+SMALL_JOBS, SMALL_TASKS, CALLERS = 1500, 10, 12
 IDLE_SECONDS = 20
 
 FILES = {
@@ -243,6 +243,8 @@ def small_jobs(server: Postgres, nodes: list[Daemon]) -> tuple[float, float, flo
     def job(number: int) -> None:
         nodes[number % len(nodes)].fan_out(number, SMALL_TASKS)
 
+    # Opening and warming the connections is no cost of a job.
+    at_once(CALLERS, SMALL_JOBS // 10, lambda number: job(SMALL_JOBS + number))
     before = totals()
     at_once(CALLERS, SMALL_JOBS, job)
     # The read models of the last jobs are part of their cost.
