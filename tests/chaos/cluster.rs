@@ -45,14 +45,14 @@ impl Drop for StopOnDrop<'_> {
 /// Returns the rows of all jobs, by id.
 fn jobs(node: &Served) -> BTreeMap<String, Value> {
     let (mut jobs, mut query) = (BTreeMap::new(), Some(String::new()));
-    while let Some(from) = query {
-        let reply = node.admin(("GET", &format!("/v1/jobs?limit=500{from}")), None);
+    while let Some(before) = query {
+        let reply = node.admin(("GET", &format!("/v1/jobs?limit=60{before}")), None);
         assert_eq!(reply.status, 200, "{}", reply.text());
         let page = reply.json();
         for row in page["rows"].as_array().expect("a list") {
             jobs.insert(row["job_id"].as_str().expect("an id").to_owned(), row.clone());
         }
-        query = page["next"].as_str().map(|next| format!("&from={next}"));
+        query = page["next"].as_str().map(|next| format!("&before={next}"));
     }
     jobs
 }

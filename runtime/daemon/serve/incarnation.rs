@@ -372,7 +372,8 @@ impl Incarnation {
 
     /// Ends the waits for the database if the lease has run out, because no pause can be written then.
     fn give_up_if_cut_off(&self) -> bool {
-        let is_cut_off = !self.cluster.is_trusted();
+        // A node that knows of its expiry has reached the database, which fences its writes.
+        let is_cut_off = !self.cluster.is_trusted() && !self.cluster.is_lost();
         if is_cut_off {
             self.patient.iter().for_each(Database::close);
             // Closing the node reports any error.
