@@ -41,6 +41,8 @@ async fn the_coordinator_conforms_and_survives_races() {
     what_waits_for_an_expiry_is_refused(&database).await;
     a_claim_without_a_reply_is_read_back(&database).await;
     versions_rise_over_all_spaces(&database).await;
+    a_rejected_submission_leaves_no_row(&database).await;
+    a_renewal_gives_up_behind_a_stuck_commit(&database).await;
 }
 
 async fn what_waits_for_an_expiry_is_refused(database: &Database) {
@@ -131,4 +133,37 @@ async fn versions_rise_over_all_spaces(database: &Database) {
         .map(|(space, version)| (space.as_str(), version))
         .collect();
     assert_eq!(versions, [("keys", 2), ("holds", 1), ("settings", 3)]);
+}
+
+async fn a_rejected_submission_leaves_no_row(database: &Database) {
+    let (coordinator, job_id) = (PgCoordinator::new(database), JobId::from_bytes([4; 16]));
+    let acquiring = coordinator.acquire(Acquisition {
+        job_id,
+        ..acquisition(OTHER)
+    });
+    acquiring.await.expect("it acquires");
+    let released = Assignment::new(job_id, TenantId::default());
+    coordinator
+        .assign(OTHER, vec![released])
+        .await
+        .expect("it releases");
+    let sql = "SELECT FROM anthill.jobs WHERE job_id = $1";
+    assert_eq!(
+        database.execute(sql, &[&job_id.as_bytes().as_slice()]).await,
+        Ok(0)
+    );
+}
+
+async fn a_renewal_gives_up_behind_a_stuck_commit(database: &Database) {
+    let mut stuck = database.connection().await.expect("a connection");
+    stuck
+        .script("BEGIN; SELECT FROM anthill.nodes FOR UPDATE")
+        .await
+        .expect("it locks");
+    let (node_id, renewal) = (OTHER, Some(Renewal { applied: 0, jobs: 0 }));
+    let polled = PgCoordinator::new(database).poll(Poll { node_id, renewal }).await;
+    assert!(
+        matches!(&polled, Err(StoreError::Unavailable { detail }) if detail.contains("55P03")),
+        "{polled:?}"
+    );
 }

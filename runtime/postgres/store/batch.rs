@@ -1,4 +1,4 @@
-//! Frames of several jobs that are appended together.
+//! Frames of several jobs that are appended in one statement.
 //!
 //! The statement is safe to repeat: the frames of a job are written only directly after their predecessor. So after an unknown commit
 //! the same statement is sent again, and the stored hash decides whether a job that it then refuses was written before.
@@ -18,9 +18,6 @@ use crate::columns::{bigint, job_ids, key, only};
 
 /// Approximate size of a row and its index entries, without its body.
 const ROW_BYTES: usize = 100;
-
-/// From this many jobs on, a group is sent as two statements at once, because one server process limits its rate.
-const SPLIT_FROM: usize = 16;
 
 /// An encoded frame with its blobs.
 #[derive(Debug)]
@@ -129,10 +126,7 @@ pub(super) async fn append(
     runs: &BTreeMap<JobId, Run>,
 ) -> Result<Vec<JobId>, StoreError> {
     let mut absent = Vec::new();
-    let all: Vec<(&JobId, &Run)> = runs.iter().collect();
-    let (first, second) = all.split_at(if all.len() < SPLIT_FROM { 0 } else { all.len() / 2 });
-    let (first, second) = tokio::join!(send(db, author, first), send(db, author, second));
-    let mut refused = [first?, second?].concat();
+    let mut refused = send(db, author, runs).await?;
     refused.sort_unstable();
     refused.dedup();
     for job_id in refused {
@@ -160,14 +154,11 @@ pub(super) async fn is_stored(db: &Database, job_id: JobId, head: JournalHead) -
     Ok(!rows.is_empty())
 }
 
-async fn send(db: &Database, author: i64, runs: &[(&JobId, &Run)]) -> Result<Vec<JobId>, StoreError> {
-    if runs.is_empty() {
-        return Ok(Vec::new());
-    }
-    let ids: Vec<_> = runs.iter().map(|(job_id, _)| key(job_id)).collect();
+async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result<Vec<JobId>, StoreError> {
+    let ids: Vec<_> = runs.keys().map(key).collect();
     let (mut fences, mut afters, mut prevs) = (Vec::new(), Vec::new(), Vec::new());
     let mut columns = Columns::default();
-    for (_, Run { before, frames, .. }) in runs {
+    for Run { before, frames, .. } in runs.values() {
         fences.push(bigint(before.epoch));
         afters.push(bigint(before.last_seq));
         prevs.push((before.last_seq > 0).then_some(before.head.as_bytes().as_slice()));

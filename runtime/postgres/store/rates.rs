@@ -1,6 +1,6 @@
 //! The rate of journal appends, against a plain batched `INSERT` of the same bytes into a table with the same key.
 //!
-//! `tests/lab/cluster/run.py` runs it. Both sides keep the same number of frames in flight, and take turns in short slices.
+//! `tests/lab/cluster/measure.py` runs it. Both sides keep the same number of frames in flight, and take turns in short slices.
 
 use std::sync::Arc;
 
@@ -60,20 +60,26 @@ async fn appends_against_a_plain_insert() {
                 }
             };
             join_all(leads.iter_mut().map(append)).await;
-            // The projection is part of the cost of an append.
+            let acknowledged = clock.mono();
+            // The projection follows in the background, but is part of the cost of an append.
             assert!(engine.projects().await);
             let rate = |from, to: std::time::Duration| {
                 (jobs * FRAMES) as f64 / to.saturating_sub(from).as_secs_f64()
             };
             let (plain, appends) = (rate(began, inserted), rate(inserted, clock.mono()));
-            slices.push([appends, plain, appends / plain]);
+            slices.push([
+                appends,
+                plain,
+                appends / plain,
+                rate(inserted, acknowledged) / plain,
+            ]);
         }
-        let [appends, plain, ratio] = [0, 1, 2].map(|figure| {
+        let [appends, plain, ratio, unprojected] = [0, 1, 2, 3].map(|figure| {
             let mut values: Vec<_> = slices[1..].iter().map(|slice| slice[figure]).collect();
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]
         });
-        println!("RATE {jobs} {appends:.0} {plain:.0} {ratio:.2}");
+        println!("RATE {jobs} {appends:.0} {plain:.0} {ratio:.2} {unprojected:.2}");
     }
 }
 

@@ -1,10 +1,17 @@
 //! `anthill migrate` moves data directories of every format, and their jobs run in one place only.
 
+use std::sync::Arc;
+
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::ports::clock::SystemClock;
+use anthill_contracts::ports::store::{Close as _, JournalStore as _};
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;
 use anthill_kit::postgres::{PASSWORD, Postgres};
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
+use anthill_store::{SqliteStore, StoreOptions};
+use futures::executor::block_on;
 use serde_json::{Value, json};
 
 use crate::compat::fixture::{FIXTURES, RETENTION, job_id, listed, unpack};
@@ -21,6 +28,18 @@ fn directories_of_all_formats_move() {
         assert!(moved["facts"].as_u64() > Some(0), "{release}: {moved}");
         postgres.psql(&postgres.url(), "DROP SCHEMA anthill CASCADE");
     }
+}
+
+/// Does what a crash just before a job's first frame does.
+fn leave_a_lease_without_a_frame(place: &Workplace) {
+    let store = SqliteStore::open(
+        &place.path(".anthill"),
+        Arc::new(SystemClock::new()),
+        StoreOptions::default(),
+    );
+    let store = store.expect("it opens");
+    block_on(store.take_lease(JobId::new(1, 1), NodeId::new(1, 1))).expect("the job has no other writer");
+    store.close().expect("it closes");
 }
 
 /// Starts a move, makes it stall at its last step, and kills it there.
@@ -62,6 +81,7 @@ fn a_killed_move_resumes_and_a_cluster_continues_its_jobs() {
     daemon.place.run(migrate).refused(4, "AH0201");
     daemon.kill();
     let place = daemon.place;
+    leave_a_lease_without_a_frame(&place);
     let before = place.run(["audit", "verify", "--json"]).json();
 
     kill_at_last_step(&postgres, &place);

@@ -279,10 +279,11 @@ def appends(cargo: str, profile: str) -> Iterator[tuple[str, float]]:
         [*test, "store::rates", "--", "--ignored", "--nocapture"]
     ).splitlines():
         if "RATE" in line:
-            jobs, rate, plain, ratio = line.split("RATE")[1].split()
+            jobs, rate, plain, ratio, unprojected = line.split("RATE")[1].split()
             yield f"{jobs} job(s): appends per second", float(rate)
             yield f"{jobs} job(s): plain rows per second", float(plain)
             yield f"{jobs} job(s): appends over plain rows (at least 0.5)", float(ratio)
+            yield f"{jobs} job(s): the same until acknowledged", float(unprojected)
 
 
 def arguments() -> argparse.Namespace:
