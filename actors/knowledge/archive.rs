@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ReceiptId};
 use anthill_contracts::knowledge::signal::{Receipt, Visibility};
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::Signatures;
 use anthill_contracts::ports::knowledge::{
-    ArchiveBatch, ArchivedFact, FactArchive, KnowledgeError, KnowledgeStore,
+    ArchiveBatch, ArchivedFact, FactArchive, KnowledgeError, KnowledgeStore, ReceiptRow,
 };
 use anthill_contracts::ports::store::StoreError;
 use anthill_signals::facts::codec;
@@ -48,6 +49,9 @@ pub(super) struct Unarchived {
     facts: BTreeMap<Vec<u8>, Change>,
     outcomes: Vec<(JobId, ReceiptId)>,
     is_announced: bool,
+    receipts: Vec<(JobId, ReceiptRow)>,
+    forgotten: Vec<ReceiptId>,
+    expired_before: Timestamp,
 }
 
 enum Change {
@@ -71,6 +75,11 @@ impl Archive {
         counted.await.map_err(|error| unavailable(&error))
     }
 
+    /// Returns a receipt that any node issued to an external agent.
+    pub(super) async fn receipt(&self, id: ReceiptId) -> Result<Option<ReceiptRow>, KnowledgeError> {
+        self.facts.receipt(id).await.map_err(|error| unavailable(&error))
+    }
+
     /// Returns the facts that changed since a cursor, each stream in its order, and the next cursor.
     async fn read(&self, cursor: u64) -> Result<(Vec<Signed>, u64), KnowledgeError> {
         let (rows, next) = self
@@ -90,7 +99,8 @@ impl Archive {
 
     /// Signs the facts that `node` wrote, and stores the changes. Fails with [`KnowledgeError::Away`].
     pub(super) async fn write(&self, changes: Unarchived, node: u64, id: i64) -> Result<(), KnowledgeError> {
-        if changes.facts.is_empty() && changes.outcomes.is_empty() {
+        let has_receipts = !changes.receipts.is_empty() || !changes.forgotten.is_empty();
+        if changes.facts.is_empty() && changes.outcomes.is_empty() && !has_receipts {
             return Ok(());
         }
         let signatures = Arc::clone(&self.signatures);
@@ -110,6 +120,9 @@ impl Archive {
             facts: facts.map_err(|_| KnowledgeError::Away)?,
             outcomes: changes.outcomes,
             is_announced: changes.is_announced,
+            receipts: changes.receipts,
+            forgotten: changes.forgotten,
+            expired_before: changes.expired_before,
         };
         if self
             .facts
@@ -222,6 +235,23 @@ impl KnowledgeState {
         }
     }
 
+    /// Queues a receipt that was issued to an external agent.
+    pub(super) fn archive_receipt(&mut self, receipt: &Receipt) {
+        if self.arguments.archive.is_some() {
+            self.unarchived
+                .receipts
+                .push((receipt.job_id, kept::receipt_row(receipt)));
+            self.unarchived.expired_before = Timestamp(self.expired_before());
+        }
+    }
+
+    /// Queues the deletion of such receipts.
+    pub(super) fn archive_forgotten(&mut self, receipts: &[ReceiptId]) {
+        if self.arguments.archive.is_some() {
+            self.unarchived.forgotten.extend(receipts);
+        }
+    }
+
     /// Returns whether the archive has rejected a batch, so that memory is ahead of a store that still works.
     pub(super) fn must_restart(&self) -> bool {
         self.arguments.archive.is_some() && self.failed == Some(KnowledgeError::Away)
@@ -258,7 +288,7 @@ impl KnowledgeHandle {
     }
 }
 
-/// Copies the facts of a store and the ids of its concluded runs into an archive, and returns the number of facts. Fails if the
+/// Copies the facts of a store, its external receipts and the ids of its concluded runs into an archive, and returns the number of facts. Fails if the
 /// archive lacks one of them afterwards. It can be repeated, and does not change the store.
 pub async fn archive_store(
     store: &dyn KnowledgeStore,
@@ -280,8 +310,12 @@ pub async fn archive_store(
     while let Some(page) = pages.next().await? {
         let concluded = page.iter().filter(|row| row.conclusion.is_some());
         let ids = concluded.filter_map(|row| Some((kept::receipt_of(row).ok()?.job_id, row.receipt_id)));
+        let external = page.iter().filter(|row| row.receipt_id.is_external());
         let batch = ArchiveBatch {
             outcomes: ids.collect(),
+            receipts: external
+                .map(|row| (JobId::external(row.receipt_id), row.clone()))
+                .collect(),
             ..ArchiveBatch::default()
         };
         archive.write(batch).await?;

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use anthill_contracts::ports::fleet::{PeerCard, Signatures};
@@ -32,6 +33,8 @@ pub struct ExchangeArguments {
 /// What the exchange and the links of a node tell each other. It outlives the actor.
 #[derive(Clone, Default)]
 pub(super) struct Fleet {
+    /// The number of this node; 0 until the actor has started.
+    pub(super) node: Arc<AtomicU64>,
     /// The nodes to which links lead, by number.
     pub(super) peers: watch::Sender<BTreeMap<u64, PeerCard>>,
     /// This node, as its peers are to know it.

@@ -31,7 +31,7 @@ pub struct KnowledgeHandle {
     current: RestartableMailbox<KnowledgeMessage>,
     pub(super) store: Arc<dyn KnowledgeStore>,
     pub(super) archive: Option<Archive>,
-    embedder: Option<Arc<dyn Embedder>>,
+    pub(super) embedder: Option<Arc<dyn Embedder>>,
     /// Leads messages of peers to the same actor.
     pub(super) arrivals: RestartableMailbox<KnowledgeMessage>,
     pub(super) fleet: Fleet,

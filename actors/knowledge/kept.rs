@@ -24,6 +24,7 @@ use anthill_signals::facts::replica::{Earlier, Proof, RecordKey, Versions};
 use anthill_signals::facts::short::FullNumbers;
 use serde::{Deserialize, Serialize};
 
+use super::open_receipts::OpenReceipts;
 use super::pages::Pages;
 
 /// Key of the row of the node itself; no key of a fact begins so.
@@ -147,6 +148,7 @@ pub(super) struct Kept {
     /// Embeddings of signals, by the keys of their rows.
     pub(super) vectors: BTreeMap<Vec<u8>, Vec<i8>>,
     pub(super) cuts: StoredCuts,
+    pub(super) open: OpenReceipts,
     /// What vouches for facts, by the keys of their rows.
     pub(super) proofs: BTreeMap<Vec<u8>, Proof>,
     /// Rows that could not be read.
@@ -269,8 +271,11 @@ impl Kept {
                 }
                 continue;
             }
-            let is_cut = kept.cuts.read(&row.key, value);
-            if is_cut.inspect_err(|error| kept.tell(&row.key, error)) != Ok(false) {
+            let is_read = match kept.cuts.read(&row.key, value) {
+                Ok(false) => kept.open.read(&row.key, value),
+                read => read,
+            };
+            if is_read.inspect_err(|error| kept.tell(&row.key, error)) != Ok(false) {
                 continue;
             }
             if let Some(key) = row.key.strip_prefix(PROOF_KEY) {

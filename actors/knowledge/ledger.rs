@@ -17,6 +17,7 @@ pub(super) struct Ledger {
     facts: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     issued: Vec<ReceiptRow>,
     concluded: Vec<(ReceiptId, Vec<u8>)>,
+    forgotten: Vec<ReceiptId>,
     waiters: Vec<Waiter>,
     under_way: bool,
 }
@@ -37,6 +38,11 @@ impl Ledger {
         self.concluded.push((receipt_id, conclusion));
     }
 
+    /// Enters receipts to delete.
+    pub(super) fn forget(&mut self, receipts: Vec<ReceiptId>) {
+        self.forgotten.extend(receipts);
+    }
+
     /// Waits for everything that has been entered so far.
     pub(super) fn wait(&mut self, waiter: Waiter) {
         self.waiters.push(waiter);
@@ -47,6 +53,7 @@ impl Ledger {
         let is_empty = self.facts.is_empty()
             && self.issued.is_empty()
             && self.concluded.is_empty()
+            && self.forgotten.is_empty()
             && self.waiters.is_empty();
         if self.under_way || is_empty {
             return None;
@@ -60,7 +67,7 @@ impl Ledger {
                 .collect(),
             issued: std::mem::take(&mut self.issued),
             concluded: std::mem::take(&mut self.concluded),
-            forgotten: Vec::new(),
+            forgotten: std::mem::take(&mut self.forgotten),
         };
         Some((batch, std::mem::take(&mut self.waiters)))
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
@@ -25,9 +26,11 @@ use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::replica::Versions;
 use archive::{Signed, Unarchived};
 use exchange::{Exchange, Fleet, Word};
+use external::ExternalMessage;
 use kept::{Kept, NodeRow};
 use ledger::Ledger;
 use meaning::{Embedding, Place};
+use open_receipts::OpenReceipts;
 use question::Question;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use recent::Recent;
@@ -37,12 +40,14 @@ mod archive;
 mod arguments;
 mod cuts;
 mod exchange;
+mod external;
 pub mod guards;
 mod handle;
 mod kept;
 mod ledger;
 mod meaning;
 pub mod metrics;
+mod open_receipts;
 mod pages;
 mod peers;
 mod question;
@@ -55,6 +60,7 @@ pub use anthill_signals::params::Params;
 pub use archive::{Archive, archive_store};
 pub use arguments::KnowledgeArguments;
 pub use exchange::ExchangeArguments;
+pub use external::WrittenLesson;
 pub use handle::KnowledgeHandle;
 pub use kept::{claim_node_number, node_number};
 pub use receipts::{ReceiptExpiry, collect_receipts};
@@ -114,6 +120,8 @@ enum KnowledgeMessage {
         tenant: u128,
         reply: Reply<Vec<SignalId>>,
     },
+    /// A request of an external agent, or a change by curation.
+    External { message: ExternalMessage },
     /// Something of the exchange with other nodes.
     Exchange { word: Word },
     /// Own mail: the node has come to a fleet.
@@ -156,6 +164,7 @@ struct KnowledgeState {
     /// Rows that could not be read at startup.
     damaged: usize,
     recent: Recent,
+    open: OpenReceipts,
     /// The snapshots of running jobs.
     cuts: BTreeMap<JobId, Snapshot>,
     /// After a failed write the memory is ahead of the store, so nothing more is told or taken in.
@@ -188,6 +197,7 @@ impl Actor for KnowledgeActor {
         let cuts = std::mem::take(&mut kept.cuts);
         let is_old = kept.is_old || kept.is_moved;
         let mut state = KnowledgeState::open((arguments, fleet), myself, kept);
+        state.fleet.node.store(state.node, Ordering::Relaxed);
         state.keep_node();
         if is_old {
             state.keep_everything();
@@ -236,6 +246,7 @@ impl KnowledgeState {
             breakers,
             vectors,
             cuts: _,
+            open,
             mut keys,
             proofs,
             is_old,
@@ -293,6 +304,7 @@ impl KnowledgeState {
             breakers,
             damaged,
             recent: Recent::default(),
+            open,
             cuts: BTreeMap::new(),
             failed: None,
             ticks: 0,
@@ -328,6 +340,7 @@ impl KnowledgeState {
                     node: self.node,
                     breakers: self.breakers.clone(),
                     damaged: self.damaged,
+                    reporting: self.open.reporting.clone(),
                 };
                 // An export must not contain a fact that a crash could still lose.
                 self.answer_when_durable(report, reply, permit);
@@ -364,6 +377,7 @@ impl KnowledgeState {
                 self.keep(&imported.written);
                 self.answer_when_durable(imported, reply, permit);
             }
+            KnowledgeMessage::External { message } => self.on_external(message, permit),
             KnowledgeMessage::Exchange { word } => self.on_exchange(word),
             KnowledgeMessage::FleetFound => self.begin_exchange(),
             KnowledgeMessage::ReceiptFound {
@@ -834,6 +848,7 @@ impl KnowledgeState {
         let ticked = self.base.tick(now);
         self.keep(&ticked.facts);
         self.drop_overdue();
+        self.expire_receipts();
         if self.ticks >= self.next_look {
             let clock = Arc::clone(&self.arguments.clock);
             let began = clock.mono();

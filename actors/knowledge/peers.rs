@@ -43,6 +43,10 @@ impl PeerDesk for KnowledgeHandle {
         Box::pin(async move {
             match question {
                 PeerQuestion::Exposed { signals } => exposures(self, signals).await,
+                PeerQuestion::Receipt(call) => {
+                    let result = self.use_receipt(call).await;
+                    result.map(PeerAnswer::Receipt).map_err(|error| error.to_string())
+                }
             }
         })
     }
@@ -69,7 +73,8 @@ async fn exposures(knowledge: &KnowledgeHandle, signals: Vec<SignalId>) -> Resul
     });
     let runs = looking.await.map_err(|error| error.to_string())?;
     let runs = runs.map_err(|error| error.to_string())?;
-    let jobs: BTreeSet<JobId> = runs.iter().map(|run| run.job_id).collect();
+    let of_jobs = runs.iter().filter(|run| !run.receipt_id.is_external());
+    let jobs: BTreeSet<JobId> = of_jobs.map(|run| run.job_id).collect();
     Ok(PeerAnswer::Exposed {
         runs: runs.len() as u64,
         jobs: jobs.len() as u64,

@@ -21,7 +21,7 @@ pub struct ReceiptExpiry {
 }
 
 /// Deletes the receipts that have expired or whose jobs are gone, or only counts them. Returns their number and bytes. A damaged
-/// receipt names no job, so only its age counts.
+/// or external receipt names no job, so only its age counts.
 pub async fn collect_receipts<F: Future<Output = bool>>(
     store: &dyn KnowledgeStore,
     expiry: &ReceiptExpiry,
@@ -34,7 +34,8 @@ pub async fn collect_receipts<F: Future<Output = bool>>(
         for row in &page {
             let receipt =
                 receipt_of(row).inspect_err(|error| tracing::warn!(%error, "cannot read a receipt"));
-            let job_id = receipt.ok().map(|receipt| receipt.job_id);
+            let of_job = receipt.ok().filter(|receipt| receipt.external.is_none());
+            let job_id = of_job.map(|receipt| receipt.job_id);
             of_jobs.entry(job_id).or_default().push(row);
         }
         let mut batch = KnowledgeBatch::default();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::{JobSpec, RoutingSpec};
+use anthill_contracts::knowledge::external::Reporting;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{
     BundleClass, Origin, Polarity, Proposal, Receipt, SignalBody, Trigger, worker_receipt,
@@ -30,6 +31,8 @@ use super::{ExchangeArguments, KnowledgeHandle, KnowledgeMessage};
 pub struct Exposed {
     /// The receipt.
     pub receipt_id: ReceiptId,
+    /// The tenant.
+    pub tenant: TenantId,
     /// The job.
     pub job_id: JobId,
     /// The task.
@@ -59,6 +62,8 @@ pub struct KnowledgeReport {
     pub breakers: BTreeMap<(u128, SignalId), Breaker>,
     /// Rows that could not be read.
     pub damaged: usize,
+    /// The counts of external agents' receipts, by tenant.
+    pub reporting: BTreeMap<u128, Reporting>,
 }
 
 impl KnowledgeReport {
@@ -81,6 +86,7 @@ impl KnowledgeReport {
             node,
             breakers: kept.breakers,
             damaged: kept.damaged,
+            reporting: kept.open.reporting,
         })
     }
 }
@@ -111,6 +117,7 @@ pub async fn exposed(
             if !shown.is_empty() {
                 exposed.push(Exposed {
                     receipt_id: receipt.receipt_id,
+                    tenant: receipt.tenant,
                     job_id: receipt.job_id,
                     task_id: receipt.task_id,
                     signals: shown,

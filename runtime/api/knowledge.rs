@@ -1,5 +1,8 @@
 //! Routes to what was learned.
 
+use anthill_contracts::knowledge::external::{
+    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+};
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
@@ -25,6 +28,48 @@ type Answer<T> = Result<Json<T>, Problem>;
 
 /// The routes of this subject.
 pub(crate) fn routes() -> Vec<Route> {
+    lesson_routes().into_iter().chain(signal_routes()).collect()
+}
+
+fn lesson_routes() -> [Route; 5] {
+    let (developer, operator) = (Role::Developer, Role::Operator);
+    [
+        Route::post(
+            "/v1/knowledge/recall",
+            developer,
+            "Get lessons and a receipt for a task",
+            recall,
+        )
+        .takes::<RecallQuery>()
+        .answers::<Recalled>(),
+        Route::post(
+            "/v1/knowledge/outcome",
+            developer,
+            "Report the outcome of a receipt's task",
+            outcome,
+        )
+        .takes::<OutcomeReport>()
+        .answers::<OutcomeResponse>(),
+        Route::post(
+            "/v1/knowledge/propose",
+            developer,
+            "Propose a lesson from a receipt's task",
+            propose,
+        )
+        .takes::<LessonProposal>()
+        .answers::<Proposed>(),
+        Route::post("/v1/knowledge/pins", operator, "Pin or unpin a lesson", pin).takes::<Pin>(),
+        Route::post(
+            "/v1/knowledge/consolidate",
+            operator,
+            "Start jobs that merge and shorten lessons",
+            consolidate,
+        )
+        .answers::<Consolidation>(),
+    ]
+}
+
+fn signal_routes() -> Vec<Route> {
     vec![
         Route::get(
             SIGNALS,
@@ -84,6 +129,26 @@ pub(crate) fn routes() -> Vec<Route> {
         .takes_bytes(OCTETS, EXPORT_BYTES_MAX)
         .answers::<ImportOutcome>(),
     ]
+}
+
+async fn recall(session: Session, InBody(query): InBody<RecallQuery>) -> Answer<Recalled> {
+    Ok(Json(session.colony.teaching.recall(query).await?))
+}
+
+async fn outcome(session: Session, InBody(report): InBody<OutcomeReport>) -> Answer<OutcomeResponse> {
+    Ok(Json(session.colony.teaching.outcome(report).await?))
+}
+
+async fn propose(session: Session, InBody(proposal): InBody<LessonProposal>) -> Answer<Proposed> {
+    Ok(Json(session.colony.teaching.propose(proposal).await?))
+}
+
+async fn pin(session: Session, InBody(pin): InBody<Pin>) -> Result<(), Problem> {
+    Ok(session.colony.teaching.pin(pin).await?)
+}
+
+async fn consolidate(session: Session) -> Answer<Consolidation> {
+    Ok(Json(session.colony.teaching.consolidate().await?))
 }
 
 async fn signals(session: Session, InQuery(filter): InQuery<SignalFilter>) -> Answer<Page<SignalRow>> {

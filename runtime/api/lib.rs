@@ -17,6 +17,7 @@ mod extract;
 mod jobs;
 mod keys;
 mod knowledge;
+mod mcp;
 pub mod metrics;
 mod nodes;
 mod operations;
@@ -35,5 +36,6 @@ mod why;
 mod wire;
 
 pub use client::{Address, Client, cause_of, check_issuer, is_loopback, signing_keys};
+pub use mcp::McpServer;
 pub use rates::RequestRate;
 pub use server::{Certificate, CertificateError, Listener, Server, ServerArguments, ServerLimits, ServerTls};

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// What passes by itself, so that the same request may be sent again.
-static PASSING: [&Code; 7] = [
+static PASSING: [&Code; 8] = [
     &codes::DESCRIPTORS_EXHAUSTED,
+    &codes::ISSUER_AWAY,
     &codes::KNOWLEDGE_AWAY,
     &codes::SERVER_BUSY,
     &codes::STORE_BUSY,

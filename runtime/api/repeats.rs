@@ -45,12 +45,22 @@ pub(crate) const KEY: (&str, &str) = (
 );
 
 /// The `POST` requests whose answers are not kept, each with the reason.
-pub(crate) const NOT_KEPT: [(&str, &str); 6] = [
+pub(crate) const NOT_KEPT: [(&str, &str); 10] = [
+    ("/mcp", "a tool that needs a key takes it as an argument"),
     ("/v1/bundles", "an identical bundle yields the same version"),
     ("/v1/forecasts", "the request is read-only"),
     ("/v1/knowledge/export", "the request is read-only"),
     ("/v1/knowledge/import", "importing known signals changes nothing"),
+    ("/v1/knowledge/outcome", "a receipt counts once"),
+    (
+        "/v1/knowledge/propose",
+        "an identical lesson yields the same signal",
+    ),
     ("/v1/knowledge/query", "the request is read-only"),
+    (
+        "/v1/knowledge/recall",
+        "the same `episode` yields the same receipt",
+    ),
     ("/v1/uploads", "identical documents yield the same upload name"),
 ];
 

@@ -37,6 +37,7 @@ use tokio::time;
 use tracing::warn;
 
 use crate::extract::{Session, header};
+use crate::mcp::{self, McpServer};
 use crate::metrics::MetricsPage;
 use crate::problem::{self, Problem};
 use crate::rates::{LiveRates, RequestRate};
@@ -113,6 +114,8 @@ pub struct ServerArguments {
     pub answers: Arc<dyn GivenAnswers>,
     /// What callers for all tenants are told of the process.
     pub metrics: MetricsPage,
+    /// The MCP server behind `/mcp`.
+    pub mcp: McpServer,
     /// How many requests each caller may send.
     pub request_rate: RequestRate,
     /// Its other limits.
@@ -185,6 +188,7 @@ fn table() -> Vec<Route> {
         calls::routes(),
         artifacts::routes(),
         knowledge::routes(),
+        mcp::routes(),
         keys::routes(),
         uploads::routes(),
         bundles::routes(),
@@ -221,6 +225,7 @@ fn service_over(arguments: &ServerArguments) -> Router {
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(Arc::clone(&arguments.metrics)))
+        .layer(Extension(arguments.mcp))
         .layer(middleware::from_fn_with_state(authentication, authenticate))
         .layer(middleware::from_fn_with_state(
             arguments.limits.request_time_max,

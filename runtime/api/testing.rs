@@ -21,6 +21,9 @@ use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::{Kind, Reason, Why};
+use anthill_contracts::knowledge::external::{
+    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+};
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
@@ -375,6 +378,26 @@ impl KnowledgeReads for Nothing {
 }
 
 impl KnowledgeControl for Nothing {
+    fn recall(&self, _: RecallQuery) -> Answer<'_, Recalled> {
+        nothing()
+    }
+
+    fn outcome(&self, _: OutcomeReport) -> Answer<'_, OutcomeResponse> {
+        nothing()
+    }
+
+    fn propose(&self, _: LessonProposal) -> Answer<'_, Proposed> {
+        nothing()
+    }
+
+    fn pin(&self, _: Pin) -> Answer<'_, ()> {
+        nothing()
+    }
+
+    fn consolidate(&self) -> Answer<'_, Consolidation> {
+        nothing()
+    }
+
     fn contribute(&self, _: SignalContribution) -> Answer<'_, ContributionOutcome> {
         nothing()
     }

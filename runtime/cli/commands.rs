@@ -19,6 +19,7 @@ mod hold;
 mod job;
 mod key;
 mod knowledge;
+mod mcp;
 mod migrate;
 mod node;
 mod plan;
@@ -218,9 +219,18 @@ pub enum Command {
     /// Inspect the artifacts that jobs produced
     #[command(subcommand)]
     Artifact(ArtifactCommand),
-    /// Inspect, add, revoke, export and import learned signals
+    /// Recall lessons, report outcomes, and inspect and curate learned signals
     #[command(subcommand)]
     Knowledge(KnowledgeCommand),
+    /// Run an MCP server on standard input and output
+    ///
+    /// Its tools recall lessons, report outcomes, propose lessons, and submit and read jobs. It uses the daemon of the
+    /// data directory or of `--server`, and otherwise runs one in its own process.
+    Mcp {
+        /// Tenant to act as [default: your API key's tenant, otherwise `default`]
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<TenantId>,
+    },
     /// Import and inspect model prices
     #[command(subcommand)]
     Prices(PricesCommand),
@@ -1020,6 +1030,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Hold(command) => hold::perform(&common, command, console),
         Command::Artifact(command) => artifact::perform(&common, command, console),
         Command::Knowledge(command) => knowledge::perform(&common, command, console),
+        Command::Mcp { tenant } => mcp::serve(&common, tenant.as_ref()),
         Command::Prices(command) => prices::perform(&common, &command, console),
         Command::Key(command) => key::perform(&common, command, console),
         Command::Top { once } => top::top(&common, once, console),

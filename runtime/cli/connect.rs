@@ -81,8 +81,19 @@ fn folder_of(file: &Path) -> PathBuf {
 
 /// The colony of the daemon that `--server` names, or that holds the data directory; `None` where no daemon does.
 pub(crate) async fn server(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, Failure> {
+    Ok(colony(setting, tenant).await?)
+}
+
+/// Like [`server`], for a caller that does not end with the error.
+pub(crate) async fn colony(setting: &Setting, tenant: Option<TenantId>) -> Result<Option<Colony>, UserError> {
     let found = find(setting).await?;
     Ok(found.map(|found| found.client.colony(tenant)))
+}
+
+/// Returns whether the daemon is reached over a network, and so does not have this machine's paths.
+pub(crate) fn is_remote(setting: &Setting) -> bool {
+    let address = setting.server.as_deref().map(str::parse::<Address>);
+    !matches!(address, None | Some(Ok(Address::Socket(_))))
 }
 
 /// The same for what makes no sense without a daemon.

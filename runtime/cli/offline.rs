@@ -76,6 +76,7 @@ fn service(
         models: Arc::new(Configured(config.clone())),
         usual: Arc::clone(crate::bundles::own()),
         fleet: None,
+        reflection: None,
         control,
         clock: boot::clock(),
     })

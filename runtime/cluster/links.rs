@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use anthill_contracts::knowledge::signal::Origin;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::fleet::{
     FROM_NOW_ON, FleetNode, LinkState, PeerAnswer, PeerCard, PeerDesk, PeerEvents, PeerQuestion,
@@ -269,6 +270,17 @@ impl Links {
     /// Takes over what has changed in the credentials: a certificate of this node, or nodes that were revoked.
     pub fn revised(&self) {
         self.shared().revise();
+    }
+
+    /// Asks one node, and waits at most this long.
+    pub async fn ask(
+        &self,
+        node: u64,
+        question: PeerQuestion,
+        within: Duration,
+    ) -> Result<PeerAnswer, AskError> {
+        let asked = self.shared().ask(node, asking(question, within));
+        reply(asked, within).await.and_then(answer_in)
     }
 
     /// Asks every other node at once. Of each there is an answer or an error within this time.
@@ -769,13 +781,13 @@ impl Reader {
             self.outbox.push(&Frame::Nack { number, problem });
             return;
         }
-        // Answers count the runs of all tenants.
-        if self
-            .shared
-            .credentials
-            .tenants_of((self.node, FROM_NOW_ON))
-            .is_some()
-        {
+        let tenant = match &question {
+            PeerQuestion::Receipt(call) => call.tenant.as_ref().map(Origin::tenant_number),
+            // The answer counts the runs of all tenants.
+            PeerQuestion::Exposed { .. } => None,
+        };
+        let allowed = self.shared.credentials.tenants_of((self.node, FROM_NOW_ON));
+        if allowed.is_some_and(|allowed| tenant.is_none_or(|tenant| !allowed.contains(&tenant))) {
             let problem = "a node that is limited to some tenants cannot query other nodes".to_owned();
             self.outbox.push(&Frame::Nack { number, problem });
             return;

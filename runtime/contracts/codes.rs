@@ -210,6 +210,10 @@ codes! {
     SNAPSHOT_INVALID = "AH0606", 2, "invalid knowledge snapshot", "export it again with `anthill knowledge export FILE`";
     /// A person's verdict cannot be taken.
     VERDICT_REFUSED = "AH0607", 2, "the verdict was rejected", "see the message for which tasks accept a verdict";
+    /// No such receipt.
+    RECEIPT_NOT_FOUND = "AH0608", 6, "no such receipt", "use the receipt that recall returned, with an API key of the same tenant";
+    /// The node that has to count a receipt does not respond.
+    ISSUER_AWAY = "AH0609", 4, "the node that issued the receipt is unavailable", "try again later; `anthill node list` shows the node's state";
     /// The caller is not known.
     CALLER_UNKNOWN = "AH0701", 7, "authentication failed", "set ANTHILL_KEY to a valid API key, such as the one in `admin.key` in the daemon's data directory; to create another, run `anthill key create NAME` on the daemon's machine without `--server`";
     /// The key does not allow it.

@@ -163,6 +163,13 @@ impl JobId {
     pub fn new(now_ms: u64, random: u128) -> Self {
         Self(Ulid::from_parts(now_ms, random).to_bytes())
     }
+
+    /// Returns the ID that stands for the run of an external agent. No job has it: its time is 0.
+    pub fn external(receipt_id: ReceiptId) -> Self {
+        let mut bytes = derive("external", receipt_id.as_bytes(), &[]);
+        bytes[..6].fill(0);
+        Self(bytes)
+    }
 }
 
 impl NodeId {
@@ -235,6 +242,21 @@ impl SignalId {
 }
 
 impl ReceiptId {
+    /// The prefix of the receipts of external agents.
+    pub const EXTERNAL: [u8; 6] = *b"\0extn\0";
+
+    /// Returns the receipt of an external agent that these parts name.
+    pub fn external(parts: &[&[u8]]) -> Self {
+        let mut bytes = derive("external receipt", &[0; 16], parts);
+        bytes[..Self::EXTERNAL.len()].copy_from_slice(&Self::EXTERNAL);
+        Self(bytes)
+    }
+
+    /// Returns whether it was issued to an agent outside of any job.
+    pub fn is_external(self) -> bool {
+        self.0.starts_with(&Self::EXTERNAL)
+    }
+
     /// The receipt of a task's agent of this kind (`worker`, `critic`, `planner`); attempt and round play no part.
     pub fn derive(task_id: TaskId, agent: &str) -> Self {
         Self(derive("receipt", task_id.as_bytes(), &[agent.as_bytes()]))

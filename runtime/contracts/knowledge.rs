@@ -1,5 +1,6 @@
 //! What runs learn from each other, as data.
 
+pub mod external;
 pub mod recall;
 pub mod report;
 pub mod signal;

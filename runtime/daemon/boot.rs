@@ -31,6 +31,7 @@ pub use crate::entropy::random;
 use crate::{learning, notices, own_output, policy, prices};
 
 pub use anthill_formats::extract_if_requested;
+pub use anthill_mcp as mcp;
 
 /// The clocks of this machine.
 pub fn clock() -> Arc<dyn Clock> {

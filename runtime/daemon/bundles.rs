@@ -36,6 +36,32 @@ pub use archive::pack;
 /// The folder of a data directory in which the files of bundles are laid out for their programs.
 pub(crate) const LAID_OUT: &str = "programs";
 
+/// The name of the built-in bundle that writes lessons.
+pub(crate) const LESSONS: &str = "anthill-lessons";
+
+/// The path that stands for it. No directory has this path.
+pub(crate) const LESSONS_PATH: &str = "/dev/null/anthill-lessons";
+
+const LESSONS_FILES: [(&str, &str); 5] = [
+    (MANIFEST, include_str!("shipped/lessons/bundle.toml")),
+    (
+        "plans/consolidate.toml",
+        include_str!("shipped/lessons/plans/consolidate.toml"),
+    ),
+    (
+        "plans/reflect.toml",
+        include_str!("shipped/lessons/plans/reflect.toml"),
+    ),
+    (
+        "roles/consolidate.md",
+        include_str!("shipped/lessons/roles/consolidate.md"),
+    ),
+    (
+        "roles/reflect.md",
+        include_str!("shipped/lessons/roles/reflect.md"),
+    ),
+];
+
 /// Where programs are looked for where nothing says so.
 const USUAL_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
 
@@ -131,8 +157,17 @@ struct Opened {
 pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     static OPENED: Mutex<BTreeMap<PathBuf, Arc<Opened>>> = Mutex::new(BTreeMap::new());
     let lock = || OPENED.lock().unwrap_or_else(PoisonError::into_inner);
-    let pushed = BundleFolder::read(path).transpose()?;
-    let files = if pushed.is_some() {
+    let is_built_in = path == Path::new(LESSONS_PATH);
+    let pushed = if is_built_in {
+        None
+    } else {
+        BundleFolder::read(path).transpose()?
+    };
+    let files = if is_built_in {
+        LESSONS_FILES
+            .map(|(name, text)| (name.to_owned(), text.into()))
+            .into()
+    } else if pushed.is_some() {
         Files::new()
     } else {
         files_of(path)?

@@ -35,7 +35,7 @@ pub use anthill_postgres::DatabaseUrl;
 pub use cluster::ClusterConfig;
 pub use degrade::DegradeConfig;
 pub use fleet::{FleetConfig, reachable};
-pub use knowledge::KnowledgeConfig;
+pub use knowledge::{KnowledgeConfig, ReflectionConfig};
 pub use listed::Listed;
 pub use live::LiveConfig;
 pub use oidc::OidcConfig;

@@ -277,6 +277,7 @@ async fn listen(
             Arc::clone(&ground.clock),
         )),
         metrics,
+        mcp: boot::mcp::respond,
         request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
             connections_max,

@@ -3,8 +3,10 @@
 //! A cursor is the oldest transaction that was still running at a read. A sequence would skip rows that commit out of order.
 
 use anthill_contracts::id::{JobId, ReceiptId};
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::Stored;
-use anthill_contracts::ports::knowledge::{ArchiveBatch, ArchivedFact, FactArchive};
+use anthill_contracts::ports::knowledge::{ArchiveBatch, ArchivedFact, FactArchive, ReceiptRow};
+use anthill_contracts::ports::store::StoreError;
 
 use crate::database::Database;
 
@@ -14,6 +16,14 @@ const READ: &str = "SELECT pg_snapshot_xmin(snapshot)::text::bigint, key, versio
 
 const WRITE: &str = "SELECT anthill.write_facts($1, $2, $3, $4, $5, $6, $7, $8)";
 
+/// Skips rows that another node is deleting, and deletes a limited number of expired ones, so that a recall never waits long.
+const WRITE_RECEIPTS: &str = "
+    WITH deleted AS (
+        DELETE FROM anthill.receipts WHERE receipt_id = ANY ($5::bytea[] || ARRAY (
+            SELECT receipt_id FROM anthill.receipts WHERE at < $6 ORDER BY at LIMIT 2000 FOR UPDATE SKIP LOCKED)))
+    INSERT INTO anthill.receipts SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bigint[], $4::bytea[]) r (id, job, at, receipt)
+    WHERE id <> ALL ($5) ORDER BY id ON CONFLICT DO NOTHING";
+
 /// The fact archive of a cluster.
 pub struct PgFacts(Database);
 
@@ -21,6 +31,23 @@ impl PgFacts {
     /// Returns the archive in this database.
     pub const fn new(database: Database) -> Self {
         Self(database)
+    }
+
+    async fn write_receipts(&self, batch: &ArchiveBatch) -> Result<(), StoreError> {
+        let rows = || batch.receipts.iter();
+        let ids: Vec<&[u8]> = rows().map(|(_, row)| &row.receipt_id.as_bytes()[..]).collect();
+        let jobs: Vec<&[u8]> = rows().map(|(job_id, _)| &job_id.as_bytes()[..]).collect();
+        let times: Vec<i64> = rows().map(|(_, row)| row.at.0.cast_signed()).collect();
+        let receipts: Vec<&[u8]> = rows().map(|(_, row)| &*row.receipt).collect();
+        let forgotten: Vec<&[u8]> = batch.forgotten.iter().map(|id| &id.as_bytes()[..]).collect();
+        let before = batch.expired_before.0.cast_signed();
+        self.0
+            .query(
+                WRITE_RECEIPTS,
+                &[&ids, &jobs, &times, &receipts, &forgotten, &before],
+            )
+            .await?;
+        Ok(())
     }
 }
 
@@ -48,7 +75,14 @@ impl FactArchive for PgFacts {
                 facts,
                 outcomes,
                 is_announced,
+                ..
             } = &batch;
+            if !batch.receipts.is_empty() || !batch.forgotten.is_empty() {
+                self.write_receipts(&batch).await?;
+                if facts.is_empty() && outcomes.is_empty() {
+                    return Ok(true);
+                }
+            }
             let ids = outcomes.iter();
             let (jobs, receipts): (Vec<&[u8]>, Vec<&[u8]>) = ids
                 .map(|(job, receipt)| (job.as_bytes().as_slice(), receipt.as_bytes().as_slice()))
@@ -74,6 +108,19 @@ impl FactArchive for PgFacts {
                 )
                 .await?;
             Ok(rows.iter().any(|row| row.get(0)))
+        })
+    }
+
+    fn receipt(&self, receipt_id: ReceiptId) -> Stored<'_, Option<ReceiptRow>> {
+        Box::pin(async move {
+            let sql = "SELECT at, receipt FROM anthill.receipts WHERE receipt_id = $1";
+            let rows = self.0.query(sql, &[&receipt_id.as_bytes().as_slice()]).await?;
+            Ok(rows.first().map(|row| ReceiptRow {
+                receipt_id,
+                at: Timestamp(row.get::<_, i64>(0).cast_unsigned()),
+                receipt: row.get(1),
+                conclusion: None,
+            }))
         })
     }
 

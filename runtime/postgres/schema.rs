@@ -9,15 +9,18 @@ use crate::url::DatabaseUrl;
 
 /// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
 /// running when a script does, so it may only add to the schema.
-const MIGRATIONS: [&[&str]; 1] = [&[
-    "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
-    include_str!("schema/ownership.sql"),
-    include_str!("schema/journal.sql"),
-    include_str!("schema/control.sql"),
-    include_str!("schema/files.sql"),
-    include_str!("schema/facts.sql"),
-    include_str!("schema/migration.sql"),
-]];
+const MIGRATIONS: [&[&str]; 2] = [
+    &[
+        "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
+        include_str!("schema/ownership.sql"),
+        include_str!("schema/journal.sql"),
+        include_str!("schema/control.sql"),
+        include_str!("schema/files.sql"),
+        include_str!("schema/facts.sql"),
+        include_str!("schema/migration.sql"),
+    ],
+    &[include_str!("schema/receipts.sql")],
+];
 
 /// The name of the schema's version among the formats.
 const SCHEMA: &str = "schema";

@@ -12,13 +12,15 @@ use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS, UnderWay};
+use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS};
 use crate::base::cut::Snapshots;
 use crate::base::holdings::Holdings;
 use crate::base::learn::Learner;
 use crate::base::report::Reports;
+use crate::base::trials::Trials;
 use crate::base::views::Views;
 use crate::beliefs::lifecycle;
+use crate::beliefs::reporters::Reporters;
 use crate::choice::guard::GuardBook;
 use crate::choice::outage::Outage;
 use crate::choice::retrieval::Vector;
@@ -28,13 +30,16 @@ use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
 mod choose;
+mod curate;
 mod cut;
+mod external;
 mod guards;
 mod holdings;
 mod learn;
 mod report;
 mod route;
 mod shipped;
+mod trials;
 mod views;
 
 pub use crate::facts::exchange::Received;
@@ -43,7 +48,9 @@ pub use anthill_contracts::knowledge::report::{
     Considered, Counts, ExposureRow, Interval, Life, ModelRow, QueryAnswer, Relative, SignalRow, Stats,
     TenantView, Verdict,
 };
+pub use curate::Mergeable;
 pub use cut::Snapshot;
+pub use external::ExternalRecall;
 pub use holdings::{Builtin, Opening, Revoked};
 pub use learn::{Concluded, Contributed, Contribution, Refusal};
 pub use report::Query;
@@ -53,9 +60,6 @@ pub use views::VIEW_MS;
 /// Most tenants that one tick looks after. The others have their turn with the next ones: each look takes milliseconds, and all
 /// runs wait for it.
 const TENANTS_PER_TICK: usize = 8;
-
-/// How long a run that never ends counts as under way.
-const UNDER_WAY_MS_MAX: u64 = 60 * 60 * 1000;
 
 /// What a tick did.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -71,7 +75,8 @@ pub struct KnowledgeBase {
     held: Holdings,
     views: Views,
     snapshots: Snapshots,
-    under_way: UnderWay,
+    trials: Trials,
+    reporters: Reporters,
     counts: Counts,
     /// The tenant that a tick has looked after last.
     looked_after: Option<u128>,
@@ -98,7 +103,8 @@ impl KnowledgeBase {
             held,
             views: Views::default(),
             snapshots: Snapshots::default(),
-            under_way: UnderWay::new(),
+            trials: Trials::default(),
+            reporters: Reporters::default(),
             counts: Counts::default(),
             looked_after: None,
         }
@@ -186,8 +192,7 @@ impl KnowledgeBase {
         let mut facts = self.take_due(now);
         let dropped = self.held.replica.collect(now);
         self.expire_newest(now);
-        self.under_way
-            .retain(|_, (since, _)| now.saturating_sub(*since) < UNDER_WAY_MS_MAX);
+        self.trials.expire(now);
         let tenants = self.next_tenants();
         // They count for all, whichever tenant writes them.
         if let Some(tenant) = tenants.first() {
@@ -201,6 +206,7 @@ impl KnowledgeBase {
             self.views.renew(&self.held, tenant, now);
             facts.extend(self.learner().second(tenant, now));
             facts.extend(self.learner().mirror(tenant, now));
+            facts.extend(self.renew_pins(tenant, now));
         }
         Ticked { facts, dropped }
     }
@@ -265,13 +271,10 @@ impl KnowledgeBase {
             routed,
         } = decided;
         self.count(&choice);
-        let shown: Vec<SignalId> = exposures
-            .iter()
-            .filter(|exposure| exposure.kept)
-            .map(|exposure| exposure.signal)
-            .collect();
-        if !shown.is_empty() {
-            self.under_way.insert(asked.receipt_id, (now, shown));
+        for known in choice.taken.iter().map(|place| &choice.considered[*place]) {
+            if known.verdict != Verdict::Withheld && known.runs < NOVEL_RUNS {
+                self.trials.start(known.signal, asked.receipt_id, now);
+            }
         }
         let (model, weighed) = match routed {
             None => (None, Vec::new()),
@@ -292,6 +295,7 @@ impl KnowledgeBase {
             at: Timestamp(now),
             model,
             weighed,
+            external: None,
         }
     }
 
@@ -311,8 +315,15 @@ impl KnowledgeBase {
 
     /// Takes in how a run ended. Who calls it makes sure that a receipt is concluded once.
     pub fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
-        self.under_way.remove(&conclusion.receipt.receipt_id);
+        self.end_trials(&conclusion.receipt);
         self.learner().conclude(conclusion, now)
+    }
+
+    /// Lets other runs try the new signals that this one was shown.
+    pub fn end_trials(&mut self, receipt: &Receipt) {
+        for exposure in &receipt.exposures {
+            self.trials.end(exposure.signal, receipt.receipt_id);
+        }
     }
 
     /// Takes in a signal. One that says the same as a known one pools with it; one that says nearly the same counts
@@ -412,7 +423,7 @@ impl KnowledgeBase {
         Chooser {
             held: &self.held,
             view: self.views.get(tenant),
-            under_way: &self.under_way,
+            trials: &self.trials,
         }
     }
 

@@ -64,6 +64,12 @@ pub struct Params {
     pub relevance_min: f64,
     /// Least cosine of two embeddings that says anything; another one for each model that makes them.
     pub similarity_min: f64,
+    /// Most unreported receipts of one external caller.
+    pub open_receipts_max: usize,
+    /// Time after which such a receipt expires.
+    pub receipt_life_ms: u64,
+    /// Whether such a receipt stores an excerpt of its task, for reflection.
+    pub stores_tasks: bool,
 }
 
 impl Default for Params {
@@ -98,6 +104,9 @@ impl Default for Params {
             control_share: 0.01,
             relevance_min: 0.05,
             similarity_min: 0.5,
+            open_receipts_max: 100_000,
+            receipt_life_ms: 30 * DAY_MS,
+            stores_tasks: false,
         }
     }
 }

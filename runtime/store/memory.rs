@@ -99,7 +99,7 @@ impl KnowledgeStore for MemoryKnowledge {
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>> {
         Box::pin(async move {
             let mut rows = self.with(|rows| rows.receipts_since(from, usize::MAX));
-            rows.retain(|row| row.conclusion.is_none());
+            rows.retain(|row| row.conclusion.is_none() && !row.receipt_id.is_external());
             rows.reverse();
             rows.truncate(rows_max);
             Ok(rows)

@@ -80,6 +80,10 @@ impl FactArchive for Memory {
         })
     }
 
+    fn receipt(&self, _: ReceiptId) -> Stored<'_, Option<anthill_contracts::ports::knowledge::ReceiptRow>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn is_counted(&self, _: JobId, receipt_id: ReceiptId) -> Stored<'_, bool> {
         Box::pin(async move {
             self.reached().await;

@@ -1,6 +1,9 @@
 //! What a daemon has learned, as the ports of a colony have it.
 
 use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::external::{
+    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+};
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
@@ -62,6 +65,27 @@ impl KnowledgeReads for Knowledge {
 }
 
 impl KnowledgeControl for Knowledge {
+    fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled> {
+        self.send("/v1/knowledge/recall", &query)
+    }
+
+    fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse> {
+        self.send("/v1/knowledge/outcome", &report)
+    }
+
+    fn propose(&self, proposal: LessonProposal) -> Answer<'_, Proposed> {
+        self.send("/v1/knowledge/propose", &proposal)
+    }
+
+    fn pin(&self, pin: Pin) -> Answer<'_, ()> {
+        let request = self.0.post("/v1/knowledge/pins", &pin);
+        Box::pin(async move { self.0.answer_bytes(request?).await.map(drop) })
+    }
+
+    fn consolidate(&self) -> Answer<'_, Consolidation> {
+        self.send("/v1/knowledge/consolidate", &serde_json::Map::new())
+    }
+
     fn contribute(&self, contribution: SignalContribution) -> Answer<'_, ContributionOutcome> {
         self.send("/v1/knowledge/signals", &contribution)
     }

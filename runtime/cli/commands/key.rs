@@ -5,6 +5,7 @@
 
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Millis;
+use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::identity::{KeyControl, KeyRequest, KeyRow, Role};
 use anthill_contracts::ports::store::StoreError;
@@ -46,6 +47,10 @@ pub struct CreateArguments {
     /// Let the key approve and deny tool calls, and resolve effects in doubt; admin keys always can
     #[arg(long)]
     pub approver: bool,
+    /// Make it a checker's key: the outcomes that it reports count as this class of evidence [default: they are
+    /// self-reports, which do not count]
+    #[arg(long, value_name = "CLASS")]
+    pub evidence: Option<EvidenceFlag>,
     /// Tenant whose jobs and knowledge the key can access [default: all tenants for `metrics` and `admin`, otherwise
     /// `default`]
     #[arg(long, value_name = "NAME")]
@@ -84,6 +89,30 @@ impl TryFrom<RoleFlag> for Role {
             RoleFlag::Operator => Ok(Self::Operator),
             RoleFlag::Admin => Ok(Self::Admin),
             RoleFlag::Approver => Err("`approver` is a permission, not a role: use `--approver`"),
+        }
+    }
+}
+
+/// Classes of evidence, as words of the command line.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum EvidenceFlag {
+    /// A test with a known answer
+    Test,
+    /// A program that checks the work
+    Verifier,
+    /// A person
+    Human,
+    /// A model
+    Judge,
+}
+
+impl From<EvidenceFlag> for EvidenceClass {
+    fn from(flag: EvidenceFlag) -> Self {
+        match flag {
+            EvidenceFlag::Test => Self::Test,
+            EvidenceFlag::Verifier => Self::Verifier,
+            EvidenceFlag::Human => Self::Human,
+            EvidenceFlag::Judge => Self::Judge,
         }
     }
 }
@@ -132,6 +161,7 @@ async fn create(
         tenant: asked.tenant,
         expires_at: asked.expires.map(ends),
         approver: asked.approver,
+        evidence: asked.evidence.map(Into::into),
     });
     let made = made.await?;
     if console.is_json() {
@@ -189,7 +219,10 @@ async fn revoke(keys: &dyn KeyControl, key: String, console: &mut Console) -> Re
 
 fn role_of(row: &KeyRow) -> String {
     let permission = if row.approver { "+approver" } else { "" };
-    format!("{}{permission}", row.role.as_str())
+    match row.evidence {
+        EvidenceClass::SelfReport => format!("{}{permission}", row.role.as_str()),
+        class => format!("{}{permission}+{}", row.role.as_str(), class.as_str()),
+    }
 }
 
 fn tenant_of(row: &KeyRow) -> String {

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{SignalId, TenantId};
+use anthill_contracts::knowledge::external::Pin;
 use anthill_contracts::knowledge::report::{
     Interval, KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
 };
-use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, Trigger};
+use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, SignalState, Trigger};
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::text_file::without_mark;
 use anthill_signals::choice::route;
 use anthill_signals::facts::codec::{SNAPSHOT_MAGIC, read_snapshot};
-use arguments::{ContributeArguments, ListFilter, RevokeArguments};
+use arguments::{ContributeArguments, ListFilter, PinArguments, RevokeArguments};
 use life::Names;
 use serde_json::json;
 
@@ -31,9 +31,11 @@ use crate::write_file::{self, Written};
 use crate::{blocking, connect, notices, offline, tables, words};
 
 mod arguments;
+mod external;
 mod life;
 mod query;
 mod reach;
+mod skill;
 
 pub use arguments::KnowledgeCommand;
 
@@ -54,6 +56,17 @@ pub(super) fn perform(
 ) -> Result<u8, Failure> {
     let setting = &common.begin(None)?;
     match command {
+        KnowledgeCommand::Recall(asked) => blocking::block_on(external::recall(setting, asked, console)),
+        KnowledgeCommand::Outcome(asked) => blocking::block_on(external::outcome(setting, asked, console)),
+        KnowledgeCommand::Propose { receipt, says } => {
+            blocking::block_on(external::propose(setting, (receipt, says), console))
+        }
+        KnowledgeCommand::Pin(asked) => blocking::block_on(pin(setting, (asked, true), console)),
+        KnowledgeCommand::Unpin(asked) => blocking::block_on(pin(setting, (asked, false), console)),
+        KnowledgeCommand::Consolidate { tenant } => blocking::block_on(consolidate(setting, tenant, console)),
+        KnowledgeCommand::Skill { scope, out, tenant } => blocking::block_on(async {
+            skill::export(&*looked_at(setting, tenant).await?, (&scope, &out), console).await
+        }),
         KnowledgeCommand::Contribute(asked) => contribute(setting, asked, console),
         KnowledgeCommand::Revoke(asked) => blocking::block_on_all_cores(revoke(setting, asked, console)),
         KnowledgeCommand::Import { file } => import(setting, &file, console),
@@ -151,7 +164,12 @@ async fn list(setting: &Setting, filter: ListFilter, console: &mut Console) -> R
     for row in &rows {
         table.add_row([
             row.signal.to_string(),
-            row.state.as_str().to_owned(),
+            if row.pinned && row.state == SignalState::Active {
+                "pinned"
+            } else {
+                row.state.as_str()
+            }
+            .to_owned(),
             row.scope.to_string(),
             in_cell(&says(row.polarity, &row.body)),
             words::count(row.exposures),
@@ -206,7 +224,11 @@ fn show_stats((told, call): (&KnowledgeStats, &Call), console: &mut Console) -> 
         console.document(&json!(told))?;
         return Ok(0);
     }
-    let KnowledgeStats { stats, damaged_rows } = told;
+    let KnowledgeStats {
+        stats,
+        damaged_rows,
+        external,
+    } = told;
     let by_state: Vec<String> = stats
         .signals
         .iter()
@@ -230,6 +252,7 @@ fn show_stats((told, call): (&KnowledgeStats, &Call), console: &mut Console) -> 
         "against withheld   {}",
         interval(&stats.against_withheld)
     ))?;
+    external::show_reporting(external, console)?;
     console.line(format!("regime changes     {}", stats.regime_bumps))?;
     console.line(format!("facts              {}", words::count(stats.facts)))?;
     if stats.newer > 0 {
@@ -248,12 +271,7 @@ fn show_stats((told, call): (&KnowledgeStats, &Call), console: &mut Console) -> 
 }
 
 fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Console) -> Result<u8, Failure> {
-    let (polarity, text) = match (asked.says.advice, asked.says.avoid) {
-        (Some(text), None) => (Polarity::Do, text),
-        (_, text) => (Polarity::Avoid, text.unwrap_or_default()),
-    };
-    // A shell puts the whole file there, with the mark at its beginning.
-    let text = without_mark(&text).to_owned();
+    let (polarity, text) = asked.says.lesson();
     let body = match asked.schema {
         None => SignalBody::Text { text },
         Some(schema) => {
@@ -293,14 +311,62 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
         console.document(&json!(taken))?;
         return Ok(0);
     }
-    let news = match (taken.is_revoked, taken.is_new) {
-        (true, _) => "was revoked and remains revoked",
-        (false, true) => "is new",
-        (false, false) => "already exists",
-    };
+    let news = news((taken.is_revoked, taken.is_new));
     console.line(format!("{} {news}", taken.signal))?;
     for near in taken.near {
         console.line(format!("  is a near duplicate of {near}"))?;
+    }
+    Ok(0)
+}
+
+/// Describes a signal that was added, by whether it is revoked and whether it is new.
+const fn news(added: (bool, bool)) -> &'static str {
+    match added {
+        (true, _) => "was revoked and remains revoked",
+        (false, true) => "is new",
+        (false, false) => "already exists",
+    }
+}
+
+async fn pin(
+    setting: &Setting,
+    (asked, pinned): (PinArguments, bool),
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let signal = find(&*looked_at(setting, asked.tenant.clone()).await?, &asked.signal).await?;
+    let pin = Pin { signal, pinned };
+    changed(setting, asked.tenant, async |knowledge| knowledge.pin(pin).await).await?;
+    if console.is_json() {
+        console.document(&pin)?;
+    } else {
+        console.line(format!(
+            "{signal} is {}",
+            if pinned { "pinned" } else { "not pinned" }
+        ))?;
+    }
+    Ok(0)
+}
+
+async fn consolidate(
+    setting: &Setting,
+    tenant: Option<TenantId>,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let started = connect::daemon(setting, tenant)
+        .await?
+        .teaching
+        .consolidate()
+        .await?;
+    if console.is_json() {
+        console.document(&started)?;
+        return Ok(0);
+    }
+    console.line(format!(
+        "{} started",
+        words::counted(started.jobs.len() as u64, "job")
+    ))?;
+    for job_id in started.jobs {
+        console.line(format!("  {job_id}"))?;
     }
     Ok(0)
 }

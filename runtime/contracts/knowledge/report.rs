@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ArtifactId, JobId, ModelName, ScopePath, SignalId, TaskId, TenantId, ToolCallId};
 use crate::job::spec::Quality;
+use crate::knowledge::external::Reporting;
 use crate::knowledge::signal::{
     BundleClass, GuardMode, Origin, Polarity, Proposal, SignalBody, SignalState, Visibility, tenant_text,
 };
@@ -105,6 +106,9 @@ pub struct SignalRow {
     /// Measurements shipped with anthill, taken on its own documents; they are added to the observed runs.
     #[serde(default)]
     pub shipped: Vec<Shipped>,
+    /// Whether an operator has pinned it.
+    #[serde(default)]
+    pub pinned: bool,
 }
 
 /// Evidence for a signal in one scope.
@@ -360,6 +364,9 @@ pub struct KnowledgeStats {
     pub stats: Stats,
     /// Number of corrupt rows that were skipped.
     pub damaged_rows: usize,
+    /// Recalls of external agents on this node, and how many of them were reported.
+    #[serde(default)]
+    pub external: Reporting,
 }
 
 /// Filter for listing signals; those with the strongest evidence come first.
@@ -492,6 +499,9 @@ pub struct Reach {
     pub artifacts: Vec<ReachedArtifact>,
     /// Tool calls of these tasks.
     pub tool_calls: Vec<ReachedCall>,
+    /// Number of recalls by external agents on this node that returned one of them.
+    #[serde(default)]
+    pub recalls: u64,
     /// Impact on the other nodes of the fleet, if there are any and the caller may see the runs of all tenants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub elsewhere: Option<ReachElsewhere>,

@@ -322,6 +322,21 @@ pub struct Receipt {
     /// The candidate models, in the order that the job lists them.
     #[serde(default)]
     pub weighed: Vec<ConsideredModel>,
+    /// Present if an agent outside of any job asked. The job and task IDs are then derived from the receipt's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub external: Option<Box<ExternalRun>>,
+}
+
+/// The part of a receipt that only external agents have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalRun {
+    /// The ID of the caller that asked.
+    pub caller: String,
+    /// A redacted excerpt of the task; empty unless reflection is configured.
+    pub excerpt: String,
+    /// The option that the caller was told to use.
+    pub option: Option<String>,
 }
 
 /// A candidate model for a run.
@@ -336,7 +351,9 @@ pub struct ConsideredModel {
 }
 
 /// Source of a run's outcome, from most to least reliable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum EvidenceClass {
     /// A test with a known answer.
@@ -348,7 +365,21 @@ pub enum EvidenceClass {
     /// A model.
     Judge,
     /// The agent itself; has no effect without other evidence.
+    #[default]
     SelfReport,
+}
+
+impl EvidenceClass {
+    /// The word used in JSON and tables.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Test => "test",
+            Self::Verifier => "verifier",
+            Self::Human => "human",
+            Self::Judge => "judge",
+            Self::SelfReport => "self_report",
+        }
+    }
 }
 
 /// The outcome of a run.

@@ -27,6 +27,9 @@ use crate::job::plan::Plan;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
 use crate::job::why::Why;
+use crate::knowledge::external::{
+    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+};
 use crate::knowledge::report::{
     ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
@@ -257,6 +260,21 @@ pub trait KnowledgeReads: Send + Sync {
 
 /// Changes what was learned. Answers when that is durable.
 pub trait KnowledgeControl: Send + Sync {
+    /// Chooses lessons for the task of an external agent, and issues a receipt.
+    fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled>;
+
+    /// Reports the outcome of such a task. Only the first report by a checker counts.
+    fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse>;
+
+    /// Adds a lesson that such a task taught.
+    fn propose(&self, proposal: LessonProposal) -> Answer<'_, Proposed>;
+
+    /// Pins or unpins a lesson for the caller's tenant.
+    fn pin(&self, pin: Pin) -> Answer<'_, ()>;
+
+    /// Starts jobs that merge and shorten the lessons of the caller's tenant.
+    fn consolidate(&self) -> Answer<'_, Consolidation>;
+
     /// Adds a signal.
     fn contribute(&self, contribution: SignalContribution) -> Answer<'_, ContributionOutcome>;
 

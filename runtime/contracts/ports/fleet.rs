@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::fault::UserError;
 use crate::id::{SignalId, TenantId};
 use crate::job::budget::Millis;
+use crate::knowledge::external::{ReceiptCall, ReceiptResult};
 use crate::ports::clock::Timestamp;
 
 /// Most nodes of a fleet. Each has links to all others.
@@ -88,6 +89,8 @@ pub enum PeerQuestion {
         /// The signals, at most [`PeerQuestion::SIGNALS_MAX`].
         signals: Vec<SignalId>,
     },
+    /// A call on a receipt that the asked node issued.
+    Receipt(ReceiptCall),
 }
 
 impl PeerQuestion {
@@ -105,11 +108,16 @@ pub enum PeerAnswer {
         /// Jobs of these runs.
         jobs: u64,
     },
+    /// To [`PeerQuestion::Receipt`].
+    Receipt(ReceiptResult),
 }
 
-/// Asks all other nodes of the fleet at once.
+/// Asks other nodes of the fleet.
 pub trait FleetQuestions: Send + Sync {
-    /// What each of them has answered, with its name. The error says in words why there is no answer.
+    /// Asks the node with this number. Returns `None` if the fleet has no such other node, or has revoked it.
+    fn ask(&self, node: u64, question: PeerQuestion) -> BoxFuture<'_, Option<Result<PeerAnswer, String>>>;
+
+    /// Asks all at once. Returns what each has answered, with its name. The error says in words why there is no answer.
     fn ask_all(&self, question: PeerQuestion) -> BoxFuture<'_, Vec<(String, Result<PeerAnswer, String>)>>;
 }
 

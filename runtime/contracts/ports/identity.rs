@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::UserError;
 use crate::id::TenantId;
+use crate::knowledge::signal::EvidenceClass;
 use crate::ports::clock::Timestamp;
 
 /// A caller's role; each role includes the permissions of the previous ones.
@@ -73,6 +74,9 @@ pub struct Caller {
     pub is_owner: bool,
     /// Whether it was granted the permission `approver`; see [`Self::may_approve`].
     pub is_approver: bool,
+    /// The class of evidence of the outcomes that it reports. Commands that nodes forward do not need it.
+    #[serde(skip)]
+    pub evidence: EvidenceClass,
 }
 
 impl Caller {
@@ -84,6 +88,7 @@ impl Caller {
             tenant: None,
             is_owner: true,
             is_approver: true,
+            evidence: EvidenceClass::SelfReport,
         }
     }
 
@@ -154,6 +159,9 @@ pub struct KeyRequest {
     /// Whether the key may approve and deny tool calls, and resolve effects in doubt. Admin keys always may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub approver: bool,
+    /// The class of evidence of the outcomes that the key reports. If omitted, they are self-reports, which are not counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evidence: Option<EvidenceClass>,
 }
 
 /// An API key's metadata. The secret is never stored.
@@ -176,6 +184,9 @@ pub struct KeyRow {
     /// Whether the key was granted the permission `approver`.
     #[serde(default)]
     pub approver: bool,
+    /// The class of evidence of the outcomes that the key reports.
+    #[serde(default)]
+    pub evidence: EvidenceClass,
 }
 
 /// A newly created API key.

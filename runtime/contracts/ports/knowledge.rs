@@ -89,7 +89,7 @@ pub trait KnowledgeStore: Send + Sync {
         rows_max: usize,
     ) -> BoxFuture<'_, Result<Vec<ReceiptRow>, KnowledgeError>>;
 
-    /// Receipts issued from a time on whose runs have not ended as far as is known, newest first, at most `rows_max`.
+    /// Receipts of jobs issued from a time on whose runs have not ended as far as is known, newest first, at most `rows_max`.
     fn open_receipts(
         &self,
         from: Timestamp,
@@ -128,6 +128,12 @@ pub struct ArchiveBatch {
     pub outcomes: Vec<(JobId, ReceiptId)>,
     /// Whether the nodes have to read the archive, because gossip does not carry these facts. Raises the control version.
     pub is_announced: bool,
+    /// Receipts issued to external agents, so that any node can count them.
+    pub receipts: Vec<(JobId, ReceiptRow)>,
+    /// Such receipts to delete.
+    pub forgotten: Vec<ReceiptId>,
+    /// With `receipts`, those issued before this time are deleted as well, whichever node issued them.
+    pub expired_before: Timestamp,
 }
 
 /// The facts of all nodes of a cluster, and the runs whose outcomes they count.
@@ -139,6 +145,9 @@ pub trait FactArchive: Send + Sync {
     /// Stores a batch, but never an older version over a newer one. Stores nothing and returns false if another batch has counted
     /// one of its outcomes.
     fn write(&self, batch: ArchiveBatch) -> Stored<'_, bool>;
+
+    /// Returns a receipt of an external agent, without its conclusion.
+    fn receipt(&self, receipt_id: ReceiptId) -> Stored<'_, Option<ReceiptRow>>;
 
     /// Returns whether the outcome of a run is counted.
     fn is_counted(&self, job_id: JobId, receipt_id: ReceiptId) -> Stored<'_, bool>;

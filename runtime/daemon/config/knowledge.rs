@@ -2,7 +2,8 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::budget::Millis;
+use anthill_contracts::id::ModelName;
+use anthill_contracts::job::budget::{Limits, Millis};
 use anthill_contracts::knowledge::recall::{SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_models::EmbeddingsConfig;
@@ -28,6 +29,8 @@ pub struct KnowledgeConfig {
     pub half_life: Millis,
     /// Retention period of receipts, which record the signals shown to each run. Since 0.1.
     pub keep_receipts: Millis,
+    /// Maximum number of unreported receipts of one API key; the oldest expire first. Since 0.1.
+    pub open_receipts_max: usize,
     /// Fraction of slots given to signals that have rarely been shown. Since 0.1.
     pub probation_share: f64,
     /// Fraction of selected signals that are withheld to measure their effect. Since 0.1.
@@ -43,6 +46,44 @@ pub struct KnowledgeConfig {
     /// Embedding model, used to find signals with similar meaning but different wording. Signals and task texts are
     /// sent to its provider. None by default. Since 0.1.
     pub embeddings: Option<EmbeddingsConfig>,
+    /// Jobs that write lessons from reported outcomes, and that merge and shorten lessons. None by default. Since 0.1.
+    pub reflection: Option<ReflectionConfig>,
+}
+
+/// Settings of the jobs that write lessons.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReflectionConfig {
+    /// The model. It receives redacted excerpts of tasks, attempts and lessons. Since 0.1.
+    pub model: ModelName,
+    /// The budget of each job. `tokens_out` defaults to 2000 and `steps` to 2. Since 0.1.
+    #[serde(default)]
+    pub budget: Limits,
+    /// Maximum number of jobs per hour, for each tenant on each node. Since 0.1.
+    #[serde(default = "jobs_per_hour")]
+    pub jobs_per_hour: usize,
+    /// Time between two rounds of consolidation. Since 0.1.
+    #[serde(default = "consolidate_every")]
+    pub consolidate_every: Millis,
+}
+
+const fn jobs_per_hour() -> usize {
+    60
+}
+
+const fn consolidate_every() -> Millis {
+    Millis(60 * 60 * 1000)
+}
+
+impl ReflectionConfig {
+    /// Returns the budget of a job, with the defaults.
+    pub fn budget(&self) -> Limits {
+        Limits {
+            tokens_out: self.budget.tokens_out.or(Some(2000)),
+            steps: self.budget.steps.or(Some(2)),
+            ..self.budget
+        }
+    }
 }
 
 impl Default for KnowledgeConfig {
@@ -53,6 +94,7 @@ impl Default for KnowledgeConfig {
             slots_max: params.slots_max,
             half_life: Millis(params.slow_half_life_ms),
             keep_receipts: Millis(30 * RECEIPTS_KEPT_MS_MIN),
+            open_receipts_max: params.open_receipts_max,
             probation_share: params.probation_share,
             audit_share: params.audit_share,
             control_share: params.control_share,
@@ -60,6 +102,7 @@ impl Default for KnowledgeConfig {
             groups: Vec::new(),
             guards: GuardMode::default(),
             embeddings: None,
+            reflection: None,
         }
     }
 }
@@ -83,6 +126,16 @@ impl KnowledgeConfig {
         }
         if self.keep_receipts.0 < RECEIPTS_KEPT_MS_MIN {
             return refused("`knowledge.keep_receipts` must be at least a day".to_owned());
+        }
+        if self.open_receipts_max == 0 {
+            return refused("`knowledge.open_receipts_max` must be at least 1".to_owned());
+        }
+        if self
+            .reflection
+            .as_ref()
+            .is_some_and(|jobs| jobs.consolidate_every.0 < 1000)
+        {
+            return refused("`knowledge.reflection.consolidate_every` must be at least a second".to_owned());
         }
         for (name, share) in [
             ("probation_share", self.probation_share),
@@ -116,6 +169,9 @@ impl KnowledgeConfig {
                 .as_ref()
                 .and_then(|made| made.similarity_min)
                 .unwrap_or(usual.similarity_min),
+            open_receipts_max: self.open_receipts_max,
+            receipt_life_ms: self.keep_receipts.0,
+            stores_tasks: self.reflection.is_some(),
             ..usual
         }
     }

@@ -11,7 +11,7 @@
 //! daemon
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
-//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels
+//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use crate::services::holds::{HoldService, HoldServiceArguments};
 use crate::services::jobs::{JobService, JobServiceArguments};
-use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments};
+use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments, Reflection};
 use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -303,10 +303,11 @@ impl Incarnation {
             levels: Arc::clone(&shares.levels),
             cluster: cluster.clone(),
         };
+        let knowledge = knowledge(ground, (config, own), (jobs, &fleet));
         ground.gate.open(LocalGate {
             jobs: jobs.clone(),
             fleet: fleet.clone(),
-            knowledge: knowledge(ground, (config, own), &fleet),
+            knowledge: knowledge.clone(),
             teaching: own.node.knowledge().clone(),
             uploads: ground.uploads.clone(),
             serve: ground.live.clone(),
@@ -318,6 +319,13 @@ impl Incarnation {
             upkeep: upkeep(ground, parts, &collector),
         });
         let mut services = services(ground, parts, (collector, fleet.clone(), tenants));
+        if config.knowledge.reflection.is_some() {
+            services = services.with(
+                "reflection",
+                (knowledge, ground.keys.tenants()),
+                |(knowledge, tenants)| knowledge.keep_reflecting(tenants),
+            );
+        }
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -503,7 +511,19 @@ fn fleet(ground: &Ground, (config, own): (&Config, &OwnNode), cluster: &Cluster)
 }
 
 /// What was learned, for callers.
-fn knowledge(ground: &Ground, (config, own): (&Config, &OwnNode), fleet: &FleetService) -> KnowledgeService {
+fn knowledge(
+    ground: &Ground,
+    (config, own): (&Config, &OwnNode),
+    (jobs, fleet): (&JobService, &FleetService),
+) -> KnowledgeService {
+    let reflection = config.knowledge.reflection.clone().map(|config| {
+        Reflection::new(
+            config,
+            jobs.clone(),
+            own.node.knowledge().clone(),
+            Arc::clone(&own.clock),
+        )
+    });
     KnowledgeService::new(KnowledgeServiceArguments {
         store: Arc::clone(&own.knowledge) as _,
         live: Some(own.node.knowledge().clone()),
@@ -515,6 +535,7 @@ fn knowledge(ground: &Ground, (config, own): (&Config, &OwnNode), fleet: &FleetS
         models: Arc::clone(&own.models) as _,
         usual: Arc::clone(bundles::own()),
         fleet: Some(Arc::new(fleet.clone())),
+        reflection: reflection.map(Arc::new),
         control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),
         clock: Arc::clone(&own.clock),
     })

@@ -575,6 +575,28 @@ impl PeerEvents for EventRouter {
 }
 
 impl FleetQuestions for FleetService {
+    fn ask(&self, node: u64, question: PeerQuestion) -> BoxFuture<'_, Option<Result<PeerAnswer, String>>> {
+        Box::pin(async move {
+            let Some(links) = self.0.links() else {
+                let is_member = self.0.parts.folder.exists();
+                return is_member.then(|| Err("this node has no links to its fleet".to_owned()));
+            };
+            match links.ask(node, question, ANSWERS_WITHIN).await {
+                Ok(answer) => Some(Ok(answer)),
+                Err(error) => {
+                    let is_other =
+                        |one: &&FleetNode| !matches!(one.state, LinkState::Here | LinkState::Revoked);
+                    let nodes = links.nodes();
+                    let issuer = nodes
+                        .iter()
+                        .filter(is_other)
+                        .find(|one| number(one) == Some(node))?;
+                    Some(Err(format!("node `{}`: {error}", issuer.name)))
+                }
+            }
+        })
+    }
+
     fn ask_all(&self, question: PeerQuestion) -> BoxFuture<'_, Vec<(String, Result<PeerAnswer, String>)>> {
         Box::pin(async move {
             let Some(links) = self.0.links() else {

@@ -310,6 +310,7 @@ impl Intake {
     /// The bundle that the operator has listed under a name, else the one that the tenant has pushed.
     fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Result<Option<PathBuf>, UserError> {
         match (self.listed_bundle(tenant, name), name.to_str()) {
+            (None, Some(bundles::LESSONS)) => Ok(Some(bundles::LESSONS_PATH.into())),
             (None, Some(name)) => (self.pushed)(tenant, name),
             (listed, _) => Ok(listed),
         }

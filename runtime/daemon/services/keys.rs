@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{NAME_CHARS_MAX, TenantId};
+use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::{
@@ -77,6 +78,9 @@ struct Record {
     /// Whether it has the permission `approver`.
     #[serde(default)]
     approver: bool,
+    /// The class of the outcomes that it reports, if it is a checker's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    evidence: Option<EvidenceClass>,
 }
 
 impl Record {
@@ -106,7 +110,15 @@ impl Record {
     /// What is on record of a caller who makes or revokes it.
     fn entry(&self, id: &str, by: (&Caller, Timestamp), command: &str) -> AuditEntry {
         let permission = if self.approver { ", approver" } else { "" };
-        let object = format!("{id} ({}, {}{permission})", self.name, self.role.as_str());
+        let evidence = self
+            .evidence
+            .map(|class| format!(", evidence {}", class.as_str()));
+        let evidence = evidence.unwrap_or_default();
+        let object = format!(
+            "{id} ({}, {}{permission}{evidence})",
+            self.name,
+            self.role.as_str()
+        );
         AuditEntry {
             tenant: self.tenant.clone(),
             ..AuditEntry::new(by, command, &object, AuditEntry::DONE)
@@ -123,6 +135,7 @@ impl Record {
             expires_at: self.expires_at,
             used_at: self.used_at,
             approver: self.approver,
+            evidence: self.evidence.unwrap_or_default(),
         }
     }
 }
@@ -208,6 +221,7 @@ impl Keys {
             tenant: None,
             expires_at: None,
             approver: false,
+            evidence: None,
         };
         if let Some(file) = given
             && self.0.take_given(&given_key(file)?, &request).await?
@@ -318,6 +332,7 @@ impl Shared {
             tenant: record.tenant.clone(),
             is_owner: false,
             is_approver: record.approver,
+            evidence: record.evidence.unwrap_or_default(),
         };
         let noted = record.used_at;
         if noted.is_none_or(|at| now.0.saturating_sub(at.0) >= USE_NOTED_EVERY) {
@@ -423,6 +438,9 @@ impl Shared {
             used_at: None,
             hash: Digest::from_bytes(*parts.hash.as_bytes()),
             approver: request.approver,
+            evidence: request
+                .evidence
+                .filter(|class| *class != EvidenceClass::SelfReport),
         }
     }
 
@@ -616,6 +634,11 @@ impl KeyDesk {
             let message = "a metrics key cannot be an approver: approvers must read the calls, so use the role viewer or \
                            a higher one";
             return refused(message.to_owned());
+        }
+        if request.evidence.is_some() && request.role < Role::Developer {
+            return refused(
+                "a key that reports outcomes needs the role developer or a higher one".to_owned(),
+            );
         }
         let tenant = match request.tenant {
             Some(tenant) if !self.caller.sees(&tenant) => {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{ScopePath, TenantId};
+use anthill_contracts::id::{JobId, ScopePath, TenantId};
 use anthill_contracts::knowledge::signal::{GuardMode, Origin};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
@@ -28,11 +28,15 @@ use anthill_signals::base::Opening;
 use control::Control;
 use reads::Reads;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 mod control;
+mod external;
 mod reach;
 mod reads;
+mod reflection;
+
+pub use reflection::Reflection;
 
 /// Looks that are taken at once; the others wait. Each holds all facts in memory.
 const LOOKS: usize = 2;
@@ -61,6 +65,8 @@ pub struct KnowledgeServiceArguments {
     pub fleet: Option<Arc<dyn FleetQuestions>>,
     /// Where it is put on record who changes something; `None` for a service that only reads.
     pub control: Option<Arc<dyn ControlStore>>,
+    /// The jobs that write lessons; `None` without a daemon or a model for them.
+    pub reflection: Option<Arc<Reflection>>,
     /// Its clocks.
     pub clock: Arc<dyn Clock>,
 }
@@ -93,6 +99,26 @@ impl KnowledgeService {
     pub fn control(&self, handle: KnowledgeHandle, caller: &Caller) -> Arc<dyn KnowledgeControl> {
         Arc::new(Control::new(caller.clone(), handle, Arc::clone(&self.0)))
     }
+
+    /// Adds the lessons that jobs write, and consolidates those of these tenants, for as long as it is polled.
+    pub(crate) async fn keep_reflecting(self, tenants: watch::Receiver<BTreeSet<TenantId>>) {
+        let Some(reflection) = &self.0.arguments.reflection else {
+            return std::future::pending().await;
+        };
+        let consolidating = async {
+            loop {
+                tokio::time::sleep(reflection.consolidate_every()).await;
+                let mut all = tenants.borrow().clone();
+                all.insert(TenantId::default());
+                for tenant in all {
+                    if let Err(problem) = self.0.consolidate(tenant.clone()).await {
+                        tracing::warn!(%tenant, %problem, "cannot consolidate lessons");
+                    }
+                }
+            }
+        };
+        tokio::join!(reflection.collect(), consolidating);
+    }
 }
 
 /// The knowledge at one moment.
@@ -120,6 +146,19 @@ impl Shared {
         looking
             .await
             .unwrap_or_else(|error| Err(UserError::new(&codes::DEFECT, error)))
+    }
+
+    /// Starts the jobs that rewrite a tenant's lessons.
+    async fn consolidate(self: &Arc<Self>, tenant: TenantId) -> Result<Vec<JobId>, UserError> {
+        let reflection = self.arguments.reflection.as_ref().ok_or_else(|| {
+            let message =
+                "consolidation needs a running daemon with `knowledge.reflection.model` in its configuration";
+            UserError::new(&codes::REQUEST_INVALID, message)
+        })?;
+        let number = Origin::tenant_number(&tenant);
+        let find = move |look: &mut Look| Ok(look.report.base.mergeable(number, look.now));
+        let groups = self.look(Some(tenant.clone()), None, find).await?;
+        reflection.consolidate(&tenant, groups).await
     }
 
     async fn open(

@@ -15,7 +15,8 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anthill_contracts::id::{ReceiptId, SignalId};
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::external::DEFAULT_KIND;
 use anthill_contracts::knowledge::recall::RecallRequest;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
 use anthill_contracts::knowledge::signal::{
@@ -25,11 +26,13 @@ use anthill_contracts::knowledge::signal::{
 
 use super::holdings::Holdings;
 use super::route::{Routed, Router, lot, micro};
+use super::trials::Trials;
 use crate::beliefs::lifecycle::{self, Reason};
+use crate::beliefs::pins;
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::choice::draw::{self, Lot, Reach, chance};
 use crate::choice::packing;
-use crate::choice::retrieval::{self, Vector};
+use crate::choice::retrieval::{self, CANDIDATES_MAX, Vector};
 use crate::choice::way;
 use crate::facts::{fixed, lineage};
 
@@ -44,6 +47,12 @@ const AUTHOR_TRUST_MIN: i64 = fixed::ONE / 2;
 
 /// Standard deviations above its mean up to which a signal is given the benefit of the doubt.
 const BENEFIT_OF_DOUBT: f64 = 1.28;
+
+/// Relevance of a lesson that is of the task's kind and shares no words with it.
+const UNMATCHED_RELEVANCE: f64 = 0.5;
+
+/// The draw of a pinned lesson, which is above any gain.
+const PINNED_DRAW: f64 = 2.0;
 
 /// What a run is shown, and with what it is made.
 pub(super) struct Decided {
@@ -96,15 +105,12 @@ impl Choice {
     }
 }
 
-/// Runs under way: since when, and what each was shown.
-pub(super) type UnderWay = BTreeMap<ReceiptId, (u64, Vec<SignalId>)>;
-
 /// Chooses for a run of one tenant, and changes nothing.
 pub(super) struct Chooser<'a> {
     pub(super) held: &'a Holdings,
     /// What the tenant's node thinks of the facts; nothing where it has not looked yet.
     pub(super) view: Option<&'a BeliefCache>,
-    pub(super) under_way: &'a UnderWay,
+    pub(super) trials: &'a Trials,
 }
 
 impl Chooser<'_> {
@@ -148,18 +154,8 @@ impl Chooser<'_> {
         let mut signals = Vec::new();
         let mut considered = Vec::new();
         let tenant = Origin::tenant_number(&ask.tenant);
-        let tenants = BTreeSet::from([tenant]);
         let unseen = BeliefCache::blank(self.held.origin(tenant));
         let view = self.view.unwrap_or(&unseen);
-        let fitting = self.held.candidates(&retrieval::Query {
-            scope: &ask.scope,
-            text: &ask.text,
-            vector,
-            state: &ask.state,
-            audience: self.held.audience(&tenants),
-            schemas: &ask.schemas,
-            reads_text: ask.reads_text,
-        });
         let reader = ReadContext {
             view,
             bundle: ask.bundle,
@@ -167,7 +163,7 @@ impl Chooser<'_> {
             params: &self.held.params,
         };
         let reach = Reach::of(&reader.of(&self.held.replica), self.held.known_scope(&ask.scope));
-        for (id, relevance) in fitting {
+        for (id, relevance) in self.candidates(ask, vector) {
             // A way of working that the bundle lists no more can be followed by no run.
             let signal = self.held.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
@@ -239,7 +235,10 @@ impl Chooser<'_> {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
             state => state,
         };
-        let draw = draw::normal(lot(ask), signal.id, &reach.reshaped(posterior));
+        let draw = match status.reasons.first() {
+            Some(Reason::Pinned) => PINNED_DRAW,
+            _ => draw::normal(lot(ask), signal.id, &reach.reshaped(posterior)),
+        };
         let mut considered = Considered {
             signal: signal.id,
             relevance,
@@ -287,17 +286,46 @@ impl Chooser<'_> {
     /// each other try it.
     fn waiting(&self, signal: SignalId, ask: &RecallRequest) -> usize {
         if ask.cut.is_none() {
-            return self.runs_under_way(signal, ask.receipt_id);
+            return usize::from(self.trials.is_taken(signal, ask.receipt_id));
         }
         let share = TRIES_PER_NODE / f64::from(ask.peers.max(1));
         usize::from(chance(&[lot(ask).as_bytes(), b"seat", signal.as_bytes()]) >= share)
     }
 
-    fn runs_under_way(&self, signal: SignalId, but: ReceiptId) -> usize {
-        self.under_way
-            .iter()
-            .filter(|(receipt, (_, shown))| **receipt != but && shown.contains(&signal))
-            .count()
+    /// Returns the signals that a run may be shown, with their relevance.
+    fn candidates(&self, ask: &RecallRequest, vector: Option<&Vector>) -> Vec<(SignalId, f64)> {
+        let tenant = Origin::tenant_number(&ask.tenant);
+        let tenants = BTreeSet::from([tenant]);
+        let query = retrieval::Query {
+            scope: &ask.scope,
+            text: &ask.text,
+            vector,
+            state: &ask.state,
+            audience: self.held.audience(&tenants),
+            schemas: &ask.schemas,
+            reads_text: ask.reads_text,
+        };
+        let mut found = self.held.candidates(&query);
+        // A convention such as a date format shares no word with the tasks that need it.
+        let names_kind = ask.receipt_id.is_external() && ask.scope.as_str() != DEFAULT_KIND;
+        if names_kind && found.len() < CANDIDATES_MAX {
+            let mut others = self.held.candidates(&retrieval::Query {
+                text: "",
+                vector: None,
+                ..query
+            });
+            others.retain(|(id, _)| found.iter().all(|(known, _)| known != id));
+            others.truncate(CANDIDATES_MAX - found.len());
+            found.extend(others.into_iter().map(|(id, _)| (id, UNMATCHED_RELEVANCE)));
+        }
+        for id in pins::all(&self.held.replica, tenant) {
+            let signal = self.held.replica.signal(id);
+            if signal.is_some_and(|signal| query.fits(signal)) && self.held.has(tenant, id) {
+                found.retain(|(known, _)| *known != id);
+                found.push((id, 1.0));
+            }
+        }
+        found
     }
 
     /// Takes the best draws: of each kind of action one, of what says the same one, as many as fit.
@@ -348,6 +376,8 @@ impl Chooser<'_> {
     /// Tokens and slots of a run beside the ways in which it works.
     fn room(&self, ask: &RecallRequest, choice: &Choice) -> (u32, u32) {
         let ways = choice.ways.iter().map(|place| &choice.considered[*place]);
+        // The option of an external agent is not part of its prompt.
+        let ways = ways.filter(|_| !ask.receipt_id.is_external());
         let (tokens, slots) = ways.fold((0, 0), |(tokens, slots), way| {
             (tokens + u32::from(way.tokens), slots + 1)
         });
@@ -366,7 +396,10 @@ impl Chooser<'_> {
         // A run without any good signal still has a slot in which something new can be tried.
         for slot in 0..choice.taken.len().max(1) {
             let parts: [&[u8]; 3] = [lot.as_bytes(), b"slot", &(slot as u64).to_le_bytes()];
-            if chance(&parts) >= self.held.params.probation_share {
+            let is_pinned = |place: &usize| choice.considered[*place].draw >= PINNED_DRAW;
+            if chance(&parts) >= self.held.params.probation_share
+                || choice.taken.get(slot).is_some_and(is_pinned)
+            {
                 continue;
             }
             let others: Vec<usize> = (0..choice.taken.len())

@@ -18,8 +18,9 @@ use anthill_contracts::knowledge::signal::{Origin, Receipt};
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::choose::{Chooser, Decided, UnderWay};
+use super::choose::{Chooser, Decided};
 use super::holdings::Holdings;
+use super::trials::Trials;
 use super::{KnowledgeBase, VIEW_MS, route};
 use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::BeliefCache;
@@ -222,7 +223,7 @@ impl KnowledgeBase {
         let chooser = Chooser {
             held,
             view: Some(view),
-            under_way: &UnderWay::new(),
+            trials: &Trials::default(),
         };
         let decided = chooser.decide(ask, vector, at, banned);
         held.replica.history_mut().select(None);

@@ -48,7 +48,7 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    fn because(detail: impl Into<String>) -> Self {
+    pub(super) fn because(detail: impl Into<String>) -> Self {
         Self {
             detail: detail.into(),
         }

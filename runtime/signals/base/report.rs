@@ -19,7 +19,7 @@ use anthill_contracts::ports::model::MODEL_CHOICE_SCHEMA;
 use super::holdings::Holdings;
 use super::route::Router;
 use crate::beliefs::view::BeliefCache;
-use crate::beliefs::{audit, lifecycle};
+use crate::beliefs::{audit, lifecycle, pins};
 use crate::facts::fact::{Cell, CellKey, ScopeId};
 use crate::facts::replica::Entry;
 use crate::facts::{fixed, lineage};
@@ -151,7 +151,7 @@ impl<'a> Reports<'a> {
         let mut stats = Stats {
             counts: self.counts,
             facts: writers.len() as u64,
-            newer: self.held.replica.other_count() as u64,
+            newer: (self.held.replica.other_count() - self.held.replica.others(pins::KIND).count()) as u64,
             ..Stats::default()
         };
         for state in SignalState::ALL {
@@ -291,6 +291,7 @@ impl<'a> Reports<'a> {
             share: signal.share,
             source: signal.source.clone(),
             shipped: self.held.shipped_of(signal.id).to_vec(),
+            pinned: pins::is_pinned(&self.held.replica, self.view.own().tenant, signal.id),
         }
     }
 

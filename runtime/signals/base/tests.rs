@@ -621,7 +621,7 @@ fn revoking_takes_descendants_along() {
         for exposure in base.recall(&ask(number), NOW).exposures {
             assert!(![root, child].contains(&exposure.signal));
         }
-        base.under_way.clear();
+        base.trials = Trials::default();
     }
     let life = base.show(bystander, tenant, NOW).expect("it is there");
     assert_ne!(life.row.state, SignalState::Quarantined);
@@ -669,11 +669,12 @@ fn tenants_are_looked_after_in_turn() {
 #[test]
 fn a_run_that_never_ends_is_under_way_up_to_the_bound() {
     let mut base = KnowledgeBase::open(opening());
-    base.under_way.insert(ask(1).receipt_id, (NOW, Vec::new()));
-    base.tick(NOW + UNDER_WAY_MS_MAX - 1);
-    assert_eq!(base.under_way.len(), 1);
-    base.tick(NOW + UNDER_WAY_MS_MAX);
-    assert!(base.under_way.is_empty());
+    let (signal, other) = (SignalId::from_bytes([1; 16]), ask(2).receipt_id);
+    base.trials.start(signal, ask(1).receipt_id, NOW);
+    base.tick(NOW + trials::TRIAL_MS_MAX - 1);
+    assert!(base.trials.is_taken(signal, other));
+    base.tick(NOW + trials::TRIAL_MS_MAX);
+    assert!(!base.trials.is_taken(signal, other));
 }
 
 #[test]

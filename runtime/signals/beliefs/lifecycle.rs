@@ -16,8 +16,8 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Origin, Polarity, Proposal, Signal, SignalState};
 
 use crate::beliefs::posterior::Posterior;
-use crate::beliefs::regime;
 use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
+use crate::beliefs::{pins, regime};
 use crate::choice::route;
 use crate::facts::fact::CellKey;
 use crate::facts::fixed;
@@ -56,6 +56,8 @@ const UNUSED_HALF_LIVES: u64 = 4;
 pub enum Reason {
     /// A tombstone lies on it.
     Revoked,
+    /// An operator has pinned it.
+    Pinned,
     /// How many incidents of harm were seen, and by how many origins.
     Harmed {
         /// Incidents.
@@ -85,6 +87,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Revoked => write!(f, "it was revoked"),
+            Self::Pinned => write!(f, "an operator pinned it"),
             Self::Harmed { incidents, origins } => {
                 write!(f, "{incidents} incidents of harm at {origins} origins")
             }
@@ -139,6 +142,13 @@ pub fn state(
             origins: record.harmed.len(),
         };
         return standing(SignalState::Quarantined, vec![harmed], posterior);
+    }
+    if pins::is_pinned(replica, view.own().tenant, signal.id) {
+        return standing(
+            SignalState::Active,
+            vec![Reason::Pinned, Reason::Runs(record.n)],
+            posterior,
+        );
     }
     let worsens = 1.0 - posterior.above(0.0);
     // A choice among models is one between prices, too: one that does worse than the dearest may be the better one.
@@ -197,6 +207,9 @@ pub fn twin(
         .filter(|signal| signal.polarity == Polarity::Do)?;
     // Each tenant asks this of all advice, and most of it was never used.
     if replica.is_dead(signal.id) || !replica.has_evidence(signal.id, now) {
+        return None;
+    }
+    if pins::is_pinned(replica, view.own().tenant, signal.id) {
         return None;
     }
     let record = Record::of(replica, view, signal, now, params);

@@ -268,6 +268,15 @@ pub fn render(exposures: &[Exposure]) -> String {
     lines
 }
 
+/// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without fences or chat role markers.
+pub fn excerpt(text: &str, bytes_max: usize) -> String {
+    // The cut comes last, because it could hide a secret from the redaction.
+    let line = one_line(&redact::redact(text))
+        .replace("<|", "< |")
+        .replace("|>", "| >");
+    line[..line.floor_char_boundary(bytes_max)].to_owned()
+}
+
 /// One line, without what is not seen and with the marks of fences broken up.
 fn one_line(text: &str) -> String {
     let seen: String = text

@@ -385,6 +385,7 @@ pub fn receipt(task_id: TaskId) -> Receipt {
         at: Timestamp(1_700_000_000_400),
         model: None,
         weighed: Vec::new(),
+        external: None,
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Format {
 pub(crate) const JOURNAL: Format = Format::new(JOURNAL_FILE, 8);
 pub(crate) const VIEWS: Format = Format::new(VIEWS_FILE, 13);
 pub(crate) const CONTROL: Format = Format::new(CONTROL_FILE, 3);
-pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 2);
+pub(crate) const KNOWLEDGE: Format = Format::new(KNOWLEDGE_FILE, 3);
 
 /// Returns the newest formats of the data that the nodes of a cluster share.
 pub fn formats() -> Formats {

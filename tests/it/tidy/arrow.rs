@@ -17,7 +17,7 @@ fn rank(package: &str) -> Option<u8> {
         "anthill-text" | "anthill-otp" => 1,
         "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
         | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules"
-        | "anthill-formats" => 2,
+        | "anthill-formats" | "anthill-mcp" => 2,
         "anthill-brief" | "anthill-gossip" | "anthill-postgres" => 3,
         "anthill-actors" | "anthill-knowledge" => 4,
         "anthill-supervisors" => 5,
@@ -39,7 +39,13 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
     if from == "anthill-actors" && ["anthill-signals", "anthill-gossip"].contains(&to.name.as_str()) {
         return Some(format!("must reach `{}` through a port", to.name));
     }
-    if ["anthill-rules", "anthill-formats", "anthill-postgres"].contains(&to.name.as_str())
+    if [
+        "anthill-rules",
+        "anthill-formats",
+        "anthill-postgres",
+        "anthill-mcp",
+    ]
+    .contains(&to.name.as_str())
         && from != "anthill-daemon"
     {
         return Some(format!("must reach `{}` through a port or the daemon", to.name));

@@ -4,12 +4,28 @@ use std::path::PathBuf;
 
 use anthill_contracts::id::{ModelName, ScopePath, TenantId};
 use anthill_contracts::job::spec::Quality;
-use anthill_contracts::knowledge::signal::{SignalState, Visibility};
+use anthill_contracts::knowledge::external::ReceiptToken;
+use anthill_contracts::knowledge::signal::{Polarity, SignalState, Visibility};
+use anthill_contracts::text_file::without_mark;
 use clap::{Args, Subcommand, ValueEnum};
+
+use crate::commands::key::EvidenceFlag;
 
 /// `anthill knowledge`.
 #[derive(Debug, Subcommand)]
 pub enum KnowledgeCommand {
+    /// Get lessons and a receipt for a task of your own agent
+    Recall(RecallArguments),
+    /// Report how the task of a receipt went
+    Outcome(OutcomeArguments),
+    /// Propose a lesson from the task of a receipt; it starts on probation
+    Propose {
+        /// The receipt that `recall` printed
+        receipt: ReceiptToken,
+        /// The lesson.
+        #[command(flatten)]
+        says: Says,
+    },
     /// List signals, strongest evidence first
     List(ListFilter),
     /// Show a signal's history: its origin, where it was shown, and its effect
@@ -26,6 +42,27 @@ pub enum KnowledgeCommand {
     Contribute(ContributeArguments),
     /// Revoke signals and everything derived from them, and report what they affected
     Revoke(RevokeArguments),
+    /// Show a lesson to the tenant's runs regardless of its evidence
+    Pin(PinArguments),
+    /// Let a pinned lesson's evidence decide again
+    Unpin(PinArguments),
+    /// Start jobs that merge near-duplicate lessons and shorten long ones; requires `knowledge.reflection`
+    Consolidate {
+        /// Tenant whose lessons to consolidate [default: your API key's tenant, otherwise `default`]
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<TenantId>,
+    },
+    /// Export the proven and pinned lessons of a scope as an Agent Skill
+    Skill {
+        /// Kind of task, such as `billing`
+        scope: ScopePath,
+        /// Directory in which to write `NAME/SKILL.md`
+        #[arg(long, value_name = "DIR", default_value = ".agents/skills")]
+        out: PathBuf,
+        /// Tenant whose lessons to export [default: your API key's tenant, otherwise `default`]
+        #[arg(long, value_name = "NAME")]
+        tenant: Option<TenantId>,
+    },
     /// Print statistics on the signals and their measured benefit
     Stats {
         /// Include only signals visible to this tenant [default: all that you can access]
@@ -49,6 +86,69 @@ pub enum KnowledgeCommand {
         /// Input file, or `-` for stdin
         file: PathBuf,
     },
+}
+
+/// `anthill knowledge recall`.
+#[derive(Debug, Args)]
+pub struct RecallArguments {
+    /// The task, in words
+    pub task: String,
+    /// Category of tasks that share lessons, such as `billing` [default: general]
+    #[arg(long, value_name = "SCOPE")]
+    pub kind: Option<ScopePath>,
+    /// Attribute of the task, such as `python` or `customer=acme`; can be repeated
+    #[arg(long = "tag", value_name = "TAG")]
+    pub tags: Vec<String>,
+    /// Maximum total tokens of the lessons
+    #[arg(long, value_name = "N")]
+    pub tokens_max: Option<u32>,
+    /// Name of a prompt, strategy or model to choose from; can be repeated, and the first is the default
+    #[arg(long = "option", value_name = "NAME")]
+    pub options: Vec<String>,
+    /// Your ID for this attempt; repeating it returns the same receipt
+    #[arg(long, value_name = "ID")]
+    pub episode: Option<String>,
+    /// Tenant to act as [default: your API key's tenant, otherwise `default`]
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<TenantId>,
+}
+
+/// `anthill knowledge outcome`.
+#[derive(Debug, Args)]
+pub struct OutcomeArguments {
+    /// The receipt that `recall` printed
+    pub receipt: ReceiptToken,
+    /// From 0 (failure) to 1 (success)
+    #[arg(value_parser = number, allow_negative_numbers = true)]
+    pub score: f64,
+    /// Cost of the task in US dollars
+    #[arg(long, value_name = "USD", value_parser = number)]
+    pub cost: Option<f64>,
+    /// The answer or approach, for reflection
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub tried: Option<String>,
+    /// The reason for a failure, for reflection
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub why: Option<String>,
+    /// Report as a checker of this class [default: your API key's class; without a key, a self-report]
+    #[arg(long, value_name = "CLASS")]
+    pub evidence: Option<EvidenceFlag>,
+}
+
+/// `anthill knowledge pin` and `unpin`.
+#[derive(Debug, Args)]
+pub struct PinArguments {
+    /// Signal ID or ID prefix
+    pub signal: String,
+    /// Tenant to act as [default: your API key's tenant, otherwise `default`]
+    #[arg(long, value_name = "NAME")]
+    pub tenant: Option<TenantId>,
+}
+
+/// Parses a number that JSON can carry.
+fn number(text: &str) -> Result<f64, &'static str> {
+    let number = text.parse::<f64>().ok().filter(|number| number.is_finite());
+    number.ok_or("expected a number such as 0.5")
 }
 
 /// Which signals are listed.
@@ -130,6 +230,18 @@ pub struct Says {
     /// Warning about what to avoid
     #[arg(long, value_name = "TEXT")]
     pub avoid: Option<String>,
+}
+
+impl Says {
+    /// Returns the polarity and the text.
+    pub(super) fn lesson(self) -> (Polarity, String) {
+        let (polarity, text) = match self.advice {
+            Some(text) => (Polarity::Do, text),
+            None => (Polarity::Avoid, self.avoid.unwrap_or_default()),
+        };
+        // A shell puts the whole file there, with the mark at its beginning.
+        (polarity, without_mark(&text).to_owned())
+    }
 }
 
 /// `anthill knowledge revoke`.

@@ -45,6 +45,10 @@ pub(super) fn show(reach: &Reach, console: &mut Console) -> Result<u8, Failure> 
         .map(|call| format!("{} `{}` of {}", call.call_id, call.tool, call.job_id))
         .collect();
     lines("tool calls of these tasks", &calls, console)?;
+    if reach.recalls > 0 {
+        let recalls = words::counted(reach.recalls, "recall");
+        console.line(format!("shown in {recalls} of external agents"))?;
+    }
     if let Some(elsewhere) = &reach.elsewhere {
         console.line(format!(
             "on {}: {} of {} affected",

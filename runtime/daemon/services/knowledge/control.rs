@@ -10,6 +10,9 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::external::{
+    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+};
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, Reach, RevocationRequest, Revoked, SignalContribution,
 };
@@ -25,6 +28,7 @@ use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::lineage;
 use tokio::runtime::Handle;
 
+use super::external::ExternalCalls;
 use super::reach;
 use super::reads::not_found;
 use super::{Look, Shared};
@@ -94,6 +98,38 @@ impl Control {
             is_revoked: taken.is_revoked,
             near: self.seen_of(taken.near).await?,
         })
+    }
+
+    fn external(&self) -> ExternalCalls<'_> {
+        ExternalCalls {
+            caller: &self.caller,
+            handle: &self.handle,
+            arguments: &self.shared.arguments,
+        }
+    }
+
+    async fn pin(&self, Pin { signal, pinned }: Pin) -> Result<(), UserError> {
+        let tenant = self.caller.acting_tenant();
+        if self.handle.readable(vec![signal], &tenant).await?.is_empty() {
+            return Err(not_found(signal));
+        }
+        let command = if pinned {
+            "knowledge pin"
+        } else {
+            "knowledge unpin"
+        };
+        let asked = self.record(command, &signal.to_string()).await?;
+        let changed = self.handle.pin(&tenant, signal, pinned).await;
+        asked.settled(changed.map_err(UserError::from)).await
+    }
+
+    async fn consolidate(&self) -> Result<Consolidation, UserError> {
+        let tenant = self.caller.acting_tenant();
+        let asked = self
+            .record("knowledge consolidate", &format!("tenant {tenant}"))
+            .await?;
+        let jobs = asked.settled(self.shared.consolidate(tenant).await).await?;
+        Ok(Consolidation { jobs })
     }
 
     /// Of these signals, those that the caller may read.
@@ -214,6 +250,26 @@ impl Control {
 }
 
 impl KnowledgeControl for Control {
+    fn recall(&self, query: RecallQuery) -> Answer<'_, Recalled> {
+        Box::pin(self.external().recall(query))
+    }
+
+    fn outcome(&self, report: OutcomeReport) -> Answer<'_, OutcomeResponse> {
+        Box::pin(self.external().outcome(report))
+    }
+
+    fn propose(&self, proposal: LessonProposal) -> Answer<'_, Proposed> {
+        Box::pin(self.external().propose(proposal))
+    }
+
+    fn pin(&self, pin: Pin) -> Answer<'_, ()> {
+        Box::pin(self.pin(pin))
+    }
+
+    fn consolidate(&self) -> Answer<'_, Consolidation> {
+        Box::pin(self.consolidate())
+    }
+
     fn contribute(&self, contribution: SignalContribution) -> Answer<'_, ContributionOutcome> {
         Box::pin(self.contribute(contribution))
     }

@@ -27,9 +27,14 @@ pub(super) async fn of(
         revoked: report.revoked.signals.clone(),
         ..Reach::default()
     };
+    let (recalls, runs): (Vec<_>, Vec<_>) = report
+        .exposed
+        .iter()
+        .partition(|run| run.receipt_id.is_external());
+    reach.recalls = recalls.iter().filter(|run| caller.sees(&run.tenant)).count() as u64;
     let Some(store) = jobs else { return Ok(reach) };
     let mut by_job: BTreeMap<JobId, Shown> = BTreeMap::new();
-    for run in &report.exposed {
+    for run in runs {
         let tasks = by_job.entry(run.job_id).or_default();
         tasks.entry(run.task_id).or_default().extend(&run.signals);
     }
@@ -51,7 +56,9 @@ pub(super) async fn elsewhere(signals: &[SignalId], fleet: &dyn FleetQuestions) 
         for (node, answer) in fleet.ask_all(PeerQuestion::Exposed { signals }).await {
             let sum = answers.entry(node).or_insert(Ok((0, 0)));
             *sum = sum.clone().and_then(|before| {
-                let PeerAnswer::Exposed { runs, jobs } = answer?;
+                let PeerAnswer::Exposed { runs, jobs } = answer? else {
+                    return Err("unexpected response".to_owned());
+                };
                 Ok((before.0.saturating_add(runs), before.1.saturating_add(jobs)))
             });
         }

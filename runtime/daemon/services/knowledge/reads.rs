@@ -7,6 +7,7 @@ use anthill_actors::prompts::{bundle_class, model_family};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ScopePath, SignalId, TenantId};
+use anthill_contracts::knowledge::external::{ArmReports, Reporting};
 use anthill_contracts::knowledge::recall::ModelOption;
 use anthill_contracts::knowledge::report::{
     GuardStanding, Interval, KnowledgeQuery, KnowledgeStats, QueryAnswer, SignalFilter, SignalLife,
@@ -117,8 +118,15 @@ impl KnowledgeReads for Reads {
     }
 
     fn stats(&self) -> Answer<'_, KnowledgeStats> {
-        Box::pin(self.look(|look, tenant| {
+        let sees_all = self.sees.is_none();
+        Box::pin(self.look(move |look, tenant| {
+            let reporting = look.report.reporting.iter();
+            let seen = reporting.filter(|(of, _)| sees_all || **of == tenant);
             Ok(KnowledgeStats {
+                external: Reporting {
+                    treated: sum(seen.clone().map(|(_, counts)| counts.treated)),
+                    control: sum(seen.map(|(_, counts)| counts.control)),
+                },
                 stats: finite(look.report.base.stats(tenant, look.now)),
                 damaged_rows: look.report.damaged,
             })
@@ -135,6 +143,15 @@ impl KnowledgeReads for Reads {
             Ok(snapshot_of(&facts))
         }))
     }
+}
+
+fn sum(arms: impl Iterator<Item = ArmReports>) -> ArmReports {
+    arms.fold(ArmReports::default(), |sum, arm| ArmReports {
+        issued: sum.issued + arm.issued,
+        reported: sum.reported + arm.reported,
+        priced: sum.priced + arm.priced,
+        cost: sum.cost + arm.cost,
+    })
 }
 
 /// How many rows are asked for.

@@ -47,15 +47,16 @@ pub struct Hidden {
 impl Query<'_> {
     /// Whether a signal may be shown for this task at all, its relevance aside.
     pub(super) fn admits(&self, entry: &Entry) -> bool {
-        let signal = &entry.signal;
+        self.fits(&entry.signal) && entry.is_seen(self)
+    }
+
+    /// Returns whether the task can use a signal, whoever may see it.
+    pub(crate) fn fits(&self, signal: &Signal) -> bool {
         let is_followed = match &signal.body {
             SignalBody::Text { .. } => self.reads_text,
             SignalBody::Action { schema, .. } => self.schemas.contains(schema),
         };
-        is_followed
-            && is_within(self.scope, &signal.scope)
-            && entry.is_seen(self)
-            && requirements_hold(signal, self.state)
+        is_followed && is_within(self.scope, &signal.scope) && requirements_hold(signal, self.state)
     }
 }
 

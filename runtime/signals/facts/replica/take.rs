@@ -609,6 +609,14 @@ impl Replica {
         of_kind.map(|(_, origin, (_, other))| (origin, &**other))
     }
 
+    /// Returns the facts of their own kinds that are about a signal.
+    pub fn others_about(&self, signal: SignalId) -> impl Iterator<Item = (Origin, &Other)> + '_ {
+        self.others.about(signal).filter_map(|entry| match entry {
+            Entry::Other(id, origin) => Some((origin, self.other(id, origin)?)),
+            _ => None,
+        })
+    }
+
     /// One origin's value of a name.
     pub fn other(&self, id: OtherId, origin: Origin) -> Option<&Other> {
         self.others.get(id, origin).map(|(_, other)| &**other)

@@ -39,6 +39,9 @@ const TABLES: &str = "
     CREATE INDEX receipts_by_time ON receipts (at);
 ";
 
+/// Selects the receipts of jobs that have no conclusion. The prefix is [`ReceiptId::EXTERNAL`].
+const IS_OPEN: &str = "conclusion IS NULL AND substr(receipt_id, 1, 6) <> x'006578746e00'";
+
 /// Opens the file for its one writer, and makes its tables where there are none.
 pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
     creation::create(dir, KNOWLEDGE_FILE, make_tables)?;
@@ -54,9 +57,7 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, Sto
     if found == 0 {
         make_tables(&mut conn).map_err(refused)?;
     } else if found < FORMAT {
-        // Format 2 has the same tables. Older programs would change facts without recording them in its undo log.
-        conn.pragma_update(None, "user_version", FORMAT)
-            .map_err(refused)?;
+        upgrade(&conn).map_err(refused)?;
     }
     Ok(conn)
 }
@@ -64,8 +65,17 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, Sto
 fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
     let tx = conn.transaction()?;
     tx.execute_batch(TABLES)?;
-    tx.pragma_update(None, "user_version", FORMAT)?;
+    upgrade(&tx)?;
     tx.commit()
+}
+
+/// All formats have the same tables. Programs of format 1 would change facts without recording them in the undo log, and those of
+/// format 2 cannot read the receipts of external agents.
+fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
+    conn.execute_batch(&format!(
+        "CREATE INDEX IF NOT EXISTS open_receipts ON receipts (at) WHERE {IS_OPEN}"
+    ))?;
+    conn.pragma_update(None, "user_version", FORMAT)
 }
 
 /// Opens the file for reading only; `None` where it has no tables yet.
@@ -171,14 +181,14 @@ pub(super) fn receipts_since(
     receipts(conn, order, (from, rows_max))
 }
 
-/// Receipts from a time on that have no conclusion, newest first.
+/// Receipts of jobs from a time on that have no conclusion, newest first.
 pub(super) fn open_receipts(
     conn: &Connection,
     from: Timestamp,
     rows_max: usize,
 ) -> Result<Vec<ReceiptRow>, StoreError> {
-    let order = "WHERE at >= ?1 AND conclusion IS NULL ORDER BY at DESC, receipt_id DESC LIMIT ?2";
-    receipts(conn, order, (from, rows_max))
+    let order = format!("WHERE at >= ?1 AND {IS_OPEN} ORDER BY at DESC, receipt_id DESC LIMIT ?2");
+    receipts(conn, &order, (from, rows_max))
 }
 
 fn receipts(

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{NAME_CHARS_MAX, TenantId};
+use anthill_contracts::knowledge::signal::EvidenceClass;
 use anthill_contracts::ports::identity::{Caller, Role};
 use serde_json::Value;
 
@@ -61,6 +62,7 @@ pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Res
         tenant: tenant_of(claims, config, role).map_err(|detail| Refusal::Tenant.because(detail))?,
         is_owner: false,
         is_approver: role >= Role::Viewer && !groups.is_disjoint(&config.approvers),
+        evidence: EvidenceClass::SelfReport,
     })
 }
 

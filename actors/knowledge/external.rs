@@ -1,0 +1,373 @@
+//! Recalls, outcomes and proposals of agents that run outside of any job.
+//!
+//! The handle reads the receipt from the store, so the actor decides from memory. What it read may be out of date by then: the
+//! list of open receipts decides whether an outcome counts. In a cluster the archive does, which accepts one outcome per receipt.
+
+use std::sync::atomic::Ordering;
+
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
+use anthill_contracts::knowledge::external::{
+    Counting, Proposed, Recalled, RecalledTask, ReceiptCall, ReceiptRequest, ReceiptResult,
+};
+use anthill_contracts::knowledge::recall::RunReport;
+use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Polarity, Receipt, Visibility};
+use anthill_contracts::ports::knowledge::KnowledgeError;
+use anthill_otp::mailbox::MailPermit;
+use anthill_signals::base::{ExternalRecall, Refusal};
+use anthill_signals::choice::retrieval::Vector;
+
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept, meaning};
+
+/// A lesson that a job of reflection or consolidation wrote.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WrittenLesson {
+    /// The job.
+    pub job_id: JobId,
+    /// Its tenant.
+    pub tenant: TenantId,
+    /// The kind of task.
+    pub scope: ScopePath,
+    /// Advice or warning.
+    pub polarity: Polarity,
+    /// The lesson.
+    pub text: String,
+    /// The lessons that it restates, whose scope and polarity it then has.
+    pub parents: Vec<SignalId>,
+}
+
+pub(super) enum ExternalMessage {
+    Recall {
+        recall: Box<ExternalRecall>,
+        vector: Option<Vector>,
+        /// The receipt of an earlier recall in the same episode.
+        earlier: Option<Box<Receipt>>,
+        reply: Reply<Recalled>,
+    },
+    Call {
+        call: ReceiptCall,
+        found: Box<Found>,
+        reply: Reply<ReceiptResult>,
+    },
+    Pin {
+        tenant: u128,
+        signal: SignalId,
+        is_pinned: bool,
+        reply: Reply<()>,
+    },
+    Learn {
+        lesson: Box<WrittenLesson>,
+        reply: Reply<SignalId>,
+    },
+}
+
+/// A stored receipt.
+pub(super) struct Found {
+    receipt: Receipt,
+    is_counted: bool,
+    /// Whether only the cluster's archive has it.
+    is_foreign: bool,
+}
+
+impl KnowledgeHandle {
+    /// Chooses lessons for an external agent. Returns when the receipt is durable.
+    pub async fn recall_external(
+        &self,
+        recall: ExternalRecall,
+        has_episode: bool,
+    ) -> Result<Recalled, KnowledgeError> {
+        let mut earlier = None;
+        if has_episode {
+            earlier = self
+                .find(recall.ask.receipt_id)
+                .await?
+                .map(|found| Box::new(found.receipt));
+        }
+        let vector = match &self.embedder {
+            Some(embedder) => meaning::of_task(&**embedder, &recall.ask).await,
+            None => None,
+        };
+        self.send(|reply| ExternalMessage::Recall {
+            recall: Box::new(recall),
+            vector,
+            earlier,
+            reply,
+        })
+        .await
+    }
+
+    /// Handles a call on a receipt that this node or its cluster has stored. Returns when its effect is durable.
+    pub async fn use_receipt(&self, call: ReceiptCall) -> Result<ReceiptResult, KnowledgeError> {
+        let is_visible = |found: &Found| {
+            call.tenant
+                .as_ref()
+                .is_none_or(|own| *own == found.receipt.tenant)
+        };
+        let Some(found) = self.find(call.receipt.id).await?.filter(is_visible) else {
+            return Ok(ReceiptResult::NotFound);
+        };
+        let found = Box::new(found);
+        self.send(|reply| ExternalMessage::Call { call, found, reply })
+            .await
+    }
+
+    /// Pins or unpins a lesson for a tenant.
+    pub async fn pin(
+        &self,
+        tenant: &TenantId,
+        signal: SignalId,
+        is_pinned: bool,
+    ) -> Result<(), KnowledgeError> {
+        self.send(|reply| ExternalMessage::Pin {
+            tenant: Origin::tenant_number(tenant),
+            signal,
+            is_pinned,
+            reply,
+        })
+        .await
+    }
+
+    /// Adds a lesson that a job wrote. Adding it again changes nothing.
+    pub async fn learn(&self, lesson: WrittenLesson) -> Result<SignalId, KnowledgeError> {
+        let lesson = Box::new(lesson);
+        self.send(|reply| ExternalMessage::Learn { lesson, reply }).await
+    }
+
+    /// Returns whether the node has a cluster's archive, in which it finds the receipts of all nodes.
+    pub const fn shares_receipts(&self) -> bool {
+        self.archive.is_some()
+    }
+
+    /// Returns the number of this node, which its receipts carry.
+    pub fn node(&self) -> u64 {
+        self.fleet.node.load(Ordering::Relaxed)
+    }
+
+    async fn send<T: Send + 'static>(
+        &self,
+        build: impl FnOnce(Reply<T>) -> ExternalMessage,
+    ) -> Result<T, KnowledgeError> {
+        self.call(|reply| KnowledgeMessage::External {
+            message: build(reply),
+        })
+        .await
+    }
+
+    async fn find(&self, id: ReceiptId) -> Result<Option<Found>, KnowledgeError> {
+        // The receipt of a job is counted by its job alone.
+        if !id.is_external() {
+            return Ok(None);
+        }
+        let local = self.store.receipt(id).await?;
+        let is_foreign = local.is_none();
+        let row = match &self.archive {
+            Some(archive) if is_foreign => archive.receipt(id).await?,
+            _ => local,
+        };
+        let Some(row) = row else { return Ok(None) };
+        let receipt = kept::receipt_of(&row)?;
+        let is_counted = match &self.archive {
+            Some(archive) if row.conclusion.is_none() => archive.is_counted(&receipt).await?,
+            _ => row.conclusion.is_some(),
+        };
+        Ok(Some(Found {
+            receipt,
+            is_counted,
+            is_foreign,
+        }))
+    }
+}
+
+impl KnowledgeState {
+    pub(super) fn on_external(&mut self, message: ExternalMessage, permit: MailPermit) {
+        match message {
+            ExternalMessage::Recall {
+                recall,
+                vector,
+                earlier,
+                reply,
+            } => {
+                let recalled = self.recall_external(*recall, vector.as_ref(), earlier);
+                self.respond(recalled, reply, permit);
+            }
+            ExternalMessage::Call { call, found, reply } => {
+                let result = self.use_receipt(call, &found);
+                self.answer_when_durable(result, reply, permit);
+            }
+            ExternalMessage::Pin {
+                tenant,
+                signal,
+                is_pinned,
+                reply,
+            } => {
+                let pinned = self.base.pin_lesson(tenant, signal, is_pinned, self.now());
+                let pinned = pinned.map(|facts| self.keep(&facts));
+                self.respond(pinned, reply, permit);
+            }
+            ExternalMessage::Learn { lesson, reply } => {
+                let learned = self.learn(&lesson);
+                self.respond(learned, reply, permit);
+            }
+        }
+    }
+
+    fn respond<T: Send + 'static>(
+        &mut self,
+        result: Result<T, Refusal>,
+        reply: Reply<T>,
+        permit: MailPermit,
+    ) {
+        match result {
+            Ok(value) => self.answer_when_durable(value, reply, permit),
+            Err(Refusal { detail }) => drop(reply.send(Err(KnowledgeError::Refused { detail }))),
+        }
+    }
+
+    fn recall_external(
+        &mut self,
+        recall: ExternalRecall,
+        vector: Option<&Vector>,
+        earlier: Option<Box<Receipt>>,
+    ) -> Result<Recalled, Refusal> {
+        let now = self.now();
+        let recent = self.recent.receipts.get(&recall.ask.receipt_id);
+        if let Some(receipt) = earlier.as_deref().or(recent.map(|(receipt, _)| receipt)) {
+            return Ok(self.base.recalled(receipt, now));
+        }
+        self.fleet.work_for([Origin::tenant_number(&recall.ask.tenant)]);
+        let mut facts = Vec::new();
+        let added = self.base.add_options(&recall, &mut facts, now);
+        self.keep(&facts);
+        added?;
+        let receipt = self.base.recall_external(recall, vector, now);
+        self.issue(&receipt);
+        self.archive_receipt(&receipt);
+        let evicted = self.open.open(
+            &receipt,
+            self.arguments.params.open_receipts_max,
+            &mut self.ledger,
+        );
+        self.forget(evicted);
+        Ok(self.base.recalled(&receipt, now))
+    }
+
+    fn use_receipt(&mut self, call: ReceiptCall, found: &Found) -> ReceiptResult {
+        let receipt = &found.receipt;
+        let recent = self.recent.receipts.get(&receipt.receipt_id);
+        let is_counted = found.is_counted || recent.is_some_and(|(_, is_concluded)| *is_concluded);
+        let is_known = is_counted || found.is_foreign || self.open.contains(receipt);
+        if !is_known || receipt.at.0 < self.expired_before() {
+            return ReceiptResult::NotFound;
+        }
+        match call.request {
+            ReceiptRequest::Outcome {
+                score_milli,
+                class,
+                cost_micro,
+            } => {
+                let counting = if is_counted {
+                    Counting::Duplicate
+                } else {
+                    self.count(receipt, &call.caller, (score_milli, class))
+                };
+                // Another node may have counted it while this one was unreachable.
+                if matches!(counting, Counting::Counted | Counting::Duplicate) {
+                    self.open.close(receipt, cost_micro, &mut self.ledger);
+                }
+                let task = RecalledTask {
+                    tenant: receipt.tenant.clone(),
+                    scope: receipt.scope.clone(),
+                    excerpt: receipt
+                        .external
+                        .as_ref()
+                        .map(|run| run.excerpt.clone())
+                        .unwrap_or_default(),
+                };
+                ReceiptResult::Outcome(counting, task)
+            }
+            ReceiptRequest::Propose { polarity, text } => {
+                let origin = (&receipt.tenant, &receipt.scope, receipt.job_id);
+                match self
+                    .base
+                    .propose(origin, (polarity, &text), &call.caller, self.now())
+                {
+                    Ok((taken, text)) => {
+                        self.keep(&taken.facts);
+                        ReceiptResult::Proposed(Proposed {
+                            id: taken.signal,
+                            text,
+                            new: taken.is_new,
+                            revoked: taken.is_revoked,
+                        })
+                    }
+                    Err(Refusal { detail }) => ReceiptResult::Rejected(detail),
+                }
+            }
+        }
+    }
+
+    fn count(
+        &mut self,
+        receipt: &Receipt,
+        reporter: &str,
+        (score_milli, class): (u16, EvidenceClass),
+    ) -> Counting {
+        let at = self.arguments.clock.now();
+        self.base.end_trials(receipt);
+        if class == EvidenceClass::SelfReport {
+            return Counting::SelfReport;
+        }
+        if !self.base.screen(receipt, reporter, score_milli, at.0) {
+            return Counting::Distrusted;
+        }
+        self.accept(receipt);
+        let outcome = Outcome {
+            receipt_id: receipt.receipt_id,
+            score_milli,
+            class,
+            harm: false,
+            at,
+        };
+        let concluded = self.conclude(RunReport {
+            receipt: receipt.clone(),
+            outcomes: vec![outcome],
+            proposals: Vec::new(),
+            share: Visibility::default(),
+            at,
+            spent: None,
+            refused: false,
+        });
+        concluded.expect("the receipt was just accepted");
+        Counting::Counted
+    }
+
+    fn learn(&mut self, lesson: &WrittenLesson) -> Result<SignalId, Refusal> {
+        let now = self.now();
+        let taken = if lesson.parents.is_empty() {
+            let origin = (&lesson.tenant, &lesson.scope, lesson.job_id);
+            self.base
+                .propose(origin, (lesson.polarity, &lesson.text), "reflection", now)?
+                .0
+        } else {
+            let tenant = Origin::tenant_number(&lesson.tenant);
+            self.base.merge(tenant, &lesson.parents, &lesson.text, now)?
+        };
+        self.keep(&taken.facts);
+        Ok(taken.signal)
+    }
+
+    /// Returns the time before which receipts have expired.
+    pub(super) fn expired_before(&self) -> u64 {
+        self.now().saturating_sub(self.arguments.params.receipt_life_ms)
+    }
+
+    /// Deletes the open receipts that have expired.
+    pub(super) fn expire_receipts(&mut self) {
+        let expired = self.open.expire(self.expired_before(), &mut self.ledger);
+        self.forget(expired);
+    }
+
+    fn forget(&mut self, receipts: Vec<ReceiptId>) {
+        self.archive_forgotten(&receipts);
+        self.ledger.forget(receipts);
+    }
+}

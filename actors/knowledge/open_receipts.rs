@@ -1,0 +1,140 @@
+//! The receipts of external agents that this node issued and that have no outcome yet, and counts of all of them.
+//!
+//! A receipt counts only while it is listed here, and leaves the list in the batch that stores its outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::ReceiptId;
+use anthill_contracts::knowledge::external::{ArmReports, Reporting};
+use anthill_contracts::knowledge::signal::{Arm, Origin, Receipt};
+use anthill_contracts::stored;
+
+use crate::ledger::Ledger;
+
+/// Key prefix of an open receipt; its holder, time and ID follow.
+const OPEN_KEY: &[u8] = &[0xff, b'o'];
+
+/// Key prefix of a tenant's [`Reporting`]; the tenant's number follows.
+const REPORTING_KEY: &[u8] = &[0xff, b'r'];
+
+/// A hash of a tenant and a caller.
+type Holder = [u8; 8];
+
+type Issued = (u64, ReceiptId);
+
+/// The open receipts by holder, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct OpenReceipts {
+    by_holder: BTreeMap<Holder, BTreeSet<Issued>>,
+    /// The counts by tenant.
+    pub(super) reporting: BTreeMap<u128, Reporting>,
+}
+
+impl OpenReceipts {
+    /// Reads a stored row, and returns whether it belongs here.
+    pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
+        let invalid = || format!("invalid key of {} bytes", key.len());
+        if let Some(rest) = key.strip_prefix(OPEN_KEY) {
+            let (holder, rest) = rest.split_first_chunk().ok_or_else(invalid)?;
+            let (at, id) = rest.split_first_chunk().ok_or_else(invalid)?;
+            let id = ReceiptId::from_bytes(id.try_into().map_err(|_| invalid())?);
+            self.by_holder
+                .entry(*holder)
+                .or_default()
+                .insert((u64::from_be_bytes(*at), id));
+        } else if let Some(tenant) = key.strip_prefix(REPORTING_KEY) {
+            let tenant = u128::from_be_bytes(tenant.try_into().map_err(|_| invalid())?);
+            let counts =
+                stored::decode("the counts of receipts", value).map_err(|error| error.to_string())?;
+            self.reporting.insert(tenant, counts);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Adds a receipt, and returns those of its holder that no longer fit.
+    pub(super) fn open(&mut self, receipt: &Receipt, open_max: usize, ledger: &mut Ledger) -> Vec<ReceiptId> {
+        let (holder, issued) = entry_of(receipt);
+        self.count(receipt, ledger, |arm| arm.issued += 1);
+        let open = self.by_holder.entry(holder).or_default();
+        open.insert(issued);
+        ledger.put(key(holder, issued), Some(Vec::new()));
+        drop_oldest(holder, open, ledger, |open, _| open > open_max)
+    }
+
+    pub(super) fn contains(&self, receipt: &Receipt) -> bool {
+        let (holder, issued) = entry_of(receipt);
+        self.by_holder
+            .get(&holder)
+            .is_some_and(|open| open.contains(&issued))
+    }
+
+    /// Counts a receipt as reported, if it is open.
+    pub(super) fn close(&mut self, receipt: &Receipt, cost_micro: Option<u64>, ledger: &mut Ledger) {
+        let (holder, issued) = entry_of(receipt);
+        if self
+            .by_holder
+            .get_mut(&holder)
+            .is_some_and(|open| open.remove(&issued))
+        {
+            ledger.put(key(holder, issued), None);
+            self.count(receipt, ledger, |arm| {
+                arm.reported += 1;
+                arm.priced += u64::from(cost_micro.is_some());
+                arm.cost += cost_micro.unwrap_or(0) as f64 / 1e6;
+            });
+        }
+    }
+
+    /// Removes and returns the receipts that were issued before a time.
+    pub(super) fn expire(&mut self, before: u64, ledger: &mut Ledger) -> Vec<ReceiptId> {
+        let mut expired = Vec::new();
+        self.by_holder.retain(|holder, open| {
+            expired.extend(drop_oldest(*holder, open, ledger, |_, at| at < before));
+            !open.is_empty()
+        });
+        expired
+    }
+
+    fn count(&mut self, receipt: &Receipt, ledger: &mut Ledger, change: impl FnOnce(&mut ArmReports)) {
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        let counts = self.reporting.entry(tenant).or_default();
+        change(match receipt.arm {
+            Arm::Treated => &mut counts.treated,
+            Arm::Control => &mut counts.control,
+        });
+        ledger.put(
+            [REPORTING_KEY, &tenant.to_be_bytes()].concat(),
+            rmp_serde::to_vec(counts).ok(),
+        );
+    }
+}
+
+/// Removes the oldest receipt while `is_over` holds for their number and its time.
+fn drop_oldest(
+    holder: Holder,
+    open: &mut BTreeSet<Issued>,
+    ledger: &mut Ledger,
+    is_over: impl Fn(usize, u64) -> bool,
+) -> Vec<ReceiptId> {
+    let mut dropped = Vec::new();
+    while let Some(oldest) = open.first().copied().filter(|(at, _)| is_over(open.len(), *at)) {
+        open.remove(&oldest);
+        ledger.put(key(holder, oldest), None);
+        dropped.push(oldest.1);
+    }
+    dropped
+}
+
+fn entry_of(receipt: &Receipt) -> (Holder, Issued) {
+    let caller = receipt.external.as_ref().map_or("", |run| &run.caller);
+    let digest = Digest::of_parts([receipt.tenant.as_str(), caller].map(str::as_bytes));
+    let holder = digest.as_bytes().first_chunk().expect("a digest has 32 bytes");
+    (*holder, (receipt.at.0, receipt.receipt_id))
+}
+
+fn key(holder: Holder, (at, id): Issued) -> Vec<u8> {
+    [OPEN_KEY, &holder, &at.to_be_bytes(), id.as_bytes()].concat()
+}

@@ -1,0 +1,116 @@
+//! `anthill knowledge recall`, `outcome` and `propose`: the calls of an agent that anthill does not run.
+
+use anthill_contracts::knowledge::external::{
+    LessonProposal, OutcomeReport, RecallQuery, ReceiptToken, Reporting,
+};
+
+use super::arguments::{OutcomeArguments, RecallArguments, Says};
+use super::{changed, news, signed};
+use crate::console::{Console, Failure};
+use crate::setting::Setting;
+use crate::words;
+
+pub(super) async fn recall(
+    setting: &Setting,
+    asked: RecallArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let query = RecallQuery {
+        task: asked.task,
+        kind: asked.kind,
+        tags: asked.tags,
+        tokens_max: asked.tokens_max,
+        options: asked.options,
+        episode: asked.episode,
+    };
+    let recalled = changed(setting, asked.tenant, async |knowledge| {
+        knowledge.recall(query).await
+    })
+    .await?;
+    if console.is_json() {
+        console.document(&recalled)?;
+        return Ok(0);
+    }
+    console.line(recalled.receipt.to_string())?;
+    if let Some(option) = &recalled.option {
+        console.line(format!("option: {option}"))?;
+    }
+    for (line, lesson) in recalled.text.lines().zip(&recalled.lessons) {
+        let ([low, high], gain) = (lesson.interval.map(signed), signed(lesson.gain));
+        console.line(format!(
+            "{line}  (gain {gain}, {low} to {high}, {:.0} runs)",
+            lesson.runs
+        ))?;
+    }
+    Ok(0)
+}
+
+pub(super) async fn outcome(
+    setting: &Setting,
+    asked: OutcomeArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let report = OutcomeReport {
+        receipt: asked.receipt,
+        score: asked.score,
+        cost: asked.cost,
+        tried: asked.tried,
+        why: asked.why,
+        evidence: asked.evidence.map(Into::into),
+    };
+    let response = changed(setting, None, async |knowledge| knowledge.outcome(report).await).await?;
+    if console.is_json() {
+        console.document(&response)?;
+    } else if response.counted {
+        console.line(format!(
+            "counted as {}: {}",
+            response.counted_as.as_str(),
+            response.reason
+        ))?;
+        if let Some(job_id) = response.reflection {
+            console.line(format!("{job_id} reflects on it"))?;
+        }
+    } else {
+        console.line(format!("not counted: {}", response.reason))?;
+    }
+    Ok(0)
+}
+
+pub(super) async fn propose(
+    setting: &Setting,
+    (receipt, said): (ReceiptToken, Says),
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let (polarity, text) = said.lesson();
+    let proposal = LessonProposal {
+        receipt,
+        polarity,
+        text,
+    };
+    let proposed = changed(setting, None, async |knowledge| knowledge.propose(proposal).await).await?;
+    if console.is_json() {
+        console.document(&proposed)?;
+    } else {
+        let news = news((proposed.revoked, proposed.new));
+        console.line(format!("{} {news}: {}", proposed.id, proposed.text))?;
+    }
+    Ok(0)
+}
+
+/// Prints the share of external agents' receipts that were reported, for each group that has any.
+pub(super) fn show_reporting(reporting: &Reporting, console: &mut Console) -> Result<(), Failure> {
+    let arms = [
+        ("reported, treated", reporting.treated),
+        ("reported, control", reporting.control),
+    ];
+    for (label, arm) in arms.into_iter().filter(|(_, arm)| arm.issued > 0) {
+        let percent = 100.0 * arm.reported as f64 / arm.issued as f64;
+        let cost = match arm.priced {
+            0 => String::new(),
+            priced => format!(", mean cost ${:.4}", arm.cost / priced as f64),
+        };
+        let receipts = words::counted(arm.issued, "receipt");
+        console.line(format!("{label}  {percent:.0}% of {receipts}{cost}"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! `anthill mcp`: the MCP server on standard input and output.
+//!
+//! Without a daemon it starts one in its own process, with a socket and no port. Hooks, commands and other sessions on the same data
+//! directory then use that one. Each call looks for the daemon again, so a session takes over when the hosting one has ended.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::colony::Colony;
+use anthill_daemon::serve::Daemon;
+use anthill_daemon::signals::Signals;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::boot::mcp::{self, Connect, Paths};
+use crate::commands::Common;
+use crate::console::Failure;
+use crate::setting::Setting;
+use crate::{blocking, boot, connect};
+
+/// How often, and how far apart, a data directory is tried that another process holds without answering yet.
+const TRIES: u32 = 50;
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Serves one client until it closes standard input, or until a signal.
+pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on_all_cores(async {
+        let mut signals = Signals::listen()?;
+        let (requests, mut requested) = mpsc::channel::<oneshot::Sender<Result<Colony, UserError>>>(16);
+        let connect: Connect = Arc::new(move || {
+            let (requests, (reply, colony)) = (requests.clone(), oneshot::channel());
+            Box::pin(async move {
+                let _ = requests.send(reply).await;
+                colony
+                    .await
+                    .map_err(|_| UserError::new(&codes::SERVER_AWAY, "the server is stopping"))?
+            })
+        });
+        let paths = if connect::is_remote(&setting) {
+            Paths::Listed
+        } else {
+            Paths::Local
+        };
+        let mut hosted = None;
+        let connecting = async {
+            while let Some(reply) = requested.recv().await {
+                // A client that has cancelled its call needs no reply.
+                let _ = reply.send(Box::pin(colony(&setting, tenant, &mut hosted)).await);
+            }
+            std::future::pending().await
+        };
+        let served = tokio::select! {
+            served = mcp::serve_stdio(connect, paths) => served,
+            served = connecting => served,
+            () = signals.next_stop() => Ok(()),
+        };
+        if let Some(daemon) = hosted {
+            Box::pin(daemon.stop(|_| {})).await?;
+        }
+        served?;
+        // The runtime would wait for the thread that reads standard input.
+        std::process::exit(0)
+    })
+}
+
+/// Returns the colony of the daemon, after starting one if the data directory has none.
+async fn colony(
+    setting: &Setting,
+    tenant: Option<&TenantId>,
+    hosted: &mut Option<Daemon>,
+) -> Result<Colony, UserError> {
+    let mut problem = UserError::new(&codes::SERVER_AWAY, "the embedded daemon does not respond");
+    for _ in 0..TRIES {
+        if let Some(colony) = connect::colony(setting, tenant.cloned()).await? {
+            return Ok(colony);
+        }
+        let mut startup = setting.startup();
+        startup.config.serve.listen = Some("off".to_owned());
+        startup.config.telemetry.metrics_addr = Some("127.0.0.1:0".to_owned());
+        match Daemon::start(&startup, boot::clock()).await {
+            Ok(daemon) => *hosted = Some(daemon),
+            Err(held) if held.code == &codes::DATA_IN_USE => {
+                problem = held;
+                tokio::time::sleep(PAUSE).await;
+            }
+            Err(other) => return Err(other),
+        }
+    }
+    Err(problem)
+}

@@ -1,0 +1,378 @@
+//! The three calls of agents that anthill does not run: recall, outcome and propose.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::codes;
+use crate::fault::UserError;
+use crate::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
+use crate::knowledge::signal::{EvidenceClass, Polarity, SIGNAL_TEXT_BYTES_MAX, SignalState};
+
+/// The kind of a task that names none.
+pub const DEFAULT_KIND: &str = "general";
+
+/// Most bytes of `task`, `tried` and `why`.
+pub const TEXT_BYTES_MAX: usize = 64 * 1024;
+
+/// Most tags, and most options, of one recall.
+pub const LIST_ITEMS_MAX: usize = 32;
+
+/// Most bytes of a tag, an option or an episode.
+pub const LABEL_BYTES_MAX: usize = 200;
+
+/// The highest cost of one task, in US dollars.
+const COST_MAX: f64 = 1e6;
+
+/// A receipt as an external agent holds it: the node that issued it, and its ID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schemars(with = "String", description = "A receipt that `recall` returned.")]
+pub struct ReceiptToken {
+    /// The number of the issuing node.
+    pub node: u64,
+    /// The receipt.
+    pub id: ReceiptId,
+}
+
+impl fmt::Display for ReceiptToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}_{:016x}", self.id, self.node)
+    }
+}
+
+impl FromStr for ReceiptToken {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parsed = text.trim().rsplit_once('_').and_then(|(id, node)| {
+            Some(Self {
+                node: u64::from_str_radix(node, 16).ok().filter(|_| node.len() == 16)?,
+                id: id.parse().ok()?,
+            })
+        });
+        parsed.ok_or("invalid receipt: expected the complete `receipt` that recall returned")
+    }
+}
+
+impl TryFrom<String> for ReceiptToken {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<ReceiptToken> for String {
+    fn from(token: ReceiptToken) -> Self {
+        token.to_string()
+    }
+}
+
+/// A request for lessons before a task.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RecallQuery {
+    /// The task, in words.
+    pub task: String,
+    /// The category of tasks that share lessons, such as `billing` or `billing/refunds`; defaults to `general`.
+    pub kind: Option<ScopePath>,
+    /// Attributes of the task, such as `python` or `customer=acme`.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Maximum total tokens of the lessons; the daemon's `knowledge.tokens_max` applies as well.
+    pub tokens_max: Option<u32>,
+    /// Names of prompts, strategies or models to choose one of. The first is the default, which the control group gets.
+    #[serde(default)]
+    pub options: Vec<String>,
+    /// Your ID for this attempt. Repeating a recall with it returns the same receipt and lessons.
+    pub episode: Option<String>,
+}
+
+impl RecallQuery {
+    /// Rejects a request that exceeds a limit.
+    pub fn check(&self) -> Result<(), UserError> {
+        check_text("task", &self.task, TEXT_BYTES_MAX)?;
+        for (name, labels) in [("tags", &self.tags), ("options", &self.options)] {
+            if labels.len() > LIST_ITEMS_MAX {
+                return Err(invalid(name, &format!("at most {LIST_ITEMS_MAX} entries")));
+            }
+            for label in labels {
+                check_text(name, label, LABEL_BYTES_MAX)?;
+            }
+        }
+        let mut episode = self.episode.iter();
+        episode.try_for_each(|episode| check_text("episode", episode, LABEL_BYTES_MAX))
+    }
+
+    /// Returns the tags as attributes that a lesson can require. A tag without `=` has the value `true`.
+    pub fn attributes(&self) -> BTreeMap<String, String> {
+        let pairs = self
+            .tags
+            .iter()
+            .map(|tag| tag.split_once('=').unwrap_or((tag, "true")));
+        pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
+    }
+}
+
+/// Lessons for a task.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Recalled {
+    /// Identifies this recall in `outcome` and `propose`.
+    pub receipt: ReceiptToken,
+    /// The lessons as lines for a prompt; empty if there are none.
+    pub text: String,
+    /// The lessons with their evidence.
+    pub lessons: Vec<Lesson>,
+    /// The chosen option; null if none were listed, or all are revoked.
+    pub option: Option<String>,
+}
+
+/// A recalled lesson.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Lesson {
+    /// Signal ID.
+    pub id: SignalId,
+    /// Advice or warning.
+    pub polarity: Polarity,
+    /// The lesson.
+    pub text: String,
+    /// Lifecycle state.
+    pub state: SignalState,
+    /// Estimated gain in score from showing it.
+    pub gain: f64,
+    /// The 95% interval of the gain.
+    pub interval: [f64; 2],
+    /// Number of runs behind the estimate, weighted and decayed.
+    pub runs: f64,
+}
+
+/// A report of how a task went.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OutcomeReport {
+    /// The receipt from the recall before the task.
+    pub receipt: ReceiptToken,
+    /// From 0 (failure) to 1 (success).
+    pub score: f64,
+    /// Cost of the task in US dollars.
+    pub cost: Option<f64>,
+    /// The answer or approach, for reflection.
+    pub tried: Option<String>,
+    /// The reason for a failure, such as the checker's message, for reflection.
+    pub why: Option<String>,
+    /// The class to count it as, at most as strong as the API key's. Defaults to the key's class; without a key, to `self_report`.
+    pub evidence: Option<EvidenceClass>,
+}
+
+impl OutcomeReport {
+    /// Rejects a report with a value out of range.
+    pub fn check(&self) -> Result<(), UserError> {
+        if !(0.0..=1.0).contains(&self.score) {
+            return Err(invalid("score", "a number from 0 to 1"));
+        }
+        if self.cost.is_some_and(|cost| !(0.0..=COST_MAX).contains(&cost)) {
+            return Err(invalid("cost", &format!("US dollars from 0 to {COST_MAX}")));
+        }
+        for (name, text) in [("tried", &self.tried), ("why", &self.why)] {
+            if text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
+                return Err(invalid(name, &format!("at most {TEXT_BYTES_MAX} bytes")));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The effect of a report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Counting {
+    /// It is evidence.
+    Counted,
+    /// It is not evidence, and the receipt stays open.
+    SelfReport,
+    /// The receipt has an outcome already.
+    Duplicate,
+    /// It is not evidence, because the key's reports disagree with those of other keys. The receipt stays open.
+    Distrusted,
+}
+
+impl Counting {
+    /// Returns the reason in words.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Counted => "reported by a checker",
+            Self::SelfReport => {
+                "an agent's own report is not evidence; a checker can still report it, with a key from `anthill key create NAME \
+                 --role developer --evidence verifier`"
+            }
+            Self::Duplicate => "the receipt already has an outcome",
+            Self::Distrusted => {
+                "this key's reports on this kind of task contradict or far outnumber those of other keys"
+            }
+        }
+    }
+}
+
+/// The response to a report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OutcomeResponse {
+    /// Whether this report changed the evidence.
+    pub counted: bool,
+    /// The report's class of evidence.
+    pub counted_as: EvidenceClass,
+    /// Why it was or was not counted, for programs.
+    pub status: Counting,
+    /// The same for people.
+    pub reason: String,
+    /// The reflection job that the report started, if any.
+    pub reflection: Option<JobId>,
+}
+
+/// A lesson that an agent learned from a task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LessonProposal {
+    /// The receipt from the recall before the task.
+    pub receipt: ReceiptToken,
+    /// Advice or warning.
+    pub polarity: Polarity,
+    /// One or two sentences that help with other tasks of this kind; at most 600 bytes.
+    pub text: String,
+}
+
+impl LessonProposal {
+    /// Rejects a text that is empty or too long.
+    pub fn check(&self) -> Result<(), UserError> {
+        check_text("text", &self.text, SIGNAL_TEXT_BYTES_MAX)
+    }
+}
+
+/// A lesson that was accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Proposed {
+    /// Signal ID.
+    pub id: SignalId,
+    /// The text after redaction.
+    pub text: String,
+    /// Whether the lesson is new. A new lesson starts on probation.
+    pub new: bool,
+    /// Whether the lesson was revoked earlier and remains unused.
+    pub revoked: bool,
+}
+
+/// The recalls of external agents in one experiment group.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ArmReports {
+    /// Receipts issued.
+    pub issued: u64,
+    /// Receipts with a counted outcome.
+    pub reported: u64,
+    /// Of these, outcomes with a cost.
+    pub priced: u64,
+    /// Sum of their costs in US dollars.
+    pub cost: f64,
+}
+
+/// The recalls of external agents on one node. Unequal shares of reported receipts bias the comparison of the groups.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Reporting {
+    /// The treatment group.
+    pub treated: ArmReports,
+    /// The control group.
+    pub control: ArmReports,
+}
+
+/// An authenticated call on a receipt, as one node forwards it to the issuer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiptCall {
+    /// The receipt.
+    pub receipt: ReceiptToken,
+    /// The caller's ID.
+    pub caller: String,
+    /// The caller's tenant; `None` for all tenants.
+    pub tenant: Option<TenantId>,
+    /// The request.
+    pub request: ReceiptRequest,
+}
+
+/// The request of a [`ReceiptCall`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReceiptRequest {
+    /// Count an outcome.
+    Outcome {
+        /// Score in thousandths.
+        score_milli: u16,
+        /// The class of evidence.
+        class: EvidenceClass,
+        /// Cost in millionths of a US dollar.
+        cost_micro: Option<u64>,
+    },
+    /// Add a lesson.
+    Propose {
+        /// Advice or warning.
+        polarity: Polarity,
+        /// The lesson, not yet redacted.
+        text: String,
+    },
+}
+
+/// The result of a [`ReceiptCall`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReceiptResult {
+    /// The receipt is forged, expired or another tenant's.
+    NotFound,
+    /// The outcome was handled.
+    Outcome(Counting, RecalledTask),
+    /// The lesson was accepted.
+    Proposed(Proposed),
+    /// The lesson was rejected for this reason.
+    Rejected(String),
+}
+
+/// The task of a receipt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecalledTask {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The kind of task.
+    pub scope: ScopePath,
+    /// A redacted excerpt; empty unless reflection is configured.
+    pub excerpt: String,
+}
+
+/// A request to pin or unpin a lesson.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Pin {
+    /// The lesson.
+    pub signal: SignalId,
+    /// Whether the tenant's runs are shown it regardless of its evidence.
+    pub pinned: bool,
+}
+
+/// The jobs that a round of consolidation started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Consolidation {
+    /// One job for each group of near duplicates and each long lesson.
+    pub jobs: Vec<JobId>,
+}
+
+fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), UserError> {
+    if text.trim().is_empty() || text.len() > bytes_max {
+        return Err(invalid(name, &format!("text of 1 to {bytes_max} bytes")));
+    }
+    Ok(())
+}
+
+fn invalid(name: &str, expected: &str) -> UserError {
+    UserError::new(
+        &codes::REQUEST_INVALID,
+        format!("invalid `{name}`: expected {expected}"),
+    )
+}

@@ -1,0 +1,143 @@
+//! The three calls of external agents: validation, the class of evidence, and the node that handles a receipt.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::knowledge::external::{
+    Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
+    ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken,
+};
+use anthill_contracts::knowledge::signal::EvidenceClass;
+use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
+use anthill_contracts::ports::identity::{Caller, caller_id};
+use anthill_knowledge::KnowledgeHandle;
+use anthill_signals::base::ExternalRecall;
+
+use super::KnowledgeServiceArguments;
+use super::reflection::excerpt;
+use crate::entropy;
+
+/// The calls of one caller.
+#[derive(Clone, Copy)]
+pub(super) struct ExternalCalls<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) handle: &'a KnowledgeHandle,
+    pub(super) arguments: &'a KnowledgeServiceArguments,
+}
+
+impl ExternalCalls<'_> {
+    pub(super) async fn recall(self, query: RecallQuery) -> Result<Recalled, UserError> {
+        query.check()?;
+        let scope = query.kind.clone().or_else(|| DEFAULT_KIND.parse().ok());
+        let scope = scope.expect("the default kind is a scope");
+        let stored = self.arguments.params.stores_tasks.then(|| excerpt(&query.task));
+        let (has_episode, caller) = (query.episode.is_some(), caller_id(&self.caller.name));
+        let recall = ExternalRecall {
+            excerpt: stored.unwrap_or_default(),
+            ..ExternalRecall::new(
+                query,
+                scope,
+                self.caller.acting_tenant(),
+                caller,
+                entropy::random(),
+            )
+        };
+        Ok(self.handle.recall_external(recall, has_episode).await?)
+    }
+
+    pub(super) async fn outcome(self, report: OutcomeReport) -> Result<OutcomeResponse, UserError> {
+        report.check()?;
+        let class = self.class_of(&report)?;
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "both are within checked ranges"
+        )]
+        let request = ReceiptRequest::Outcome {
+            score_milli: (report.score * 1000.0).round() as u16,
+            class,
+            cost_micro: report.cost.map(|cost| (cost * 1e6).round() as u64),
+        };
+        let ReceiptResult::Outcome(status, task) = self.call(report.receipt, request).await? else {
+            return Err(not_found(report.receipt));
+        };
+        let counted = status == Counting::Counted;
+        let (mut reason, mut reflection) = (status.reason().to_owned(), None);
+        if let Some(reflecting) = self.arguments.reflection.as_ref().filter(|_| counted) {
+            // The outcome is durable, so a failure here must not make the caller retry.
+            match reflecting.reflect(task, &report).await {
+                Ok(job_id) => reflection = job_id,
+                Err(problem) => {
+                    reason = format!("{reason}; no reflection: {}", problem.for_callers().message)
+                }
+            }
+        }
+        Ok(OutcomeResponse {
+            counted,
+            counted_as: class,
+            status,
+            reason,
+            reflection,
+        })
+    }
+
+    pub(super) async fn propose(self, proposal: LessonProposal) -> Result<Proposed, UserError> {
+        proposal.check()?;
+        let LessonProposal {
+            receipt,
+            polarity,
+            text,
+        } = proposal;
+        match self
+            .call(receipt, ReceiptRequest::Propose { polarity, text })
+            .await?
+        {
+            ReceiptResult::Proposed(proposed) => Ok(proposed),
+            ReceiptResult::Rejected(detail) => Err(UserError::new(&codes::SIGNAL_REFUSED, detail)),
+            ReceiptResult::NotFound | ReceiptResult::Outcome(..) => Err(not_found(receipt)),
+        }
+    }
+
+    /// Returns the class that a report counts as. The owner may claim any, because it could create a key of that class.
+    fn class_of(self, report: &OutcomeReport) -> Result<EvidenceClass, UserError> {
+        let Caller { name, evidence, .. } = self.caller;
+        let claimed = report.evidence.unwrap_or(*evidence);
+        if claimed >= *evidence || self.caller.is_owner {
+            return Ok(claimed);
+        }
+        let (own, claimed) = (evidence.as_str(), claimed.as_str());
+        let message = format!(
+            "{name} reports evidence of the class {own}, not {claimed}: use a key that was created with `--evidence {claimed}`"
+        );
+        Err(UserError::new(&codes::CALLER_REFUSED, message))
+    }
+
+    /// Runs a call on the node that issued its receipt. In a cluster, any node stands in for one that does not respond.
+    async fn call(self, receipt: ReceiptToken, request: ReceiptRequest) -> Result<ReceiptResult, UserError> {
+        let call = ReceiptCall {
+            receipt,
+            caller: caller_id(&self.caller.name).to_owned(),
+            tenant: self.caller.tenant.clone(),
+            request,
+        };
+        let is_own = receipt.node == self.handle.node();
+        let forwarded = match self.arguments.fleet.as_ref().filter(|_| !is_own) {
+            Some(fleet) => fleet.ask(receipt.node, PeerQuestion::Receipt(call.clone())).await,
+            None => None,
+        };
+        match forwarded {
+            Some(Ok(PeerAnswer::Receipt(result))) => Ok(result),
+            Some(Err(problem)) if !self.handle.shares_receipts() => Err(UserError::new(
+                &codes::ISSUER_AWAY,
+                format!("cannot forward the request to the issuer of its receipt: {problem}"),
+            )),
+            _ => Ok(self.handle.use_receipt(call).await?),
+        }
+    }
+}
+
+fn not_found(receipt: ReceiptToken) -> UserError {
+    UserError::new(
+        &codes::RECEIPT_NOT_FOUND,
+        format!("unknown or expired receipt `{receipt}`"),
+    )
+}

@@ -1,0 +1,346 @@
+//! The jobs in which a model writes lessons: reflection on outcomes, and consolidation.
+//!
+//! They are ordinary jobs of the tenant, so its budgets, holds and allowed models apply. A job's parameters say where its lesson
+//! belongs, so the lesson is added after a restart as well.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
+use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
+use anthill_contracts::knowledge::signal::Polarity;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::colony::Submission;
+use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::store::{JobFilter, JobStatus};
+use anthill_knowledge::{KnowledgeHandle, WrittenLesson};
+use anthill_signals::base::Mergeable;
+use anthill_signals::choice::hygiene;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::Notify;
+use tracing::{debug, warn};
+
+use crate::bundles;
+use crate::config::ReflectionConfig;
+use crate::services::jobs::JobService;
+
+/// The submitter of these jobs. No key or token has this name.
+const SUBMITTER: &str = "reflection";
+
+/// Most bytes of a task, an attempt or a reason in a prompt.
+const EXCERPT_BYTES_MAX: usize = 2000;
+
+/// A lower score is a failure.
+const SUCCESS_MIN: f64 = 0.5;
+
+/// Most failures that are remembered, to be paired with a later success at the same task.
+const FAILURES_MAX: usize = 1024;
+
+/// Most jobs of one round of consolidation, so that it leaves room for reflection.
+const ROUND_JOBS_MAX: usize = 16;
+
+/// The window of `jobs_per_hour`, and the time after which a job that is still paused is cancelled.
+const HOUR_MS: u64 = 60 * 60 * 1000;
+
+/// The time between two checks of a paused job.
+const PAUSED_POLL: Duration = Duration::from_secs(10);
+
+/// The newest jobs among which a starting daemon looks for lessons that it has not added.
+const RECOVERED_JOBS: usize = 1000;
+
+/// Submits the jobs and adds their lessons.
+pub struct Reflection {
+    config: ReflectionConfig,
+    jobs: JobService,
+    knowledge: KnowledgeHandle,
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+    submitted: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The jobs of the last hour.
+    started: VecDeque<(u64, TenantId)>,
+    /// Jobs that are not followed yet.
+    new: Vec<JobId>,
+    failures: VecDeque<(Digest, Params)>,
+    /// The groups that were submitted for consolidation. Some of them yield no lesson.
+    rewritten: BTreeSet<Vec<SignalId>>,
+}
+
+/// The parameters of a job.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Params {
+    kind: Option<ScopePath>,
+    task: String,
+    tried: String,
+    why: String,
+    /// The attempt that succeeded later.
+    success: String,
+    /// The lessons to consolidate, and their IDs.
+    lessons: Vec<String>,
+    parents: Vec<SignalId>,
+}
+
+/// Returns the part of a caller's text that may go into a prompt.
+pub(super) fn excerpt(text: &str) -> String {
+    hygiene::excerpt(text, EXCERPT_BYTES_MAX)
+}
+
+impl Reflection {
+    pub(crate) fn new(
+        config: ReflectionConfig,
+        jobs: JobService,
+        knowledge: KnowledgeHandle,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self {
+            config,
+            jobs,
+            knowledge,
+            clock,
+            state: Mutex::default(),
+            submitted: Notify::new(),
+        }
+    }
+
+    pub(super) fn consolidate_every(&self) -> Duration {
+        self.config.consolidate_every.duration()
+    }
+
+    /// Starts a job for a failure that comes with details, or for a success at a task that failed before.
+    pub(super) async fn reflect(
+        &self,
+        task: RecalledTask,
+        report: &OutcomeReport,
+    ) -> Result<Option<JobId>, UserError> {
+        let [tried, why] =
+            [&report.tried, &report.why].map(|text| excerpt(text.as_deref().unwrap_or_default()));
+        let is_failure = report.score < SUCCESS_MIN;
+        if tried.is_empty() && (why.is_empty() || !is_failure) {
+            return Ok(None);
+        }
+        let same_task =
+            Digest::of_parts([task.tenant.as_str(), task.scope.as_str(), &task.excerpt].map(str::as_bytes));
+        let params = {
+            let failures = &mut self.state().failures;
+            let place = failures.iter().position(|(digest, _)| *digest == same_task);
+            match place.and_then(|place| failures.remove(place)) {
+                _ if is_failure => {
+                    let params = Params {
+                        kind: Some(task.scope),
+                        task: task.excerpt,
+                        tried,
+                        why,
+                        ..Params::default()
+                    };
+                    failures.push_front((same_task, params.clone()));
+                    failures.truncate(FAILURES_MAX);
+                    params
+                }
+                Some((_, failure)) => Params {
+                    success: tried,
+                    ..failure
+                },
+                None => return Ok(None),
+            }
+        };
+        let key = report.receipt.id.to_string();
+        self.submit(&task.tenant, "reflect", &params, key).await.map(Some)
+    }
+
+    /// Starts a job for each group that has had none, as far as the limits allow.
+    pub(super) async fn consolidate(
+        &self,
+        tenant: &TenantId,
+        groups: Vec<Mergeable>,
+    ) -> Result<Vec<JobId>, UserError> {
+        let mut jobs = Vec::new();
+        for group in groups {
+            let (parents, lessons): (Vec<_>, Vec<_>) = group.lessons.into_iter().unzip();
+            if jobs.len() == ROUND_JOBS_MAX || self.state().rewritten.contains(&parents) {
+                continue;
+            }
+            // With this key, the nodes of a cluster share one job.
+            let key = Digest::of_parts(parents.iter().map(|id| &id.as_bytes()[..])).to_string();
+            let params = Params {
+                kind: Some(group.scope),
+                lessons: lessons.iter().map(|text| excerpt(text)).collect(),
+                parents,
+                ..Params::default()
+            };
+            match self.submit(tenant, "consolidate", &params, key).await {
+                Ok(job_id) => jobs.push(job_id),
+                // It had a job under another configuration.
+                Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS => {}
+                Err(problem) if jobs.is_empty() => return Err(problem),
+                Err(_) => break,
+            }
+            self.state().rewritten.insert(params.parents);
+        }
+        Ok(jobs)
+    }
+
+    async fn submit(
+        &self,
+        tenant: &TenantId,
+        shape: &str,
+        params: &Params,
+        key: String,
+    ) -> Result<JobId, UserError> {
+        self.take_turn(tenant)?;
+        let budget = self.config.budget();
+        let spec = json!({
+            "name": shape,
+            "goal": "Write one lesson.",
+            "bundle": bundles::LESSONS,
+            "shape": shape,
+            "model": self.config.model,
+            "params": params,
+            "budget": budget,
+            "knowledge": { "use": false },
+            "work": { "priority": 5, "answer_tokens_max": budget.tokens_out },
+        });
+        let submission = Submission {
+            spec: serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?,
+            key: Some(format!("{shape}:{key}")),
+        };
+        let job_id = self
+            .jobs
+            .control(&submitter(Some(tenant)))
+            .submit(submission)
+            .await?;
+        self.state().new.push(job_id);
+        self.submitted.notify_one();
+        Ok(job_id)
+    }
+
+    /// Counts a job against the tenant's hourly limit.
+    fn take_turn(&self, tenant: &TenantId) -> Result<(), UserError> {
+        let (now, started) = (self.clock.now().0, &mut self.state().started);
+        started.retain(|(at, _)| now.saturating_sub(*at) < HOUR_MS);
+        if started.iter().filter(|(_, of)| of == tenant).count() >= self.config.jobs_per_hour {
+            let message = "the tenant has reached `knowledge.reflection.jobs_per_hour`";
+            return Err(UserError::new(&codes::TENANT_LIMIT, message));
+        }
+        started.push_back((now, tenant.clone()));
+        Ok(())
+    }
+
+    /// Adds the lesson of each job when it has ended, for as long as it is polled.
+    pub(super) async fn collect(&self) {
+        let filter = JobFilter {
+            rows_max: RECOVERED_JOBS,
+            ..JobFilter::default()
+        };
+        match self.jobs.reads(&submitter(None)).list(filter).await {
+            Ok(jobs) => {
+                let own = jobs
+                    .iter()
+                    .filter(|job| job.row.submitter.as_deref() == Some(SUBMITTER));
+                let useful = own.filter(|job| job.row.output.is_some() || !job.row.status.is_terminal());
+                self.state().new.extend(useful.map(|job| job.row.job_id));
+            }
+            Err(problem) => warn!(%problem, "cannot list earlier reflection jobs"),
+        }
+        let mut following = FuturesUnordered::new();
+        loop {
+            let new = std::mem::take(&mut self.state().new);
+            following.extend(
+                new.into_iter()
+                    .map(|job_id| async move { (job_id, self.follow(job_id).await) }),
+            );
+            tokio::select! {
+                () = self.submitted.notified() => {}
+                Some((job_id, followed)) = following.next() => match followed {
+                    Ok(signal) => debug!(%job_id, ?signal, "a reflection job has ended"),
+                    Err(problem) => warn!(%job_id, %problem, "a reflection job yielded no lesson"),
+                },
+            }
+        }
+    }
+
+    async fn follow(&self, job_id: JobId) -> Result<Option<SignalId>, UserError> {
+        let caller = submitter(None);
+        let jobs = self.jobs.reads(&caller);
+        let job = loop {
+            jobs.watch(job_id, 1).await?.count().await;
+            let job = jobs.show(job_id).await?.row;
+            if job.status.is_terminal() {
+                break job;
+            }
+            if self.clock.now().0.saturating_sub(job.submitted_at.0) > HOUR_MS {
+                warn!(%job_id, reason = ?job.reason, "cancelling a reflection job that did not finish within an hour");
+                self.jobs.control(&caller).cancel(job_id).await?;
+            }
+            tokio::time::sleep(PAUSED_POLL).await;
+        };
+        let Some(output) = job.output.filter(|_| job.status == JobStatus::Succeeded) else {
+            return Ok(None);
+        };
+        let frames = jobs.frames(job_id, 1, 1).await?;
+        let params = frames
+            .first()
+            .and_then(|frame| Params::deserialize(json!(frame.spec()?.params)).ok());
+        let answer = jobs.body(job_id, output).await?;
+        let (
+            Some(Params {
+                kind: Some(scope),
+                parents,
+                ..
+            }),
+            Some((polarity, text)),
+        ) = (params, lesson_in(&String::from_utf8_lossy(answer.bytes())))
+        else {
+            return Ok(None);
+        };
+        let lesson = WrittenLesson {
+            job_id,
+            tenant: job.tenant,
+            scope,
+            polarity,
+            text,
+            parents,
+        };
+        Ok(Some(self.knowledge.learn(lesson).await?))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn submitter(tenant: Option<&TenantId>) -> Caller {
+    Caller {
+        name: SUBMITTER.to_owned(),
+        role: Role::Developer,
+        tenant: tenant.cloned(),
+        is_owner: false,
+        is_approver: false,
+        ..Caller::owner()
+    }
+}
+
+/// Returns the lesson in a model's answer: its first line with text, unless that is `none`.
+fn lesson_in(answer: &str) -> Option<(Polarity, String)> {
+    let mut lines = answer.lines().map(|line| line.trim().trim_start_matches("- "));
+    let line = lines.find(|line| !line.is_empty())?;
+    let labelled = line
+        .split_once(':')
+        .map(|(label, text)| (label.to_lowercase(), text.trim()));
+    let (polarity, text) = match labelled {
+        Some((label, text)) if label == "avoid" => (Polarity::Avoid, text),
+        Some((label, text)) if ["do", "lesson", "rule"].contains(&&*label) => (Polarity::Do, text),
+        _ => (Polarity::Do, line),
+    };
+    let is_none = text.trim_end_matches('.').eq_ignore_ascii_case("none");
+    (!is_none).then(|| (polarity, text.to_owned()))
+}

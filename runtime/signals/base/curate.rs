@@ -1,0 +1,182 @@
+//! Curation: pins, and lessons that are rewritten from others.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::signal::{Polarity, Proposal, Signal, SignalBody, SignalState};
+
+use super::{Contributed, Contribution, KnowledgeBase, Refusal};
+use crate::beliefs::lifecycle;
+use crate::beliefs::pins::{self, Decision};
+use crate::facts::codec::PARENTS_MAX;
+use crate::facts::fact::{Alias, Fact};
+use crate::facts::lineage;
+use crate::facts::redact::redact;
+
+/// A lesson with more bytes is worth shortening.
+const LONG_BYTES: usize = 300;
+
+/// The source of rewritten lessons.
+const SOURCE: &str = "consolidation";
+
+/// Near duplicates, or one long lesson.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mergeable {
+    /// Their scope.
+    pub scope: ScopePath,
+    /// Their polarity.
+    pub polarity: Polarity,
+    /// The lessons, by ID.
+    pub lessons: Vec<(SignalId, String)>,
+}
+
+impl KnowledgeBase {
+    /// Pins or unpins a lesson for a tenant, and returns the facts to store.
+    pub fn pin_lesson(
+        &mut self,
+        tenant: u128,
+        signal: SignalId,
+        is_pinned: bool,
+        now: u64,
+    ) -> Result<Vec<Fact>, Refusal> {
+        let replica = &self.held.replica;
+        if replica
+            .signal(signal)
+            .and_then(|signal| text_of(signal))
+            .is_none()
+        {
+            return Err(Refusal::because(
+                "only a lesson can be pinned, not a strategy or a guard",
+            ));
+        }
+        if is_pinned && replica.is_dead(signal) {
+            return Err(Refusal::because("a revoked lesson cannot be pinned"));
+        }
+        let earlier = pins::latest(replica, tenant, signal);
+        let at = earlier.map_or(now, |(decision, _)| now.max(decision.at + 1));
+        let (writer, replica) = self.held.writer_for(tenant);
+        Ok(Vec::from_iter(writer.other(
+            replica,
+            Decision { at, is_pinned }.about(signal),
+            at,
+        )))
+    }
+
+    /// Writes those pins of a tenant again that have begun to fade.
+    pub(super) fn renew_pins(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
+        let age_max = self.held.params.slow_half_life_ms;
+        let mut facts = Vec::new();
+        for signal in pins::all(&self.held.replica, tenant) {
+            if let Some((decision, written)) = pins::latest(&self.held.replica, tenant, signal)
+                && age_max > 0
+                && now.saturating_sub(written) > age_max
+            {
+                let (writer, replica) = self.held.writer_for(tenant);
+                facts.extend(writer.other(replica, decision.about(signal), now));
+            }
+        }
+        facts
+    }
+
+    /// Returns a tenant's own lessons that are worth rewriting. A lesson is rewritten once, and a rewritten one never.
+    pub fn mergeable(&self, tenant: u128, now: u64) -> Vec<Mergeable> {
+        let (replica, view) = (&self.held.replica, self.held.view(tenant, now));
+        let mut done: BTreeSet<SignalId> = replica
+            .signals()
+            .flat_map(|signal| signal.parents.clone())
+            .collect();
+        let is_open = |signal: &Signal| {
+            let state = || lifecycle::state(replica, &view, signal.id, now, &self.held.params).state;
+            signal.author.tenant == tenant
+                && signal.source != SOURCE
+                && !pins::is_pinned(replica, tenant, signal.id)
+                && state() <= SignalState::Active
+        };
+        let mut groups = Vec::new();
+        for first in replica.signals() {
+            let is_long = text_of(first).is_some_and(|text| text.len() > LONG_BYTES);
+            let has_aliases = replica.linked(first.id).next().is_some();
+            if !(is_long || has_aliases) || done.contains(&first.id) || !is_open(first) {
+                continue;
+            }
+            let aliases = lineage::aliases(replica, first.id).into_iter();
+            let alike = aliases.filter_map(|id| replica.signal(id)).filter(|other| {
+                (&other.scope, other.polarity, &other.trigger, other.share)
+                    == (&first.scope, first.polarity, &first.trigger, first.share)
+                    && !done.contains(&other.id)
+                    && is_open(other)
+            });
+            let members = [first].into_iter().chain(alike).take(PARENTS_MAX);
+            let mut lessons: Vec<_> = members
+                .filter_map(|signal| Some((signal.id, text_of(signal)?.to_owned())))
+                .collect();
+            if is_long || lessons.len() > 1 {
+                lessons.sort();
+                done.extend(lessons.iter().map(|(id, _)| *id));
+                groups.push(Mergeable {
+                    scope: first.scope.clone(),
+                    polarity: first.polarity,
+                    lessons,
+                });
+            }
+        }
+        groups
+    }
+
+    /// Adds a lesson that restates others more briefly. It inherits no evidence. No run is shown both it and one of them, so it is
+    /// chosen over them only as far as it does better.
+    pub fn merge(
+        &mut self,
+        tenant: u128,
+        parents: &[SignalId],
+        text: &str,
+        now: u64,
+    ) -> Result<Contributed, Refusal> {
+        let (replica, text) = (&self.held.replica, redact(text.trim()));
+        let alive = parents.iter().filter(|id| !replica.is_dead(**id));
+        let alive: Vec<&Signal> = alive.filter_map(|id| Some(&**replica.signal(*id)?)).collect();
+        let Some(first) = alive.first().filter(|_| alive.len() == parents.len()) else {
+            return Err(Refusal::because("one of the original lessons was revoked"));
+        };
+        if text.len()
+            >= alive
+                .iter()
+                .filter_map(|signal| text_of(signal))
+                .map(str::len)
+                .sum()
+        {
+            return Err(Refusal::because("the rewritten lesson is not shorter"));
+        }
+        let contribution = Contribution {
+            scope: first.scope.clone(),
+            proposal: Proposal {
+                polarity: first.polarity,
+                body: SignalBody::Text { text },
+                trigger: first.trigger.clone(),
+                parents: parents.to_vec(),
+                source: SOURCE.to_owned(),
+            },
+            tenant,
+            share: first.share,
+            born_in: None,
+            bundle: first.bundle,
+        };
+        let mut merged = self.contribute(&contribution, now)?;
+        let (writer, replica) = self.held.writer_for(tenant);
+        for parent in parents.iter().filter(|_| merged.is_new) {
+            let alias = Alias {
+                stands: merged.signal.min(*parent),
+                follows: merged.signal.max(*parent),
+            };
+            merged.facts.extend(writer.alias(replica, alias));
+        }
+        Ok(merged)
+    }
+}
+
+fn text_of(signal: &Signal) -> Option<&str> {
+    match &signal.body {
+        SignalBody::Text { text } => Some(text),
+        SignalBody::Action { .. } => None,
+    }
+}

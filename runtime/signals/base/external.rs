@@ -1,0 +1,261 @@
+//! The runs of external agents. They are chosen for and credited like the runs of jobs, but their reporters are not the runtime.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, TaskId, TenantId};
+use anthill_contracts::job::spec::Quality;
+use anthill_contracts::knowledge::external::{Lesson, RecallQuery, Recalled, ReceiptToken};
+use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
+use anthill_contracts::knowledge::report::Interval;
+use anthill_contracts::knowledge::signal::{
+    BundleClass, EvidenceClass, ExternalRun, Origin, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt,
+    SignalBody, Trigger, Visibility,
+};
+
+use super::{Contributed, Contribution, KnowledgeBase, Refusal};
+use crate::beliefs::reporters::Report;
+use crate::beliefs::view::ReadContext;
+use crate::beliefs::{credit, lifecycle};
+use crate::choice::hygiene;
+use crate::choice::retrieval::Vector;
+use crate::facts::dedup::{canonical_args, signal_id};
+use crate::facts::fact::{Fact, ScopeId};
+use crate::facts::redact::redact;
+
+/// The schema of the actions that stand for a caller's options.
+const OPTION: &str = "option";
+
+/// An external agent's request, prepared for the knowledge base.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalRecall {
+    /// The request as a job would make it.
+    pub ask: RecallRequest,
+    /// The caller's options.
+    pub options: Vec<String>,
+    /// The caller's ID.
+    pub caller: String,
+    /// An excerpt of the task to store with the receipt.
+    pub excerpt: String,
+}
+
+impl ExternalRecall {
+    /// Prepares a query. `random` names the receipt unless the query has an episode.
+    pub fn new(query: RecallQuery, scope: ScopePath, tenant: TenantId, caller: &str, random: u128) -> Self {
+        let random = random.to_le_bytes();
+        let episode = query.episode.as_ref().map_or(&random[..], String::as_bytes);
+        let names = [tenant.as_str(), caller, scope.as_str()].map(str::as_bytes);
+        let receipt_id = ReceiptId::external(&[names[0], names[1], names[2], episode]);
+        let job_id = JobId::external(receipt_id);
+        let listed: Vec<String> = query.options.iter().map(|option| arguments(option)).collect();
+        let ways = BTreeMap::from_iter((!listed.is_empty()).then(|| (OPTION.to_owned(), listed)));
+        Self {
+            ask: RecallRequest {
+                receipt_id,
+                job_id,
+                task_id: TaskId::derive(job_id, "external", None),
+                seed: Digest::of(receipt_id.as_bytes()),
+                cut: None,
+                peers: 1,
+                tenant,
+                scope,
+                bundle: BundleClass::default(),
+                text: format!("{} {}", query.tags.join(" "), query.task),
+                state: query.attributes(),
+                schemas: ways.keys().cloned().collect(),
+                ways,
+                reads_text: true,
+                tokens_max: query.tokens_max.unwrap_or(u32::MAX),
+                slots_max: SIGNALS_SHOWN_MAX,
+                models: Vec::new(),
+                quality_min: Quality::default(),
+                judge: EvidenceClass::Verifier,
+            },
+            options: query.options,
+            caller: caller.to_owned(),
+            excerpt: String::new(),
+        }
+    }
+}
+
+impl KnowledgeBase {
+    /// Adds the options that are new, and appends their facts.
+    pub fn add_options(
+        &mut self,
+        recall: &ExternalRecall,
+        facts: &mut Vec<Fact>,
+        now: u64,
+    ) -> Result<(), Refusal> {
+        let ask = &recall.ask;
+        for body in recall.options.iter().map(|option| action(option)) {
+            if !self.held.has(
+                Origin::tenant_number(&ask.tenant),
+                signal_id(&ask.scope, Polarity::Do, &body),
+            ) {
+                // No run proposed it, but it counts towards the limit of signals that runs propose.
+                let origin = (&ask.tenant, &ask.scope, JobId::from_bytes([0; 16]));
+                let contribution = contribution(origin, Polarity::Do, body, &recall.caller);
+                facts.extend(self.contribute(&contribution, now)?.facts);
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses lessons and one of the options, which must have been added.
+    pub fn recall_external(&mut self, recall: ExternalRecall, vector: Option<&Vector>, now: u64) -> Receipt {
+        let ExternalRecall {
+            ask,
+            options,
+            caller,
+            excerpt,
+        } = recall;
+        let mut receipt = self.recall_with(&ask, vector, now);
+        let is_chosen = |option: &&String| receipt.exposures.iter().any(|shown| shown.body == action(option));
+        let is_alive = |option: &&String| {
+            let id = signal_id(&ask.scope, Polarity::Do, &action(option));
+            !self.held.replica.is_dead(id)
+        };
+        let option = options
+            .iter()
+            .find(is_chosen)
+            .or_else(|| options.iter().find(is_alive));
+        receipt.external = Some(Box::new(ExternalRun {
+            caller,
+            excerpt,
+            option: option.cloned(),
+        }));
+        receipt
+    }
+
+    /// Returns a receipt's lessons with their current evidence, without those that were revoked since.
+    pub fn recalled(&mut self, receipt: &Receipt, now: u64) -> Recalled {
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        self.views.refresh(&self.held, tenant, now);
+        let (replica, params) = (&self.held.replica, &self.held.params);
+        let mut shown = receipt.exposures.clone();
+        shown.retain(|one| {
+            one.kept && matches!(one.body, SignalBody::Text { .. }) && !replica.is_dead(one.signal)
+        });
+        let lessons = shown.iter().filter_map(|one| {
+            let (SignalBody::Text { text }, Some(view)) = (&one.body, self.views.get(tenant)) else {
+                return None;
+            };
+            let reader = ReadContext {
+                view,
+                bundle: receipt.bundle,
+                now,
+                params,
+            };
+            let posterior = self.held.posterior(&reader, one.signal, &receipt.scope);
+            let Interval { mean, low, high } = Interval::of(posterior.mean, posterior.sd);
+            Some(Lesson {
+                id: one.signal,
+                polarity: one.polarity,
+                text: text.clone(),
+                state: lifecycle::state(replica, view, one.signal, now, params).state,
+                gain: rounded(mean),
+                interval: [rounded(low), rounded(high)],
+                runs: rounded(posterior.runs),
+            })
+        });
+        Recalled {
+            receipt: ReceiptToken {
+                node: self.held.node,
+                id: receipt.receipt_id,
+            },
+            text: hygiene::render(&shown),
+            lessons: lessons.collect(),
+            option: receipt.external.as_ref().and_then(|run| run.option.clone()),
+        }
+    }
+
+    /// Notes a checker's report, and returns whether it may count as evidence.
+    pub fn screen(&mut self, receipt: &Receipt, reporter: &str, score_milli: u16, now: u64) -> bool {
+        let (replica, params) = (&self.held.replica, &self.held.params);
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        let view = self.views.get(tenant);
+        let weight = |origin| view.map_or(crate::facts::fixed::ONE, |view| view.weight(origin));
+        let baseline = credit::baseline(
+            replica,
+            self.held.known_scope(&receipt.scope),
+            now,
+            params,
+            weight,
+        );
+        let shown = receipt.exposures.iter().filter(|one| one.kept);
+        let shown = shown.map(|one| (one.signal, f64::from(one.mean_micro) / 1e6));
+        let surprise =
+            f64::from(score_milli) / 1000.0 - baseline - shown.clone().map(|(_, mean)| mean).sum::<f64>();
+        let report = Report {
+            pool: (tenant, ScopeId::tree_of(&receipt.scope)),
+            reporter,
+            advantages: shown.map(|(signal, mean)| (signal, surprise + mean)).collect(),
+        };
+        self.reporters.admit(&report, now)
+    }
+
+    /// Adds a lesson, redacted, that the run or job `origin.2` taught. That run is no evidence for it.
+    pub fn propose(
+        &mut self,
+        origin: (&TenantId, &ScopePath, JobId),
+        (polarity, text): (Polarity, &str),
+        source: &str,
+        now: u64,
+    ) -> Result<(Contributed, String), Refusal> {
+        let (_, scope, run) = origin;
+        let text = redact(text.trim());
+        let body = SignalBody::Text { text: text.clone() };
+        let id = signal_id(scope, polarity, &body);
+        let tree = self.held.replica.tree(ScopeId::tree_of(scope));
+        let earlier = tree.filter(|signal| signal.born_in == Some(run) && signal.id != id);
+        if earlier.count() >= PROPOSALS_PER_RUN_MAX {
+            return Err(Refusal::because(format!(
+                "a task can propose at most {PROPOSALS_PER_RUN_MAX} lessons"
+            )));
+        }
+        Ok((
+            self.contribute(&contribution(origin, polarity, body, source), now)?,
+            text,
+        ))
+    }
+}
+
+fn contribution(
+    (tenant, scope, run): (&TenantId, &ScopePath, JobId),
+    polarity: Polarity,
+    body: SignalBody,
+    source: &str,
+) -> Contribution {
+    Contribution {
+        scope: scope.clone(),
+        proposal: Proposal {
+            polarity,
+            body,
+            trigger: Trigger::default(),
+            parents: Vec::new(),
+            source: source.to_owned(),
+        },
+        tenant: Origin::tenant_number(tenant),
+        share: Visibility::Tenant,
+        born_in: Some(run),
+        bundle: BundleClass::default(),
+    }
+}
+
+fn arguments(option: &str) -> String {
+    canonical_args(&serde_json::Value::from(option).to_string())
+}
+
+fn action(option: &str) -> SignalBody {
+    SignalBody::Action {
+        schema: OPTION.to_owned(),
+        args: arguments(option),
+    }
+}
+
+fn rounded(value: f64) -> f64 {
+    (value * 1000.0).round() / 1000.0
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+//! Pins: an operator's decision that a tenant's runs are shown a lesson regardless of its evidence.
+//!
+//! A pin is a fact of its own kind, which older versions forward unread. The latest decision of any of the tenant's nodes holds.
+//! Such facts fade, so nodes write a pin again, with the time of its decision, until it is lifted.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::SignalId;
+
+use crate::facts::fact::Other;
+use crate::facts::replica::Replica;
+
+/// The kind of fact. Like all kinds from 128 on, it does not leave its tenant.
+pub const KIND: u8 = 144;
+
+/// A decision to pin or unpin. The greater of two holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Decision {
+    /// When it was made, in milliseconds since 1970.
+    pub at: u64,
+    /// Whether the lesson is pinned.
+    pub is_pinned: bool,
+}
+
+impl Decision {
+    /// Returns the fact that states it.
+    pub fn about(self, signal: SignalId) -> Other {
+        Other {
+            kind: KIND,
+            at: self.at,
+            about: Some(signal),
+            key: Vec::new(),
+            content: [self.at.to_be_bytes().as_slice(), &[u8::from(self.is_pinned)]].concat(),
+        }
+    }
+}
+
+/// Returns a tenant's latest decision on a signal, and when it was last written.
+pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(Decision, u64)> {
+    let facts = replica.others_about(signal);
+    let own = facts.filter(|(origin, other)| {
+        other.kind == KIND && origin.tenant == tenant && !replica.is_revoked(*origin)
+    });
+    let decisions = own.filter_map(|(_, other)| {
+        let (at, flag) = other.content.split_first_chunk()?;
+        let decision = Decision {
+            // A decision from the future could never be overridden.
+            at: u64::from_be_bytes(*at).min(other.at),
+            is_pinned: flag == [1],
+        };
+        Some((decision, other.at))
+    });
+    decisions.max()
+}
+
+/// Returns whether a tenant has pinned a signal.
+pub fn is_pinned(replica: &Replica, tenant: u128, signal: SignalId) -> bool {
+    latest(replica, tenant, signal).is_some_and(|(decision, _)| decision.is_pinned)
+}
+
+/// Returns the signals that a tenant has pinned.
+pub fn all(replica: &Replica, tenant: u128) -> BTreeSet<SignalId> {
+    let own = replica.others(KIND).filter(|(origin, _)| origin.tenant == tenant);
+    let signals = own.filter_map(|(_, other)| other.about);
+    signals
+        .filter(|signal| is_pinned(replica, tenant, *signal))
+        .collect()
+}

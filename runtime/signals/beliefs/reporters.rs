@@ -1,0 +1,192 @@
+//! Trust in the API keys that report outcomes to one node.
+//!
+//! Other nodes judge a node as a whole, and a node believes itself, so it has to screen its reporters before it writes evidence. It
+//! compares the advantages that each key reports for a signal with those of the other keys in the scope tree. As with nodes, this
+//! needs a majority: of fewer than three established keys, all are believed. The tallies are not stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::SignalId;
+
+use crate::facts::fact::ScopeId;
+
+/// Half-life of the tallies.
+const HALF_LIFE_MS: f64 = 24.0 * 60.0 * 60.0 * 1000.0;
+
+/// Reports that make a key established, and the established keys that make a majority possible.
+const ESTABLISHED_RUNS: f64 = 4.0;
+const ESTABLISHED_MIN: usize = 3;
+
+/// A key's opinion of a signal is its mean over about this many reports, so volume gives it no more say.
+const WINDOW_RUNS: f64 = 30.0;
+
+/// The difference in advantage that honest keys may have, because their tasks differ.
+const TOLERANCE: f64 = 0.15;
+
+/// Variance of one outcome, at most.
+const NOISE: f64 = 0.25;
+
+/// Standard deviations of disagreement from which a key is distrusted.
+const DISTRUST_Z: f64 = 3.0;
+
+/// A key's reports on a signal count up to this many, plus this many for each report of the other keys.
+const VOLUME_RUNS: f64 = 8.0;
+
+/// Limits of the pools and of the tallies in each. The least recently used half is dropped.
+const POOLS_MAX: usize = 1024;
+const TALLIES_MAX: usize = 2048;
+
+/// One outcome.
+pub struct Report<'a> {
+    /// The tenant and the scope tree.
+    pub pool: (u128, ScopeId),
+    /// The ID of the caller that reports it.
+    pub reporter: &'a str,
+    /// The advantage that it implies for each signal shown.
+    pub advantages: Vec<(SignalId, f64)>,
+}
+
+/// The recent reports of all keys.
+#[derive(Default)]
+pub struct Reporters(BTreeMap<(u128, ScopeId), Pool>);
+
+#[derive(Default)]
+struct Pool {
+    tallies: BTreeMap<SignalId, BTreeMap<u64, Tally>>,
+    size: usize,
+    distrusted: BTreeSet<u64>,
+    has_majority: bool,
+    /// Reports until the keys are judged again.
+    due_in: usize,
+    at: u64,
+}
+
+/// One key's reports on one signal.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tally {
+    runs: f64,
+    mean: f64,
+    counted: f64,
+    at: u64,
+}
+
+impl Tally {
+    fn at(self, now: u64) -> Self {
+        let kept = (-(now.saturating_sub(self.at) as f64) / HALF_LIFE_MS).exp2();
+        Self {
+            runs: self.runs * kept,
+            counted: self.counted * kept,
+            at: now,
+            ..self
+        }
+    }
+}
+
+impl Reporters {
+    /// Notes a report, and returns whether it may count. A rejected report is noted too, so that a key can regain trust.
+    pub fn admit(&mut self, report: &Report<'_>, now: u64) -> bool {
+        if self.0.len() >= POOLS_MAX {
+            let since = median(self.0.values().map(|pool| pool.at));
+            self.0.retain(|_, pool| pool.at > since);
+        }
+        let pool = self.0.entry(report.pool).or_default();
+        let hash = blake3::hash(report.reporter.as_bytes());
+        let key = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
+        pool.note(key, report, now);
+        let signals = || report.advantages.iter().map(|(signal, _)| signal);
+        let is_loud = pool.has_majority && signals().any(|signal| pool.outnumbers(key, *signal, now));
+        if is_loud || pool.distrusted.contains(&key) {
+            return false;
+        }
+        for signal in signals() {
+            if let Some(tally) = pool.tallies.get_mut(signal).and_then(|keys| keys.get_mut(&key)) {
+                tally.counted += 1.0;
+            }
+        }
+        true
+    }
+}
+
+impl Pool {
+    fn note(&mut self, key: u64, report: &Report<'_>, now: u64) {
+        self.at = now;
+        if self.size >= TALLIES_MAX {
+            let since = median(
+                self.tallies
+                    .values()
+                    .flat_map(|keys| keys.values().map(|tally| tally.at)),
+            );
+            self.tallies.retain(|_, keys| {
+                keys.retain(|_, tally| tally.at > since);
+                !keys.is_empty()
+            });
+            self.size = self.tallies.values().map(BTreeMap::len).sum();
+        }
+        for (signal, advantage) in &report.advantages {
+            let keys = self.tallies.entry(*signal).or_default();
+            self.size += usize::from(!keys.contains_key(&key));
+            let tally = keys.entry(key).or_default();
+            *tally = tally.at(now);
+            tally.runs = (tally.runs + 1.0).min(WINDOW_RUNS);
+            tally.mean += (advantage - tally.mean) / tally.runs;
+        }
+        if self.due_in == 0 {
+            self.judge(now);
+            // Judging takes time in proportion to the size.
+            self.due_in = 1 + self.size / 32;
+        }
+        self.due_in -= 1;
+    }
+
+    fn outnumbers(&self, key: u64, signal: SignalId, now: u64) -> bool {
+        let (mut own, mut others) = (0.0, 0.0);
+        for (of, tally) in self.tallies.get(&signal).into_iter().flatten() {
+            *if *of == key { &mut own } else { &mut others } += tally.at(now).counted;
+        }
+        own >= VOLUME_RUNS * (1.0 + others)
+    }
+
+    /// Distrusts the keys that disagree most, one at a time, up to a third of the established ones.
+    fn judge(&mut self, now: u64) {
+        let mut runs = BTreeMap::<u64, f64>::new();
+        for (key, tally) in self.tallies.values().flatten() {
+            *runs.entry(*key).or_default() += tally.at(now).runs;
+        }
+        let established = runs.values().filter(|runs| **runs >= ESTABLISHED_RUNS).count();
+        self.has_majority = established >= ESTABLISHED_MIN;
+        self.distrusted.clear();
+        for _ in 0..established / ESTABLISHED_MIN {
+            match self.disagreements(now).max_by(|(_, a), (_, b)| a.total_cmp(b)) {
+                Some((key, z)) if z > DISTRUST_Z => self.distrusted.insert(key),
+                _ => break,
+            };
+        }
+    }
+
+    /// Returns by how many standard deviations each trusted key disagrees with the other trusted keys: a chi-square test.
+    fn disagreements(&self, now: u64) -> impl Iterator<Item = (u64, f64)> + use<> {
+        let mut squares = BTreeMap::<u64, (f64, f64)>::new();
+        for keys in self.tallies.values() {
+            let trusted = keys.iter().filter(|(key, _)| !self.distrusted.contains(key));
+            let trusted = trusted.map(|(key, tally)| (*key, tally.at(now)));
+            let (runs, sum) = trusted.clone().fold((0.0, 0.0), |(runs, sum), (_, tally)| {
+                (runs + tally.runs, sum + tally.runs * tally.mean)
+            });
+            for (key, own) in trusted.filter(|(_, own)| own.runs >= 0.5 && runs - own.runs >= 1.5) {
+                let others = runs - own.runs;
+                let difference = (own.mean - (sum - own.runs * own.mean) / others).abs();
+                let (square, signals) = squares.entry(key).or_default();
+                *square += (difference - TOLERANCE).max(0.0).powi(2) / (NOISE / own.runs + NOISE / others);
+                *signals += 1.0;
+            }
+        }
+        let z = |(square, signals): (f64, f64)| (square - signals / 2.0) / (2.0 * signals).sqrt();
+        squares.into_iter().map(move |(key, sums)| (key, z(sums)))
+    }
+}
+
+fn median(times: impl Iterator<Item = u64>) -> u64 {
+    let mut times: Vec<u64> = times.collect();
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().unwrap_or_default()
+}
