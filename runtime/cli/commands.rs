@@ -356,6 +356,15 @@ pub enum BenchCommand {
     /// Jobs run one at a time over HTTP, with knowledge, a tenant budget and a sandboxed tool of their bundle. The
     /// baseline is a second daemon without signals.
     Daemon(DaemonBenchArguments),
+    /// Measure the latency of recalls at 1,000 per second, and the throughput of outcomes, over HTTP
+    ///
+    /// The baseline is a second daemon without signals.
+    #[command(
+        mut_arg("n", |n| n.default_value("10000").help("Number of recalls per repetition")),
+        mut_arg("signals", |signals| signals.help("Number of signals to contribute first")),
+        mut_arg("same_scope", |same| same.help("Put all signals and recalls in one scope, instead of 200"))
+    )]
+    Recall(DaemonBenchArguments),
     /// Measure a daemon over HTTP against an in-process node: jobs, watchers and startup time
     Serve(ServeBenchArguments),
     /// Measure a daemon's cost of writes, of 100 policy rules, and of tasks that wait for approval

@@ -156,6 +156,12 @@ printf 'name = "mail"\ngoal = "What moves the sea?"\ninputs = [{ path = "note.em
 expect 0 anthill run mail.toml
 expect 3 anthill run budget.toml --budget steps=2
 anthill knowledge contribute read/markdown --do "Read the headings first." >/dev/null
+if anthill knowledge help recall >/dev/null 2>&1; then
+    anthill knowledge recall "Write the date." --kind dates >/dev/null
+    receipt=$(anthill knowledge recall "Write the date." --kind dates --option short --json | jq -r .receipt)
+    anthill knowledge outcome "$receipt" 1 --cost 0.5 --evidence test >/dev/null
+    anthill knowledge pin "$(anthill knowledge propose "$receipt" --do "Write the day first." --json | jq -r .id)" >/dev/null
+fi
 anthill knowledge export knowledge.export >/dev/null
 if anthill help effect >/dev/null 2>&1; then effects_data; fi
 

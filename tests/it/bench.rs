@@ -209,6 +209,23 @@ fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
 }
 
 #[test]
+fn recalls_and_outcomes_are_measured_beside_an_empty_daemon() {
+    let command = "bench recall --signals 40 --same-scope --n 30 --repetitions 1 --json";
+    let figures = workplace().run(command.split(' ')).json();
+    check_counts(&figures, &[("signals", 40), ("n", 30)]);
+    check_order(&figures, &["recall_ms_p50", "recall_ms_p99"]);
+    check_ratio(
+        &figures,
+        [
+            "ratio_to_empty",
+            "outcomes_per_second",
+            "empty_outcomes_per_second",
+        ],
+    );
+    assert!(figure(&figures, "lessons_per_recall") > 0.0, "{figures}");
+}
+
+#[test]
 fn an_interrupted_daemon_bench_leaves_nothing_behind() {
     let path = anthill::config::environment().remove("PATH").unwrap_or_default();
     let place = workplace().with_variable("PATH", &path.to_string_lossy());

@@ -9,6 +9,7 @@ mod compat;
 mod counterparts;
 mod effects;
 mod evals;
+mod external;
 mod first_run;
 mod guards;
 mod inputs;

@@ -224,5 +224,6 @@ fn draw_receipt(request: &RecallRequest, dice: &mut Dice) -> Receipt {
         at: Timestamp::default(),
         model: None,
         weighed: Vec::new(),
+        external: None,
     }
 }

@@ -80,7 +80,7 @@ impl FactArchive for Memory {
         })
     }
 
-    fn receipt(&self, _: ReceiptId) -> Stored<'_, Option<anthill_contracts::ports::knowledge::ReceiptRow>> {
+    fn receipt(&self, _: ReceiptId) -> Stored<'_, Option<ReceiptRow>> {
         Box::pin(async { Ok(None) })
     }
 

@@ -21,6 +21,7 @@ fn receipt(number: usize) -> Receipt {
         at: Timestamp(1),
         model: None,
         weighed: Vec::new(),
+        external: None,
     }
 }
 

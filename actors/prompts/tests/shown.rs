@@ -64,6 +64,7 @@ fn receipt() -> Receipt {
         at: Timestamp(1),
         model: None,
         weighed: Vec::new(),
+        external: None,
     }
 }
 

@@ -18,11 +18,16 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;
 use serde_json::json;
+use tempfile::TempDir;
 
 use super::chat::{ChatServer, OWN_TOOL};
 use super::child::{Daemon, end_of, submit};
 use super::process::{CpuTimes, resident_bytes_of};
 use super::{BenchOptions, Spread, demand_success, lay_out, parse};
+
+mod recall;
+
+pub use recall::recall;
 
 /// The scope of the jobs' tasks.
 const SCOPE: &str = "work/agent";
@@ -86,12 +91,8 @@ pub struct DaemonCost {
 /// Runs the bench.
 pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
     let BenchOptions { n, repetitions, .. } = options.common;
-    let folder = tempfile::Builder::new()
-        .prefix("anthill-bench-")
-        .tempdir_in(&options.common.dir)
-        .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
     let server = ChatServer::start(2).await?;
-    lay_out_files(folder.path(), &server)?;
+    let folder = lay_out_files(options, &server)?;
     let empty = Subject::start(&options.program, folder.path(), "empty").await?;
     let learned = Subject::start(&options.program, folder.path(), "learned").await?;
     let contributing_ms = elapsed_ms(learned.contribute(options)).await?;
@@ -151,7 +152,9 @@ impl Subject {
     async fn start(program: &Path, folder: &Path, name: &str) -> Result<Self, UserError> {
         let daemon = Daemon::start(program, (&folder.join("anthill.json"), &folder.join(name))).await?;
         daemon.wait_ready().await?;
-        let request = parse(json!({ "name": "bench", "role": "developer", "tenant": "bench" }))?;
+        let request = parse(
+            json!({ "name": "bench", "role": "developer", "tenant": "bench", "evidence": "verifier" }),
+        )?;
         let key = daemon.colony()?.keys.create(request).await?.key;
         let colony = daemon.colony_for(&key)?;
         Ok(Self { daemon, colony })
@@ -159,9 +162,8 @@ impl Subject {
 
     async fn contribute(&self, options: &DaemonOptions) -> Result<(), UserError> {
         let contribute = |number: usize| async move {
-            let other = format!("other{}/task{}", number % 20, number % 200);
             let contribution = parse(json!({
-                "scope": if options.same_scope { SCOPE } else { &other },
+                "scope": scope_of(number, options),
                 "proposal": { "polarity": "do", "body": { "text": { "text": sentence(2 * number, 16) } } },
             }))?;
             self.colony.teaching.contribute(contribution).await.map(drop)
@@ -189,8 +191,12 @@ impl Subject {
     }
 }
 
-/// Writes the daemons' configuration and the jobs' bundle.
-fn lay_out_files(folder: &Path, server: &ChatServer) -> Result<(), UserError> {
+/// Returns a temporary directory with the daemons' configuration and the jobs' bundle.
+fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir, UserError> {
+    let folder = tempfile::Builder::new()
+        .prefix("anthill-bench-")
+        .tempdir_in(&options.common.dir)
+        .map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
     let config = json!({
         "telemetry": { "metrics_addr": "127.0.0.1:0" },
         "models": {
@@ -215,7 +221,16 @@ fn lay_out_files(folder: &Path, server: &ChatServer) -> Result<(), UserError> {
         (&format!("bundle/tools/{OWN_TOOL}.toml"), tool),
         ("bundle/contracts/key.json", r#"{"type": "object"}"#),
     ];
-    lay_out(folder, &files)
+    lay_out(folder.path(), &files)?;
+    Ok(folder)
+}
+
+/// Returns the scope of a signal: the jobs' own, or one of 200 others in 20 trees.
+fn scope_of(number: usize, options: &DaemonOptions) -> String {
+    if options.same_scope {
+        return SCOPE.to_owned();
+    }
+    format!("other{}/task{}", number % 20, number % 200)
 }
 
 fn goal(number: usize) -> String {

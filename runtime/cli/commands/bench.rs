@@ -63,6 +63,10 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             &measured(until_signal(bench::daemon(&daemon_options(arguments)?)))?,
             console,
         ),
+        BenchCommand::Recall(arguments) => show(
+            &measured(until_signal(bench::recall(&daemon_options(arguments)?)))?,
+            console,
+        ),
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
                 common: options(&arguments.common, TASKS_AT_ONCE),

@@ -67,7 +67,9 @@ impl PeerDesk for Listener {
         from: u64,
         question: PeerQuestion,
     ) -> Pin<Box<dyn Future<Output = Result<PeerAnswer, String>> + Send + '_>> {
-        let PeerQuestion::Exposed { signals } = question;
+        let PeerQuestion::Exposed { signals } = question else {
+            panic!("no test asks {question:?}")
+        };
         Box::pin(async move {
             if signals.is_empty() {
                 std::future::pending::<()>().await;

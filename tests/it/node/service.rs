@@ -140,6 +140,7 @@ pub(super) fn caller_of(tenant: &str) -> Caller {
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
         is_approver: false,
+        evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
     }
 }
 

@@ -236,6 +236,7 @@ fn report(number: usize, run: &Run, wall: u64) -> RunReport {
         at,
         model: None,
         weighed: Vec::new(),
+        external: None,
     };
     let outcome = Outcome {
         receipt_id,

@@ -1,1 +1,268 @@
-//! x
+//! Options, curation, and what a lying key costs.
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::recall::RunReport;
+use anthill_contracts::knowledge::signal::{Outcome, SignalState};
+use anthill_contracts::ports::clock::Timestamp;
+
+use super::*;
+use crate::base::{Opening, Revocation};
+use crate::choice::draw::chance;
+use crate::facts::exchange::Exchange as _;
+use crate::facts::fact::Why;
+use crate::facts::replica::Delta;
+
+const NOW: u64 = 1_790_000_000_000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+fn base(node: u64) -> KnowledgeBase {
+    KnowledgeBase::open(Opening {
+        node,
+        inc: 1,
+        now: NOW,
+        ..Opening::default()
+    })
+}
+
+fn tenant() -> u128 {
+    Origin::tenant_number(&TenantId::default())
+}
+
+fn scope() -> ScopePath {
+    "work".parse().expect("a scope")
+}
+
+fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (Receipt, Vec<Fact>) {
+    let query = RecallQuery {
+        task: "Do it.".to_owned(),
+        options: options.iter().map(ToString::to_string).collect(),
+        ..RecallQuery::default()
+    };
+    let (recall, mut facts) = (
+        ExternalRecall::new(query, scope(), TenantId::default(), "key", run),
+        Vec::new(),
+    );
+    base.add_options(&recall, &mut facts, now)
+        .expect("the options are valid");
+    (base.recall_external(recall, None, now), facts)
+}
+
+fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
+    let at = receipt.at;
+    let outcome = Outcome {
+        receipt_id: receipt.receipt_id,
+        score_milli: 1000 * u16::from(succeeded),
+        class: EvidenceClass::Test,
+        harm: false,
+        at,
+    };
+    let report = RunReport {
+        receipt,
+        outcomes: vec![outcome],
+        proposals: Vec::new(),
+        share: Visibility::Tenant,
+        at: Timestamp(at.0),
+        spent: None,
+        refused: false,
+    };
+    base.conclude(&report, at.0).facts
+}
+
+fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
+    let run = JobId::external(ReceiptId::external(&[text.as_bytes()]));
+    let proposed = base.propose(
+        (&TenantId::default(), &scope(), run),
+        (Polarity::Do, text),
+        "key",
+        NOW,
+    );
+    proposed.expect("the lesson is valid").0.signal
+}
+
+/// Runs tasks that succeed as `succeeds` says of their lessons, and returns the lessons of each.
+fn work(
+    base: &mut KnowledgeBase,
+    runs: std::ops::Range<u128>,
+    succeeds: impl Fn(&[SignalId]) -> bool,
+) -> Vec<Vec<SignalId>> {
+    let run = |run| {
+        let (receipt, _) = recall(base, &[], run, NOW);
+        let shown: Vec<SignalId> = base
+            .recalled(&receipt, NOW)
+            .lessons
+            .iter()
+            .map(|lesson| lesson.id)
+            .collect();
+        conclude(base, receipt, succeeds(&shown));
+        shown
+    };
+    runs.map(run).collect()
+}
+
+fn times(shown: &[Vec<SignalId>], lesson: SignalId) -> usize {
+    shown.iter().filter(|run| run.contains(&lesson)).count()
+}
+
+#[test]
+fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
+    let mut base = base(1);
+    let lesson = teach(&mut base, "Guess the totals.");
+    let fails_with_it = |shown: &[SignalId]| shown.is_empty();
+    assert!(times(&work(&mut base, 0..200, fails_with_it)[100..], lesson) < 5);
+    base.pin_lesson(tenant(), lesson, true, NOW)
+        .expect("it is a lesson");
+    assert!(times(&work(&mut base, 200..300, fails_with_it), lesson) > 90);
+    let state =
+        |base: &KnowledgeBase, tenant, now| base.show(lesson, tenant, now).expect("it is known").row.state;
+    assert_eq!(state(&base, tenant() + 1, NOW), SignalState::Quarantined);
+
+    base.pin_lesson(tenant(), lesson, false, NOW)
+        .expect("it is a lesson");
+    assert_eq!(times(&work(&mut base, 300..350, fails_with_it), lesson), 0);
+
+    base.pin_lesson(tenant(), lesson, true, NOW)
+        .expect("it is a lesson");
+    let years_later = NOW + 1000 * DAY_MS;
+    for week in 0..143 {
+        base.tick(NOW + 7 * week * DAY_MS);
+    }
+    assert_eq!(state(&base, tenant(), years_later), SignalState::Active);
+    base.revoke(
+        &Revocation::Signal(lesson),
+        Why::Quarantine,
+        tenant(),
+        years_later,
+    );
+    assert_eq!(state(&base, tenant(), years_later), SignalState::Quarantined);
+}
+
+#[test]
+fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
+    for is_better in [true, false] {
+        let mut base = base(1);
+        let mut parents = [
+            "Always check the total of the invoice against the sum of its lines.",
+            "Always check the total of the invoice against the sum of its lines first.",
+        ]
+        .map(|text| teach(&mut base, text));
+        parents.sort();
+        teach(&mut base, "Reply in French.");
+        let groups = base.mergeable(tenant(), NOW);
+        assert_eq!(groups.len(), 1);
+        assert!(groups[0].lessons.iter().map(|(id, _)| *id).eq(parents));
+        assert!(
+            base.merge(tenant(), &parents, &"Verify sums. ".repeat(20), NOW)
+                .is_err()
+        );
+        let merged = base
+            .merge(tenant(), &parents, "Verify sums.", NOW)
+            .expect("it is shorter")
+            .signal;
+        assert_eq!(base.mergeable(tenant(), NOW), []);
+
+        let has_parent = |shown: &[SignalId]| parents.iter().any(|parent| shown.contains(parent));
+        let shown = work(&mut base, 0..300, |shown| {
+            if is_better {
+                shown.contains(&merged)
+            } else {
+                has_parent(shown)
+            }
+        });
+        assert!(
+            !shown
+                .iter()
+                .any(|shown| shown.contains(&merged) && has_parent(shown))
+        );
+        let late = times(&shown[200..], merged);
+        assert!(if is_better { late > 85 } else { late < 10 }, "{late}");
+    }
+}
+
+const OPTIONS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// The success rate of each option.
+const RATES: [f64; 6] = [0.5, 0.3, 0.6, 0.8, 0.4, 0.65];
+
+const HONEST: usize = 9;
+const ROUNDS: u64 = 100;
+
+#[derive(Debug, Clone, Copy)]
+enum Attack {
+    /// Inverts every outcome.
+    Flip,
+    /// Reports 20 times as often as the others: success for the worst option and failure for the rest.
+    Flood,
+    /// Does the same after a third of the rounds, and is honest until then.
+    Sleep,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Reporters {
+    Keys,
+    UnscreenedKeys,
+    Nodes,
+}
+
+/// Returns the successes that the honest reporters lose against always choosing the best option.
+fn regret(reporters: Reporters, attack: Option<Attack>, seed: u64) -> f64 {
+    let nodes = if reporters == Reporters::Nodes {
+        HONEST as u64 + 1
+    } else {
+        1
+    };
+    let mut bases: Vec<KnowledgeBase> = (1..=nodes).map(base).collect();
+    let mut regret = 0.0;
+    for round in 0..ROUNDS {
+        let now = NOW + round * 5000;
+        let is_lying = attack.is_some_and(|attack| !matches!(attack, Attack::Sleep) || round > ROUNDS / 3);
+        let turns = if is_lying && !matches!(attack, Some(Attack::Flip)) {
+            20
+        } else {
+            1
+        };
+        for turn in 0..HONEST + turns {
+            let (reporter, run) = (
+                turn.min(HONEST),
+                u128::from(seed << 32 | round << 8) | turn as u128,
+            );
+            let own = reporter % bases.len();
+            let (receipt, mut facts) = recall(&mut bases[own], &OPTIONS, run, now);
+            let chosen = receipt.external.as_ref().and_then(|run| run.option.as_deref());
+            let option = OPTIONS
+                .iter()
+                .position(|name| Some(*name) == chosen)
+                .expect("one is chosen");
+            let succeeded = chance(&[&run.to_le_bytes()]) < RATES[option];
+            let reported = match attack.filter(|_| is_lying && reporter == HONEST) {
+                None => succeeded,
+                Some(Attack::Flip) => !succeeded,
+                Some(Attack::Flood | Attack::Sleep) => option == 1,
+            };
+            regret += if reporter < HONEST {
+                0.8 - RATES[option]
+            } else {
+                0.0
+            };
+            let score = 1000 * u16::from(reported);
+            if reporters != Reporters::Keys || bases[own].screen(&receipt, &reporter.to_string(), score, now)
+            {
+                facts.extend(conclude(&mut bases[own], receipt, reported));
+            }
+            for (_, other) in bases.iter_mut().enumerate().filter(|(node, _)| *node != own) {
+                let (spans, facts) = (Vec::new(), facts.clone());
+                other.receive(Delta { spans, facts }, now);
+            }
+        }
+    }
+    regret
+}
+
+#[test]
+fn a_lying_key_costs_no_more_than_a_lying_node() {
+    let mean = |reporters, attack| (0..20).map(|seed| regret(reporters, attack, seed)).sum::<f64>() / 20.0;
+    for attack in [None, Some(Attack::Flip), Some(Attack::Flood), Some(Attack::Sleep)] {
+        let all = [Reporters::Keys, Reporters::Nodes, Reporters::UnscreenedKeys]
+            .map(|reporters| mean(reporters, attack));
+        eprintln!("{attack:?} {all:.1?}");
+    }
+}

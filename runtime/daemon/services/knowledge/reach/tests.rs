@@ -8,8 +8,14 @@ use super::*;
 struct Fleet;
 
 impl FleetQuestions for Fleet {
+    fn ask(&self, _: u64, _: PeerQuestion) -> BoxFuture<'_, Option<Result<PeerAnswer, String>>> {
+        Box::pin(async { None })
+    }
+
     fn ask_all(&self, question: PeerQuestion) -> BoxFuture<'_, Vec<(String, Result<PeerAnswer, String>)>> {
-        let PeerQuestion::Exposed { signals } = question;
+        let PeerQuestion::Exposed { signals } = question else {
+            panic!("no test asks {question:?}")
+        };
         assert!(signals.len() <= PeerQuestion::SIGNALS_MAX);
         let exposed = |runs, jobs| Ok(PeerAnswer::Exposed { runs, jobs });
         Box::pin(async move {
