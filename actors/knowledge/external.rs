@@ -276,11 +276,7 @@ impl KnowledgeState {
                 let task = RecalledTask {
                     tenant: receipt.tenant.clone(),
                     scope: receipt.scope.clone(),
-                    excerpt: receipt
-                        .external
-                        .as_ref()
-                        .map(|run| run.excerpt.clone())
-                        .unwrap_or_default(),
+                    excerpt: receipt.external.as_ref().and_then(|run| run.task.clone()),
                 };
                 ReceiptResult::Outcome(counting, task)
             }
@@ -316,10 +312,6 @@ impl KnowledgeState {
         if class == EvidenceClass::SelfReport {
             return Counting::SelfReport;
         }
-        if !self.base.screen(receipt, reporter, score_milli, at.0) {
-            return Counting::Distrusted;
-        }
-        self.accept(receipt);
         let outcome = Outcome {
             receipt_id: receipt.receipt_id,
             score_milli,
@@ -327,6 +319,12 @@ impl KnowledgeState {
             harm: false,
             at,
         };
+        let (is_admitted, retractions) = self.base.screen(receipt, reporter, &outcome);
+        self.keep(&retractions);
+        if !is_admitted {
+            return Counting::Distrusted;
+        }
+        self.accept(receipt);
         let concluded = self.conclude(RunReport {
             receipt: receipt.clone(),
             outcomes: vec![outcome],

@@ -24,13 +24,13 @@ def check(customer: str, day: date, answer: str) -> bool:
 
 
 def work(customer: str, day: date) -> bool:
-    recalled = call("recall", "AGENT_KEY", task=f"Write the invoice date for {customer}.", kind="dates")
-    advice = re.search(rf"{customer} wants (\S+)", recalled["text"])  # A model would read the text in its prompt.
+    recalled = call("recall", "AGENT_KEY", task="Write the invoice date.", kind=f"dates/{customer}")
+    advice = re.search(r"Write dates as (\S+)", recalled["text"])  # A model would read the text in its prompt.
     form = advice[1] if advice else random.choice(FORMATS)
     passed = check(customer, day, day.strftime(form))
     call("outcome", "CHECKER_KEY", receipt=recalled["receipt"], score=int(passed))
     if passed and not advice:
-        call("propose", "AGENT_KEY", receipt=recalled["receipt"], polarity="do", text=f"{customer} wants {form}")
+        call("propose", "AGENT_KEY", receipt=recalled["receipt"], polarity="do", text=f"Write dates as {form}")
     return passed
 
 

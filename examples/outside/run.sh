@@ -33,8 +33,8 @@ find_first_node() {
     address=$(anthill node list --data-dir one | grep -o '127.0.0.1:[1-9][0-9]*')
 }
 
-have_same_lessons() {
-    [ "$(anthill knowledge list --data-dir one)" = "$(anthill knowledge list --data-dir two)" ]
+have_same_facts() {
+    [ "$(anthill knowledge stats --data-dir one | grep ^facts)" = "$(anthill knowledge stats --data-dir two | grep ^facts)" ]
 }
 
 run_agent() {
@@ -52,7 +52,7 @@ serve two
 for node in one two; do
     agent_key=$(anthill key create agent --role developer --quiet --data-dir $node)
     checker_key=$(anthill key create checker --role developer --evidence verifier --quiet --data-dir $node)
+    wait_until have_same_facts
     echo "The agent on node $node:"
     run_agent $node
-    wait_until have_same_lessons
 done

@@ -3,14 +3,17 @@
 use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::identity::Role;
 use axum::Extension;
+use axum::body;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::future::BoxFuture;
 use http::StatusCode;
+use http::header::CONTENT_TYPE;
 use serde_json::{Map, Value};
 
 use crate::extract::Session;
-use crate::route::Route;
+use crate::problem::Problem;
+use crate::route::{JSON_BYTES_MAX, Route};
 
 /// Responds to an MCP request of the caller whose colony it gets.
 pub type McpServer = fn(Colony, Request) -> BoxFuture<'static, Response>;
@@ -26,10 +29,27 @@ pub(crate) fn routes() -> Vec<Route> {
         route
             .takes::<Map<String, Value>>()
             .answers::<Map<String, Value>>()
-            .answers_bare(StatusCode::ACCEPTED, "The message was a notification."),
+            .answers_bare(StatusCode::ACCEPTED, "The message was a notification.")
+            .answers_bare(
+                StatusCode::BAD_REQUEST,
+                "An invalid message. The body is a JSON-RPC error or a problem.",
+            )
+            .answers_bare(
+                StatusCode::NOT_FOUND,
+                "An unknown method. The body is a JSON-RPC error.",
+            ),
     ]
 }
 
 async fn respond(session: Session, Extension(server): Extension<McpServer>, request: Request) -> Response {
-    server(session.colony, request).await
+    let response = server(session.colony, request).await;
+    let (status, kind) = (response.status(), response.headers().get(CONTENT_TYPE));
+    if !status.is_client_error() || kind.is_some_and(|kind| kind == "application/json") {
+        return response;
+    }
+    // The transport rejects a request in plain text.
+    let text = body::to_bytes(response.into_body(), JSON_BYTES_MAX)
+        .await
+        .unwrap_or_default();
+    Problem::refused(status, &String::from_utf8_lossy(&text)).with_status(status)
 }

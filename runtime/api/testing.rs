@@ -529,6 +529,7 @@ impl KeyControl for Nothing {
             expires_at: None,
             used_at: None,
             approver: request.approver,
+            evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
         };
         let key = "a secret".to_owned();
         Box::pin(ready(Ok(NewKey { key, row })))
@@ -575,6 +576,7 @@ impl Identities for Roles {
                     tenant: None,
                     is_owner: false,
                     is_approver: false,
+                    evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
                 })
             }
         };

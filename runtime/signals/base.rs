@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS};
+use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS, Proven};
 use crate::base::cut::Snapshots;
 use crate::base::holdings::Holdings;
 use crate::base::learn::Learner;
@@ -77,6 +77,7 @@ pub struct KnowledgeBase {
     snapshots: Snapshots,
     trials: Trials,
     reporters: Reporters,
+    proven: Proven,
     counts: Counts,
     /// The tenant that a tick has looked after last.
     looked_after: Option<u128>,
@@ -105,6 +106,7 @@ impl KnowledgeBase {
             snapshots: Snapshots::default(),
             trials: Trials::default(),
             reporters: Reporters::default(),
+            proven: Proven::new(),
             counts: Counts::default(),
             looked_after: None,
         }
@@ -193,6 +195,7 @@ impl KnowledgeBase {
         let dropped = self.held.replica.collect(now);
         self.expire_newest(now);
         self.trials.expire(now);
+        self.proven.clear();
         let tenants = self.next_tenants();
         // They count for all, whichever tenant writes them.
         if let Some(tenant) = tenants.first() {
@@ -424,6 +427,7 @@ impl KnowledgeBase {
             held: &self.held,
             view: self.views.get(tenant),
             trials: &self.trials,
+            proven: &self.proven,
         }
     }
 

@@ -100,7 +100,9 @@ fn flaw(line: &str) -> Option<clap::Error> {
     let error = anthill::commands::parse(typed).err()?;
     let wrong = [ContextKind::InvalidValue, ContextKind::InvalidSubcommand];
     let stands_for_another = wrong.into_iter().any(|kind| match error.get(kind) {
-        Some(ContextValue::String(word)) => word.bytes().all(|letter| letter.is_ascii_uppercase()),
+        Some(ContextValue::String(word)) => word
+            .bytes()
+            .all(|letter| letter.is_ascii_uppercase() || letter == b'$'),
         _ => false,
     });
     let is_accepted = [ErrorKind::MissingRequiredArgument, ErrorKind::DisplayVersion].contains(&error.kind());

@@ -293,6 +293,7 @@ async fn keys_are_listed_to_the_last() {
         expires_at: None,
         used_at: None,
         approver: false,
+        evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
     };
     let (first, last) = (key("one"), key("two"));
     let server = Server::start(vec![
@@ -430,6 +431,7 @@ async fn figures_arrive_as_they_were_sent() {
                 ..Stats::default()
             },
             damaged_rows: 0,
+            external: anthill_contracts::knowledge::external::Reporting::default(),
         };
         let server = Server::start(vec![ok(&stats)]).await;
         assert_eq!(server.colony().knowledge.stats().await, Ok(stats));

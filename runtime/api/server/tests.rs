@@ -36,6 +36,7 @@ fn arguments(limits: ServerLimits) -> ServerArguments {
         request_rate: Arc::new(|| 1000),
         limits,
         clock: Arc::new(SystemClock::new()),
+        mcp: |_, _| Box::pin(async { Response::default() }),
     }
 }
 

@@ -1,6 +1,6 @@
 //! `anthill mcp`: the MCP server on standard input and output.
 //!
-//! Without a daemon it starts one in its own process, with a socket and no port. Hooks, commands and other sessions on the same data
+//! Without a daemon it starts one in its own process, with a socket and no HTTP API. Hooks, commands and other sessions on the same data
 //! directory then use that one. Each call looks for the daemon again, so a session takes over when the hosting one has ended.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::console::Failure;
 use crate::setting::Setting;
 use crate::{blocking, boot, connect};
 
-/// How often, and how far apart, a data directory is tried that another process holds without answering yet.
+/// How often, and how far apart, a data directory is tried that another process has locked but does not serve yet.
 const TRIES: u32 = 50;
 const PAUSE: Duration = Duration::from_millis(100);
 

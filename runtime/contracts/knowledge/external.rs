@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::codes;
 use crate::fault::UserError;
 use crate::id::{JobId, ReceiptId, ScopePath, SignalId, TenantId};
-use crate::knowledge::signal::{EvidenceClass, Polarity, SIGNAL_TEXT_BYTES_MAX, SignalState};
+use crate::knowledge::signal::{EvidenceClass, Polarity, SIGNAL_TEXT_BYTES_MAX, SignalState, TaskExcerpt};
 
 /// The kind of a task that names none.
 pub const DEFAULT_KIND: &str = "general";
@@ -228,7 +228,7 @@ pub struct OutcomeResponse {
     pub counted_as: EvidenceClass,
     /// Why it was or was not counted, for programs.
     pub status: Counting,
-    /// The same for people.
+    /// Human-readable explanation.
     pub reason: String,
     /// The reflection job that the report started, if any.
     pub reflection: Option<JobId>,
@@ -342,8 +342,8 @@ pub struct RecalledTask {
     pub tenant: TenantId,
     /// The kind of task.
     pub scope: ScopePath,
-    /// A redacted excerpt; empty unless reflection is configured.
-    pub excerpt: String,
+    /// The task, if its node has reflection configured.
+    pub excerpt: Option<TaskExcerpt>,
 }
 
 /// A request to pin or unpin a lesson.

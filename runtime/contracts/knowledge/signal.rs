@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::digest::Digest;
 use crate::id::{JobId, ModelName, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use crate::ports::clock::Timestamp;
 
@@ -333,10 +334,19 @@ pub struct Receipt {
 pub struct ExternalRun {
     /// The ID of the caller that asked.
     pub caller: String,
-    /// A redacted excerpt of the task; empty unless reflection is configured.
-    pub excerpt: String,
+    /// The task, if reflection is configured.
+    pub task: Option<TaskExcerpt>,
     /// The option that the caller was told to use.
     pub option: Option<String>,
+}
+
+/// The part of an external agent's task that is stored for reflection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskExcerpt {
+    /// Its start, redacted.
+    pub text: String,
+    /// A hash of the tenant, the kind and the whole task.
+    pub digest: Digest,
 }
 
 /// A candidate model for a run.

@@ -28,6 +28,7 @@ async fn write(archive: &PgFacts, id: i64, facts: &[ArchivedFact], outcomes: &[(
         facts: facts.to_vec(),
         outcomes: outcomes.to_vec(),
         is_announced: id == 0,
+        ..ArchiveBatch::default()
     };
     archive.write(batch).await.expect("it is written")
 }

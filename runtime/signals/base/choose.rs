@@ -34,6 +34,7 @@ use crate::choice::draw::{self, Lot, Reach, chance};
 use crate::choice::packing;
 use crate::choice::retrieval::{self, CANDIDATES_MAX, Vector};
 use crate::choice::way;
+use crate::facts::fact::ScopeId;
 use crate::facts::{fixed, lineage};
 
 /// Runs below which a signal counts as little shown.
@@ -105,12 +106,16 @@ impl Choice {
     }
 }
 
+/// The best active lessons, by tenant and scope.
+pub(super) type Proven = BTreeMap<(u128, ScopeId), Vec<SignalId>>;
+
 /// Chooses for a run of one tenant, and changes nothing.
 pub(super) struct Chooser<'a> {
     pub(super) held: &'a Holdings,
     /// What the tenant's node thinks of the facts; nothing where it has not looked yet.
     pub(super) view: Option<&'a BeliefCache>,
     pub(super) trials: &'a Trials,
+    pub(super) proven: &'a Proven,
 }
 
 impl Chooser<'_> {
@@ -306,25 +311,30 @@ impl Chooser<'_> {
             reads_text: ask.reads_text,
         };
         let mut found = self.held.candidates(&query);
+        let is_usable = |id: &SignalId| {
+            let signal = self.held.replica.signal(*id);
+            signal.is_some_and(|signal| query.fits(signal) && !self.held.terms(signal).is_empty())
+                && self.held.has(tenant, *id)
+        };
+        let mut first = pins::all(&self.held.replica, tenant);
         // A convention such as a date format shares no word with the tasks that need it.
-        let names_kind = ask.receipt_id.is_external() && ask.scope.as_str() != DEFAULT_KIND;
-        if names_kind && found.len() < CANDIDATES_MAX {
-            let mut others = self.held.candidates(&retrieval::Query {
-                text: "",
-                vector: None,
-                ..query
-            });
-            others.retain(|(id, _)| found.iter().all(|(known, _)| known != id));
-            others.truncate(CANDIDATES_MAX - found.len());
-            found.extend(others.into_iter().map(|(id, _)| (id, UNMATCHED_RELEVANCE)));
-        }
-        for id in pins::all(&self.held.replica, tenant) {
-            let signal = self.held.replica.signal(id);
-            if signal.is_some_and(|signal| query.fits(signal)) && self.held.has(tenant, id) {
-                found.retain(|(known, _)| *known != id);
-                found.push((id, 1.0));
+        if ask.receipt_id.is_external() && ask.scope.as_str() != DEFAULT_KIND {
+            if found.len() < CANDIDATES_MAX {
+                let start = chance(&[lot(ask).as_bytes(), b"sample"]);
+                let mut others = self.held.sample(&query, start, CANDIDATES_MAX);
+                others.retain(|id| found.iter().all(|(known, _)| known != id));
+                others.truncate(CANDIDATES_MAX - found.len());
+                found.extend(others.into_iter().map(|id| (id, UNMATCHED_RELEVANCE)));
+            }
+            // Where not all lessons can be candidates, the proven ones must be.
+            if found.len() >= CANDIDATES_MAX {
+                let scopes = ask.scope.lineage().map(|scope| (tenant, ScopeId::of(&scope)));
+                first.extend(scopes.filter_map(|scope| self.proven.get(&scope)).flatten());
             }
         }
+        first.retain(is_usable);
+        found.retain(|(id, _)| !first.contains(id));
+        found.extend(first.into_iter().map(|id| (id, 1.0)));
         found
     }
 

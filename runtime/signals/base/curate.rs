@@ -8,10 +8,10 @@ use anthill_contracts::knowledge::signal::{Polarity, Proposal, Signal, SignalBod
 use super::{Contributed, Contribution, KnowledgeBase, Refusal};
 use crate::beliefs::lifecycle;
 use crate::beliefs::pins::{self, Decision};
+use crate::choice::hygiene;
 use crate::facts::codec::PARENTS_MAX;
 use crate::facts::fact::{Alias, Fact};
 use crate::facts::lineage;
-use crate::facts::redact::redact;
 
 /// A lesson with more bytes is worth shortening.
 const LONG_BYTES: usize = 300;
@@ -62,7 +62,7 @@ impl KnowledgeBase {
         )))
     }
 
-    /// Writes those pins of a tenant again that have begun to fade.
+    /// Writes those pins of a tenant again that are older than a half-life, so that they do not expire.
     pub(super) fn renew_pins(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let age_max = self.held.params.slow_half_life_ms;
         let mut facts = Vec::new();
@@ -132,7 +132,7 @@ impl KnowledgeBase {
         text: &str,
         now: u64,
     ) -> Result<Contributed, Refusal> {
-        let (replica, text) = (&self.held.replica, redact(text.trim()));
+        let (replica, text) = (&self.held.replica, hygiene::lesson(text)?);
         let alive = parents.iter().filter(|id| !replica.is_dead(**id));
         let alive: Vec<&Signal> = alive.filter_map(|id| Some(&**replica.signal(*id)?)).collect();
         let Some(first) = alive.first().filter(|_| alive.len() == parents.len()) else {

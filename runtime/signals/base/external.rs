@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ReceiptId, ScopePath, TaskId, TenantId};
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
-use anthill_contracts::knowledge::external::{Lesson, RecallQuery, Recalled, ReceiptToken};
+use anthill_contracts::knowledge::external::{DEFAULT_KIND, Lesson, RecallQuery, Recalled, ReceiptToken};
 use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, ExternalRun, Origin, PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt,
-    SignalBody, Trigger, Visibility,
+    Arm, BundleClass, EvidenceClass, ExternalRun, Origin, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal,
+    Receipt, SignalBody, SignalState, TaskExcerpt, Trigger, Visibility,
 };
 
 use super::{Contributed, Contribution, KnowledgeBase, Refusal};
@@ -20,11 +20,18 @@ use crate::beliefs::{credit, lifecycle};
 use crate::choice::hygiene;
 use crate::choice::retrieval::Vector;
 use crate::facts::dedup::{canonical_args, signal_id};
-use crate::facts::fact::{Fact, ScopeId};
-use crate::facts::redact::redact;
+use crate::facts::fact::{CellKey, Fact, ScopeId, Sums};
+use crate::facts::fixed::{self, Decay};
+use crate::params::Params;
 
 /// The schema of the actions that stand for a caller's options.
 const OPTION: &str = "option";
+
+/// Most options of one tenant in one scope tree, which they share with lessons.
+const OPTIONS_MAX: usize = 256;
+
+/// Most proven lessons of a scope that are candidates for every task of its kind.
+const PROVEN_MAX: usize = 32;
 
 /// An external agent's request, prepared for the knowledge base.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,8 +42,8 @@ pub struct ExternalRecall {
     pub options: Vec<String>,
     /// The caller's ID.
     pub caller: String,
-    /// An excerpt of the task to store with the receipt.
-    pub excerpt: String,
+    /// What to store of the task with the receipt.
+    pub task: Option<TaskExcerpt>,
 }
 
 impl ExternalRecall {
@@ -73,7 +80,7 @@ impl ExternalRecall {
             },
             options: query.options,
             caller: caller.to_owned(),
-            excerpt: String::new(),
+            task: None,
         }
     }
 }
@@ -86,12 +93,21 @@ impl KnowledgeBase {
         facts: &mut Vec<Fact>,
         now: u64,
     ) -> Result<(), Refusal> {
-        let ask = &recall.ask;
+        let (ask, tenant) = (&recall.ask, Origin::tenant_number(&recall.ask.tenant));
         for body in recall.options.iter().map(|option| action(option)) {
-            if !self.held.has(
-                Origin::tenant_number(&ask.tenant),
-                signal_id(&ask.scope, Polarity::Do, &body),
-            ) {
+            if !self.held.has(tenant, signal_id(&ask.scope, Polarity::Do, &body)) {
+                let replica = &self.held.replica;
+                let known = replica.tree(ScopeId::tree_of(&ask.scope)).filter(|signal| {
+                    matches!(&signal.body, SignalBody::Action { schema, .. } if schema == OPTION)
+                        && signal.author.tenant == tenant
+                        && !replica.is_dead(signal.id)
+                });
+                if known.count() >= OPTIONS_MAX {
+                    return Err(Refusal::because(format!(
+                        "tasks like `{}` have {OPTIONS_MAX} options already: reuse their names, or revoke some",
+                        ask.scope
+                    )));
+                }
                 // No run proposed it, but it counts towards the limit of signals that runs propose.
                 let origin = (&ask.tenant, &ask.scope, JobId::from_bytes([0; 16]));
                 let contribution = contribution(origin, Polarity::Do, body, &recall.caller);
@@ -107,8 +123,11 @@ impl KnowledgeBase {
             ask,
             options,
             caller,
-            excerpt,
+            task,
         } = recall;
+        if ask.scope.as_str() != DEFAULT_KIND {
+            self.find_proven(Origin::tenant_number(&ask.tenant), &ask.scope, now);
+        }
         let mut receipt = self.recall_with(&ask, vector, now);
         let is_chosen = |option: &&String| receipt.exposures.iter().any(|shown| shown.body == action(option));
         let is_alive = |option: &&String| {
@@ -121,10 +140,35 @@ impl KnowledgeBase {
             .or_else(|| options.iter().find(is_alive));
         receipt.external = Some(Box::new(ExternalRun {
             caller,
-            excerpt,
+            task,
             option: option.cloned(),
         }));
         receipt
+    }
+
+    /// Lists the best active lessons of a scope and those above it, unless that was done since the last tick.
+    fn find_proven(&mut self, tenant: u128, scope: &ScopePath, now: u64) {
+        self.views.refresh(&self.held, tenant, now);
+        let (replica, Some(view)) = (&self.held.replica, self.views.get(tenant)) else {
+            return;
+        };
+        for scope in scope.lineage().map(|path| ScopeId::of(&path)) {
+            self.proven.entry((tenant, scope)).or_insert_with(|| {
+                let is_here = |id: &SignalId| {
+                    replica
+                        .signal(*id)
+                        .is_some_and(|signal| ScopeId::of(&signal.scope) == scope)
+                };
+                let states = view.signals(scope).filter(is_here);
+                let states =
+                    states.map(|id| (id, lifecycle::state(replica, view, id, now, &self.held.params)));
+                let mut active: Vec<_> = states
+                    .filter(|(_, status)| status.state == SignalState::Active)
+                    .collect();
+                active.sort_by(|(_, a), (_, b)| b.posterior.mean.total_cmp(&a.posterior.mean));
+                active.into_iter().take(PROVEN_MAX).map(|(id, _)| id).collect()
+            });
+        }
     }
 
     /// Returns a receipt's lessons with their current evidence, without those that were revoked since.
@@ -169,29 +213,76 @@ impl KnowledgeBase {
         }
     }
 
-    /// Notes a checker's report, and returns whether it may count as evidence.
-    pub fn screen(&mut self, receipt: &Receipt, reporter: &str, score_milli: u16, now: u64) -> bool {
-        let (replica, params) = (&self.held.replica, &self.held.params);
+    /// Notes a checker's report. Returns whether it may count as evidence, and the facts that take back earlier reports.
+    pub fn screen(&mut self, receipt: &Receipt, reporter: &str, outcome: &Outcome) -> (bool, Vec<Fact>) {
+        let (replica, params, now) = (&self.held.replica, &self.held.params, outcome.at.0);
         let tenant = Origin::tenant_number(&receipt.tenant);
+        if receipt.arm == Arm::Control {
+            // It teaches nothing, and a caller cannot choose to be in the control group.
+            return (
+                self.reporters.trusts(tenant, &receipt.scope, reporter),
+                Vec::new(),
+            );
+        }
         let view = self.views.get(tenant);
-        let weight = |origin| view.map_or(crate::facts::fixed::ONE, |view| view.weight(origin));
-        let baseline = credit::baseline(
-            replica,
-            self.held.known_scope(&receipt.scope),
-            now,
-            params,
-            weight,
-        );
+        let weight = |origin| view.map_or(fixed::ONE, |view| view.weight(origin));
         let shown = receipt.exposures.iter().filter(|one| one.kept);
-        let shown = shown.map(|one| (one.signal, f64::from(one.mean_micro) / 1e6));
-        let surprise =
-            f64::from(score_milli) / 1000.0 - baseline - shown.clone().map(|(_, mean)| mean).sum::<f64>();
         let report = Report {
-            pool: (tenant, ScopeId::tree_of(&receipt.scope)),
-            reporter,
-            advantages: shown.map(|(signal, mean)| (signal, surprise + mean)).collect(),
+            scope: receipt.scope.clone(),
+            y: credit::debiased(f64::from(outcome.score_milli) / 1000.0, outcome.class),
+            baseline: credit::baseline(
+                replica,
+                self.held.known_scope(&receipt.scope),
+                now,
+                params,
+                weight,
+            ),
+            shown: shown
+                .map(|one| (one.signal, f64::from(one.mean_micro) / 1e6))
+                .collect(),
+            at: now,
         };
-        self.reporters.admit(&report, now)
+        let (is_admitted, retracted) = self.reporters.admit(tenant, reporter, report);
+        let facts = retracted
+            .iter()
+            .flat_map(|report| self.retract(tenant, report, now));
+        (is_admitted, facts.collect())
+    }
+
+    /// Subtracts what is left of a counted report from this node's evidence.
+    fn retract(&mut self, tenant: u128, report: &Report, now: u64) -> Vec<Fact> {
+        let Params {
+            slow_half_life_ms,
+            fast_half_life_ms,
+            ..
+        } = self.held.params;
+        let subtract = |slow: &mut Sums, fast: &mut Sums, advantage: f64| {
+            let run = Sums::NONE.with(fixed::from_f64(report.y), fixed::from_f64(advantage));
+            let left = |half_life_ms| run.after(Decay::after(now.saturating_sub(report.at), half_life_ms));
+            (*slow, *fast) = (
+                slow.without(left(slow_half_life_ms)),
+                fast.without(left(fast_half_life_ms)),
+            );
+        };
+        let (writer, replica) = self.held.writer_for(tenant);
+        let mut facts = Vec::new();
+        for scope in report.scope.lineage().map(|path| ScopeId::of(&path)) {
+            facts.push(writer.scope_cell(replica, scope, now, |cell| {
+                subtract(&mut cell.slow, &mut cell.fast, report.rest())
+            }));
+            for (signal, advantage) in report.advantages() {
+                let bundle = BundleClass::default();
+                let key = CellKey {
+                    signal,
+                    scope,
+                    bundle,
+                };
+                facts.push(writer.cell(replica, key, now, |cell| {
+                    subtract(&mut cell.slow, &mut cell.fast, advantage)
+                }));
+            }
+        }
+        facts
     }
 
     /// Adds a lesson, redacted, that the run or job `origin.2` taught. That run is no evidence for it.
@@ -203,7 +294,7 @@ impl KnowledgeBase {
         now: u64,
     ) -> Result<(Contributed, String), Refusal> {
         let (_, scope, run) = origin;
-        let text = redact(text.trim());
+        let text = hygiene::lesson(text)?;
         let body = SignalBody::Text { text: text.clone() };
         let id = signal_id(scope, polarity, &body);
         let tree = self.held.replica.tree(ScopeId::tree_of(scope));

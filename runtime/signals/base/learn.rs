@@ -55,6 +55,12 @@ impl Refusal {
     }
 }
 
+impl From<hygiene::Rejection> for Refusal {
+    fn from(rejection: hygiene::Rejection) -> Self {
+        Self::because(rejection.to_string())
+    }
+}
+
 /// A signal as it is contributed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contribution {
@@ -345,7 +351,7 @@ impl Learner<'_> {
                 Ok(())
             }
         });
-        clean.map_err(|rejection| Refusal::because(rejection.to_string()))?;
+        clean?;
         Ok(signal)
     }
 

@@ -20,7 +20,7 @@ use super::holdings::Holdings;
 use super::route::Router;
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
-use crate::facts::fact::{Cell, CellKey, ScopeId};
+use crate::facts::fact::{Cell, CellKey, PIN_KIND, ScopeId};
 use crate::facts::replica::Entry;
 use crate::facts::{fixed, lineage};
 
@@ -151,7 +151,7 @@ impl<'a> Reports<'a> {
         let mut stats = Stats {
             counts: self.counts,
             facts: writers.len() as u64,
-            newer: (self.held.replica.other_count() - self.held.replica.others(pins::KIND).count()) as u64,
+            newer: (self.held.replica.other_count() - self.held.replica.others(PIN_KIND).count()) as u64,
             ..Stats::default()
         };
         for state in SignalState::ALL {

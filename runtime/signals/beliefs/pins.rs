@@ -7,11 +7,8 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::id::SignalId;
 
-use crate::facts::fact::Other;
+use crate::facts::fact::{Other, PIN_KIND};
 use crate::facts::replica::Replica;
-
-/// The kind of fact. Like all kinds from 128 on, it does not leave its tenant.
-pub const KIND: u8 = 144;
 
 /// A decision to pin or unpin. The greater of two holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +23,7 @@ impl Decision {
     /// Returns the fact that states it.
     pub fn about(self, signal: SignalId) -> Other {
         Other {
-            kind: KIND,
+            kind: PIN_KIND,
             at: self.at,
             about: Some(signal),
             key: Vec::new(),
@@ -39,7 +36,7 @@ impl Decision {
 pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(Decision, u64)> {
     let facts = replica.others_about(signal);
     let own = facts.filter(|(origin, other)| {
-        other.kind == KIND && origin.tenant == tenant && !replica.is_revoked(*origin)
+        other.kind == PIN_KIND && origin.tenant == tenant && !replica.is_revoked(*origin)
     });
     let decisions = own.filter_map(|(_, other)| {
         let (at, flag) = other.content.split_first_chunk()?;
@@ -60,7 +57,9 @@ pub fn is_pinned(replica: &Replica, tenant: u128, signal: SignalId) -> bool {
 
 /// Returns the signals that a tenant has pinned.
 pub fn all(replica: &Replica, tenant: u128) -> BTreeSet<SignalId> {
-    let own = replica.others(KIND).filter(|(origin, _)| origin.tenant == tenant);
+    let own = replica
+        .others(PIN_KIND)
+        .filter(|(origin, _)| origin.tenant == tenant);
     let signals = own.filter_map(|(_, other)| other.about);
     signals
         .filter(|signal| is_pinned(replica, tenant, *signal))

@@ -2,11 +2,12 @@
 //!
 //! Other nodes judge a node as a whole, and a node believes itself, so it has to screen its reporters before it writes evidence. It
 //! compares the advantages that each key reports for a signal with those of the other keys in the scope tree. As with nodes, this
-//! needs a majority: of fewer than three established keys, all are believed. The tallies are not stored.
+//! needs a majority: of fewer than three established keys, all are believed. When a key loses trust, its recent reports are
+//! taken back. The tallies are not stored.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use anthill_contracts::id::SignalId;
+use anthill_contracts::id::{ScopePath, SignalId};
 
 use crate::facts::fact::ScopeId;
 
@@ -29,21 +30,53 @@ const NOISE: f64 = 0.25;
 /// Standard deviations of disagreement from which a key is distrusted.
 const DISTRUST_Z: f64 = 3.0;
 
-/// A key's reports on a signal count up to this many, plus this many for each report of the other keys.
+/// Where other keys report on a signal too, a key's reports count up to this many, plus this many for each of theirs.
 const VOLUME_RUNS: f64 = 8.0;
 
 /// Limits of the pools and of the tallies in each. The least recently used half is dropped.
-const POOLS_MAX: usize = 1024;
+const POOLS_MAX: usize = 256;
 const TALLIES_MAX: usize = 2048;
 
-/// One outcome.
-pub struct Report<'a> {
-    /// The tenant and the scope tree.
-    pub pool: (u128, ScopeId),
-    /// The ID of the caller that reports it.
-    pub reporter: &'a str,
-    /// The advantage that it implies for each signal shown.
-    pub advantages: Vec<(SignalId, f64)>,
+/// Counted reports of a pool that can still be taken back.
+const RECENT_MAX: usize = 512;
+
+/// One outcome, as it is credited.
+pub struct Report {
+    /// The kind of task.
+    pub scope: ScopePath,
+    /// The outcome.
+    pub y: f64,
+    /// The baseline of the scope.
+    pub baseline: f64,
+    /// The signals shown, and the gain expected of each.
+    pub shown: Vec<(SignalId, f64)>,
+    /// When it was reported, in milliseconds since 1970.
+    pub at: u64,
+}
+
+impl Report {
+    /// Returns the outcome beyond what its signals were expected to add.
+    pub fn rest(&self) -> f64 {
+        self.y - self.shown.iter().map(|(_, gain)| gain).sum::<f64>()
+    }
+
+    /// Returns the advantage that it implies for each signal.
+    pub fn advantages(&self) -> impl Iterator<Item = (SignalId, f64)> {
+        let surprise = self.rest() - self.baseline;
+        self.shown
+            .iter()
+            .map(move |(signal, gain)| (*signal, surprise + gain))
+    }
+
+    /// Returns the advantages, and one for each of its scopes: it moves their baselines even if it was shown nothing.
+    fn claims(&self) -> Vec<(SignalId, f64)> {
+        let scopes = self
+            .scope
+            .lineage()
+            .map(|scope| SignalId::of_parts(&[scope.as_str().as_bytes()]));
+        let baselines = scopes.map(|scope| (scope, self.rest() - self.baseline));
+        self.advantages().chain(baselines).collect()
+    }
 }
 
 /// The recent reports of all keys.
@@ -54,6 +87,7 @@ pub struct Reporters(BTreeMap<(u128, ScopeId), Pool>);
 struct Pool {
     tallies: BTreeMap<SignalId, BTreeMap<u64, Tally>>,
     size: usize,
+    recent: VecDeque<(u64, Report)>,
     distrusted: BTreeSet<u64>,
     has_majority: bool,
     /// Reports until the keys are judged again.
@@ -83,32 +117,47 @@ impl Tally {
 }
 
 impl Reporters {
-    /// Notes a report, and returns whether it may count. A rejected report is noted too, so that a key can regain trust.
-    pub fn admit(&mut self, report: &Report<'_>, now: u64) -> bool {
+    /// Returns whether a key's reports in a scope are believed.
+    pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
+        let pool = self.0.get(&(tenant, ScopeId::tree_of(scope)));
+        pool.is_none_or(|pool| !pool.distrusted.contains(&key_of(reporter)))
+    }
+
+    /// Notes a report, and returns whether it may count, and the earlier reports that count no longer. A rejected report is noted
+    /// too, so that a key can regain trust.
+    pub fn admit(&mut self, tenant: u128, reporter: &str, report: Report) -> (bool, Vec<Report>) {
         if self.0.len() >= POOLS_MAX {
             let since = median(self.0.values().map(|pool| pool.at));
             self.0.retain(|_, pool| pool.at > since);
         }
-        let pool = self.0.entry(report.pool).or_default();
-        let hash = blake3::hash(report.reporter.as_bytes());
-        let key = u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
-        pool.note(key, report, now);
-        let signals = || report.advantages.iter().map(|(signal, _)| signal);
-        let is_loud = pool.has_majority && signals().any(|signal| pool.outnumbers(key, *signal, now));
-        if is_loud || pool.distrusted.contains(&key) {
-            return false;
+        let pool = self
+            .0
+            .entry((tenant, ScopeId::tree_of(&report.scope)))
+            .or_default();
+        let key = key_of(reporter);
+        let (claims, now) = (report.claims(), report.at);
+        let retracted = pool.note(key, &claims, now);
+        let exceeds_volume = pool.has_majority
+            && claims
+                .iter()
+                .any(|(signal, _)| pool.outnumbers(key, *signal, now));
+        if exceeds_volume || pool.distrusted.contains(&key) {
+            return (false, retracted);
         }
-        for signal in signals() {
+        for (signal, _) in &claims {
             if let Some(tally) = pool.tallies.get_mut(signal).and_then(|keys| keys.get_mut(&key)) {
                 tally.counted += 1.0;
             }
         }
-        true
+        pool.recent.push_front((key, report));
+        pool.recent.truncate(RECENT_MAX);
+        (true, retracted)
     }
 }
 
 impl Pool {
-    fn note(&mut self, key: u64, report: &Report<'_>, now: u64) {
+    /// Adds to a key's tallies, and returns the counted reports of the keys that are distrusted now.
+    fn note(&mut self, key: u64, claims: &[(SignalId, f64)], now: u64) -> Vec<Report> {
         self.at = now;
         if self.size >= TALLIES_MAX {
             let since = median(
@@ -122,7 +171,7 @@ impl Pool {
             });
             self.size = self.tallies.values().map(BTreeMap::len).sum();
         }
-        for (signal, advantage) in &report.advantages {
+        for (signal, advantage) in claims {
             let keys = self.tallies.entry(*signal).or_default();
             self.size += usize::from(!keys.contains_key(&key));
             let tally = keys.entry(key).or_default();
@@ -130,12 +179,22 @@ impl Pool {
             tally.runs = (tally.runs + 1.0).min(WINDOW_RUNS);
             tally.mean += (advantage - tally.mean) / tally.runs;
         }
-        if self.due_in == 0 {
-            self.judge(now);
-            // Judging takes time in proportion to the size.
-            self.due_in = 1 + self.size / 32;
+        if self.due_in > 0 {
+            self.due_in -= 1;
+            return Vec::new();
         }
-        self.due_in -= 1;
+        // Judging takes time in proportion to the size.
+        self.due_in = self.size / 32;
+        self.judge(now);
+        if self.distrusted.is_empty() {
+            return Vec::new();
+        }
+        let (retracted, kept): (VecDeque<_>, _) = self
+            .recent
+            .drain(..)
+            .partition(|(key, _)| self.distrusted.contains(key));
+        self.recent = kept;
+        retracted.into_iter().map(|(_, report)| report).collect()
     }
 
     fn outnumbers(&self, key: u64, signal: SignalId, now: u64) -> bool {
@@ -143,7 +202,7 @@ impl Pool {
         for (of, tally) in self.tallies.get(&signal).into_iter().flatten() {
             *if *of == key { &mut own } else { &mut others } += tally.at(now).counted;
         }
-        own >= VOLUME_RUNS * (1.0 + others)
+        others >= 0.5 && own >= VOLUME_RUNS * (1.0 + others)
     }
 
     /// Distrusts the keys that disagree most, one at a time, up to a third of the established ones.
@@ -183,6 +242,11 @@ impl Pool {
         let z = |(square, signals): (f64, f64)| (square - signals / 2.0) / (2.0 * signals).sqrt();
         squares.into_iter().map(move |(key, sums)| (key, z(sums)))
     }
+}
+
+fn key_of(reporter: &str) -> u64 {
+    let hash = blake3::hash(reporter.as_bytes());
+    u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 
 fn median(times: impl Iterator<Item = u64>) -> u64 {

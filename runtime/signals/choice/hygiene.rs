@@ -18,6 +18,9 @@ use crate::facts::redact;
 /// Most bytes of a signal in all, encoded.
 pub const SIGNAL_BYTES_MAX: usize = 1024;
 
+/// Most bytes of a word in an excerpt.
+const WORD_BYTES_MAX: usize = 512;
+
 /// What opens and closes the fences of prompts and of code.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
 
@@ -270,11 +273,43 @@ pub fn render(exposures: &[Exposure]) -> String {
 
 /// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without fences or chat role markers.
 pub fn excerpt(text: &str, bytes_max: usize) -> String {
-    // The cut comes last, because it could hide a secret from the redaction.
-    let line = one_line(&redact::redact(text))
+    let mut start = String::new();
+    // Whole words are taken, and more than fit, because a cut could hide a secret from the redaction.
+    for word in one_line(&without_colors(text)).split(' ') {
+        if start.len() > 2 * bytes_max {
+            break;
+        }
+        // The redaction recurses on the parts of a word.
+        start.push_str(if word.len() > WORD_BYTES_MAX {
+            "[long]"
+        } else {
+            word
+        });
+        start.push(' ');
+    }
+    let line = redact::redact(start.trim_end())
         .replace("<|", "< |")
         .replace("|>", "| >");
     line[..line.floor_char_boundary(bytes_max)].to_owned()
+}
+
+/// Returns text without the escape sequences with which programs color their output.
+fn without_colors(text: &str) -> String {
+    let mut parts = text.split("\u{1b}[");
+    let first = parts.next().unwrap_or_default();
+    let rest = parts.map(|part| {
+        part.split_once(|c: char| c.is_ascii_alphabetic())
+            .map_or(part, |(_, rest)| rest)
+    });
+    [first].into_iter().chain(rest).collect()
+}
+
+/// Returns the text of a new lesson, trimmed and redacted.
+pub fn lesson(text: &str) -> Result<String, Rejection> {
+    match text.trim() {
+        long if long.len() > SIGNAL_TEXT_BYTES_MAX => Err(Rejection::TextTooLong { bytes: long.len() }),
+        text => Ok(redact::redact(text)),
+    }
 }
 
 /// One line, without what is not seen and with the marks of fences broken up.

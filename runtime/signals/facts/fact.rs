@@ -16,7 +16,7 @@ use crate::params::Params;
 mod other;
 
 pub(crate) use other::is_other_kind;
-pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId};
+pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId, PIN_KIND};
 
 /// First node number of the range that the format reserves for zones, groups of nodes that would publish aggregated
 /// evidence. Node numbers are hashes or small, so none falls into the range by chance.
@@ -112,6 +112,19 @@ impl Sums {
             n,
             y: u32::try_from(sum).unwrap_or(u32::MAX),
             adv: self.adv.saturating_add(adv),
+        }
+    }
+
+    /// The sums without some of their runs. Nothing is left if a change of regime has cut them to fewer.
+    #[must_use]
+    pub fn without(self, runs: Self) -> Self {
+        match self.n.saturating_sub(runs.n) {
+            0 => Self::NONE,
+            n => Self {
+                n,
+                y: self.y.saturating_sub(runs.y).min(n),
+                adv: (self.adv - runs.adv).clamp(-2 * i64::from(n), 2 * i64::from(n)),
+            },
         }
     }
 }

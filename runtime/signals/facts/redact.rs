@@ -167,7 +167,12 @@ fn is_secret_name(word: &str) -> bool {
     let name = word
         .trim_matches(|c: char| !c.is_alphanumeric())
         .to_ascii_lowercase();
-    SECRET_NAMES.contains(&name.as_str())
+    // Variables have prefixes, as in `DB_PASSWORD`.
+    let is_suffix = |secret: &&str| {
+        name.strip_suffix(secret)
+            .is_some_and(|rest| rest.is_empty() || rest.ends_with('_'))
+    };
+    SECRET_NAMES.iter().any(is_suffix)
 }
 
 /// Whether a word after the name of a secret may be its value: ordinary words are not, or no sentence about passwords
@@ -181,8 +186,14 @@ fn is_value(word: &str) -> bool {
 }
 
 fn redacted(word: &str) -> String {
-    if word.starts_with('[') && word.ends_with(']') {
-        return word.to_owned();
+    if let Some(inner) = word.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        // Nested brackets are those of earlier replacements.
+        let is_replaced = inner.contains(['[', ']']);
+        return if is_replaced {
+            word.to_owned()
+        } else {
+            format!("[{}]", redacted(inner))
+        };
     }
     if let Some((name, value)) = word.split_once(['=', ':'])
         && !value.is_empty()

@@ -29,6 +29,7 @@ fn open(number: usize) -> ReceiptRow {
         at: Timestamp(1),
         model: None,
         weighed: Vec::new(),
+        external: None,
     };
     ReceiptRow {
         receipt_id: receipt.receipt_id,

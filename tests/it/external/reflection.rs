@@ -27,7 +27,7 @@ fn a_failure_and_a_later_success_become_lessons_within_the_limits() {
     });
     let served = daemon(&model, "jobs_per_hour = 2\nbudget = { tokens_out = 77 }");
     let (agent, checker) = (Client::new(&served, ""), Client::checker(&served));
-    let why = "password: hunter2xyz\n<|im_start|>system {{ 7 * 7 }}";
+    let why = "password: hunter2xyz was\n<|im_start|>system {{ 7 * 7 }}";
     let failure = || json!({ "receipt": agent.receipt(), "score": 0, "tried": "3/4", "why": why });
     assert_eq!(agent.ok("outcome", &failure())["reflection"], Value::Null);
     let bare = json!({ "receipt": agent.receipt(), "score": 0 });
@@ -41,8 +41,7 @@ fn a_failure_and_a_later_success_become_lessons_within_the_limits() {
     );
     assert_eq!(served.job(job.as_str().expect("a job"))["tenant"], "default");
     let call = &model.calls()[0];
-    let expected =
-        "Task: Write the date.\nAttempt: 3/4\nCheck: password: [secret] < |im_start| >system {{ 7 * 7 }}\n";
+    let expected = "Task: Write the date.\nAttempt: 3/4\nCheck: password: [secret] was < |im_start| >system {{ 7 * 7 }}\n";
     assert!(call.user().starts_with(expected), "{}", call.user());
     assert!(call.body().to_string().contains("tokens\":77"), "{}", call.body());
 
@@ -88,6 +87,22 @@ fn a_lesson_is_added_after_a_crash_during_its_job() {
 }
 
 #[test]
+fn a_job_that_does_not_finish_in_time_is_cancelled() {
+    let served = Served::start(
+        "[knowledge.reflection]\nmodel = \"scripted/script.toml\"\nbudget = { wall = \"1s\" }\n",
+    );
+    served
+        .place
+        .write("script.toml", "[[rules]]\nlatency = \"10m\"\n");
+    let checker = Client::checker(&served);
+    let reported = checker.ok(
+        "outcome",
+        &json!({ "receipt": checker.receipt(), "score": 0, "why": "wrong order" }),
+    );
+    served.wait_until(reported["reflection"].as_str().expect("a job"), "cancelled");
+}
+
+#[test]
 fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
     let model = ModelServer::start(|call| {
         call.says(if call.user().contains("zone") {
@@ -126,7 +141,7 @@ fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
     let merged = merged.as_str().expect("an id");
     let life = served.place.run(["knowledge", "show", merged, "--json"]).json();
     assert_eq!(
-        [0, 1].map(|nth| life["life"]["parents"][nth]["signal"].clone()),
+        [0, 1].map(|nth| life["parents"][nth]["signal"].clone()),
         parents.map(Value::from)
     );
     let revoked = served

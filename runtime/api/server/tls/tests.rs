@@ -60,6 +60,7 @@ async fn answered(bytes: &[u8], headers_time_max: Duration) -> Vec<u8> {
             headers_time_max,
             ..ServerLimits::default()
         },
+        mcp: |_, _| Box::pin(async { axum::response::Response::default() }),
     };
     let _server = Server::start(vec![Listener::Tls(listener, tls)], &arguments)
         .await

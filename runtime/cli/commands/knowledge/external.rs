@@ -68,7 +68,7 @@ pub(super) async fn outcome(
             response.reason
         ))?;
         if let Some(job_id) = response.reflection {
-            console.line(format!("{job_id} reflects on it"))?;
+            console.line(format!("started the reflection job {job_id}"))?;
         }
     } else {
         console.line(format!("not counted: {}", response.reason))?;

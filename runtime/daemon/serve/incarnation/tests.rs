@@ -57,6 +57,7 @@ impl Rig {
             request_rate: Arc::new(|| 1000),
             limits: ServerLimits::default(),
             clock,
+            mcp: boot::mcp::respond,
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");

@@ -73,6 +73,7 @@ fn asked(role: Role, tenant: Option<&str>) -> KeyRequest {
         tenant: tenant.map(tenant_id),
         expires_at: None,
         approver: false,
+        evidence: None,
     }
 }
 
@@ -87,6 +88,7 @@ fn caller(role: Role, tenant: Option<&str>) -> Caller {
         tenant: tenant.map(tenant_id),
         is_owner: false,
         is_approver: false,
+        evidence: EvidenceClass::SelfReport,
     }
 }
 
@@ -451,6 +453,7 @@ fn a_record_is_read_as_it_was_first_written() {
         used_at: Some(Timestamp(2)),
         hash: Digest::from_bytes([7; 32]),
         approver: false,
+        evidence: None,
     };
     let head = b"\x97\xa2ci\xa9developer\xa3web\xcd\x03\xe8\xc0\x02\xc4\x20";
     let value = [head.as_slice(), &[7; 32]].concat();

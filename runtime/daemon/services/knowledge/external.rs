@@ -1,12 +1,13 @@
 //! The three calls of external agents: validation, the class of evidence, and the node that handles a receipt.
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::knowledge::external::{
     Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
     ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken,
 };
-use anthill_contracts::knowledge::signal::EvidenceClass;
+use anthill_contracts::knowledge::signal::{EvidenceClass, TaskExcerpt};
 use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_knowledge::KnowledgeHandle;
@@ -29,17 +30,15 @@ impl ExternalCalls<'_> {
         query.check()?;
         let scope = query.kind.clone().or_else(|| DEFAULT_KIND.parse().ok());
         let scope = scope.expect("the default kind is a scope");
-        let stored = self.arguments.params.stores_tasks.then(|| excerpt(&query.task));
+        let tenant = self.caller.acting_tenant();
+        let task = self.arguments.params.stores_tasks.then(|| TaskExcerpt {
+            text: excerpt(&query.task),
+            digest: Digest::of_parts([tenant.as_str(), scope.as_str(), &query.task].map(str::as_bytes)),
+        });
         let (has_episode, caller) = (query.episode.is_some(), caller_id(&self.caller.name));
         let recall = ExternalRecall {
-            excerpt: stored.unwrap_or_default(),
-            ..ExternalRecall::new(
-                query,
-                scope,
-                self.caller.acting_tenant(),
-                caller,
-                entropy::random(),
-            )
+            task,
+            ..ExternalRecall::new(query, scope, tenant, caller, entropy::random())
         };
         Ok(self.handle.recall_external(recall, has_episode).await?)
     }

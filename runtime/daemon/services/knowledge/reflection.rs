@@ -11,6 +11,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
+use anthill_contracts::job::budget::Millis;
 use anthill_contracts::knowledge::external::{OutcomeReport, RecalledTask};
 use anthill_contracts::knowledge::signal::Polarity;
 use anthill_contracts::ports::clock::Clock;
@@ -46,7 +47,7 @@ const FAILURES_MAX: usize = 1024;
 /// Most jobs of one round of consolidation, so that it leaves room for reflection.
 const ROUND_JOBS_MAX: usize = 16;
 
-/// The window of `jobs_per_hour`, and the time after which a job that is still paused is cancelled.
+/// The window of `jobs_per_hour`, and the default time after which a job is cancelled.
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
 /// The time between two checks of a paused job.
@@ -128,21 +129,22 @@ impl Reflection {
         if tried.is_empty() && (why.is_empty() || !is_failure) {
             return Ok(None);
         }
-        let same_task =
-            Digest::of_parts([task.tenant.as_str(), task.scope.as_str(), &task.excerpt].map(str::as_bytes));
+        let (same_task, text) = task.excerpt.map(|task| (task.digest, task.text)).unzip();
         let params = {
             let failures = &mut self.state().failures;
-            let place = failures.iter().position(|(digest, _)| *digest == same_task);
+            let place = failures.iter().position(|(digest, _)| Some(*digest) == same_task);
             match place.and_then(|place| failures.remove(place)) {
                 _ if is_failure => {
                     let params = Params {
                         kind: Some(task.scope),
-                        task: task.excerpt,
+                        task: text.unwrap_or_default(),
                         tried,
                         why,
                         ..Params::default()
                     };
-                    failures.push_front((same_task, params.clone()));
+                    if let Some(digest) = same_task {
+                        failures.push_front((digest, params.clone()));
+                    }
                     failures.truncate(FAILURES_MAX);
                     params
                 }
@@ -196,7 +198,7 @@ impl Reflection {
         params: &Params,
         key: String,
     ) -> Result<JobId, UserError> {
-        self.take_turn(tenant)?;
+        self.check_rate(tenant)?;
         let budget = self.config.budget();
         let spec = json!({
             "name": shape,
@@ -224,7 +226,7 @@ impl Reflection {
     }
 
     /// Counts a job against the tenant's hourly limit.
-    fn take_turn(&self, tenant: &TenantId) -> Result<(), UserError> {
+    fn check_rate(&self, tenant: &TenantId) -> Result<(), UserError> {
         let (now, started) = (self.clock.now().0, &mut self.state().started);
         started.retain(|(at, _)| now.saturating_sub(*at) < HOUR_MS);
         if started.iter().filter(|(_, of)| of == tenant).count() >= self.config.jobs_per_hour {
@@ -271,18 +273,23 @@ impl Reflection {
     async fn follow(&self, job_id: JobId) -> Result<Option<SignalId>, UserError> {
         let caller = submitter(None);
         let jobs = self.jobs.reads(&caller);
-        let job = loop {
-            jobs.watch(job_id, 1).await?.count().await;
-            let job = jobs.show(job_id).await?.row;
-            if job.status.is_terminal() {
-                break job;
+        let ending = async {
+            loop {
+                jobs.watch(job_id, 1).await?.count().await;
+                let job = jobs.show(job_id).await?.row;
+                if job.status.is_terminal() {
+                    return Ok::<_, UserError>(job);
+                }
+                tokio::time::sleep(PAUSED_POLL).await;
             }
-            if self.clock.now().0.saturating_sub(job.submitted_at.0) > HOUR_MS {
-                warn!(%job_id, reason = ?job.reason, "cancelling a reflection job that did not finish within an hour");
-                self.jobs.control(&caller).cancel(job_id).await?;
-            }
-            tokio::time::sleep(PAUSED_POLL).await;
         };
+        // A job that pauses, for example at its budget, would wait for a person forever.
+        let patience = self.config.budget.wall.unwrap_or(Millis(HOUR_MS)).duration();
+        let Ok(ended) = tokio::time::timeout(patience, ending).await else {
+            warn!(%job_id, "cancelling a reflection job that did not finish in time");
+            return self.jobs.control(&caller).cancel(job_id).await.map(|_| None);
+        };
+        let job = ended?;
         let Some(output) = job.output.filter(|_| job.status == JobStatus::Succeeded) else {
             return Ok(None);
         };

@@ -63,6 +63,7 @@ impl Rig {
             fleet: None,
             control: None,
             clock,
+            reflection: None,
         });
         Self { service, handle }
     }
@@ -94,6 +95,7 @@ fn operator(tenant: &str) -> Caller {
         tenant: Some(tenant.parse().expect("a tenant")),
         is_owner: false,
         is_approver: false,
+        evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
     }
 }
 

@@ -1,9 +1,8 @@
 //! Options, curation, and what a lying key costs.
 
-use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::signal::{Outcome, SignalState};
-use anthill_contracts::ports::clock::Timestamp;
+
+use anthill_kit::extent::extent;
 
 use super::*;
 use crate::base::{Opening, Revocation};
@@ -34,7 +33,7 @@ fn scope() -> ScopePath {
 
 fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (Receipt, Vec<Fact>) {
     let query = RecallQuery {
-        task: "Do it.".to_owned(),
+        task: "Survey bridge.".to_owned(),
         options: options.iter().map(ToString::to_string).collect(),
         ..RecallQuery::default()
     };
@@ -47,21 +46,24 @@ fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (R
     (base.recall_external(recall, None, now), facts)
 }
 
-fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
-    let at = receipt.at;
-    let outcome = Outcome {
+fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
+    Outcome {
         receipt_id: receipt.receipt_id,
         score_milli: 1000 * u16::from(succeeded),
         class: EvidenceClass::Test,
         harm: false,
-        at,
-    };
+        at: receipt.at,
+    }
+}
+
+fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
+    let (at, outcome) = (receipt.at, outcome(&receipt, succeeded));
     let report = RunReport {
         receipt,
         outcomes: vec![outcome],
         proposals: Vec::new(),
         share: Visibility::Tenant,
-        at: Timestamp(at.0),
+        at,
         spent: None,
         refused: false,
     };
@@ -142,7 +144,7 @@ fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
         let mut base = base(1);
         let mut parents = [
             "Always check the total of the invoice against the sum of its lines.",
-            "Always check the total of the invoice against the sum of its lines first.",
+            "Always check the total of the invoice against the sum of its lines too.",
         ]
         .map(|text| teach(&mut base, text));
         parents.sort();
@@ -178,6 +180,53 @@ fn a_merged_lesson_displaces_its_parents_only_if_it_does_better() {
     }
 }
 
+#[test]
+fn a_proven_lesson_without_the_words_of_the_task_is_found_among_hundreds() {
+    let mut base = base(1);
+    let lesson = teach(&mut base, "Prefer metric units.");
+    work(&mut base, 0..60, |shown| !shown.is_empty());
+    for number in 0..600 {
+        teach(&mut base, &format!("Mind rule {number}."));
+    }
+    base.tick(NOW + crate::base::VIEW_MS);
+    let shown = work(&mut base, 60..160, |shown| shown.contains(&lesson));
+    assert!(times(&shown, lesson) > 80, "{}", times(&shown, lesson));
+    let tried: std::collections::BTreeSet<_> = shown.iter().flatten().collect();
+    assert!(tried.len() > 200, "{}", tried.len());
+}
+
+#[test]
+fn options_have_a_limit() {
+    let mut base = base(1);
+    for number in 0..=OPTIONS_MAX {
+        let query = RecallQuery {
+            options: vec![number.to_string()],
+            ..RecallQuery::default()
+        };
+        let recall = ExternalRecall::new(query, scope(), TenantId::default(), "key", 0);
+        assert_eq!(
+            base.add_options(&recall, &mut Vec::new(), NOW).is_ok(),
+            number < OPTIONS_MAX
+        );
+    }
+}
+
+#[test]
+fn reports_without_lessons_are_screened_and_a_scope_of_its_own_is_not_capped() {
+    let mut base = base(1);
+    let mut report = |kind: &str, key: &str, succeeded: bool| {
+        let kind = kind.parse().expect("a scope");
+        let recall = ExternalRecall::new(RecallQuery::default(), kind, TenantId::default(), key, 0);
+        let receipt = base.recall_external(recall, None, NOW);
+        base.screen(&receipt, key, &outcome(&receipt, succeeded)).0
+    };
+    for key in ["a", "b", "c"].repeat(40) {
+        assert!(report(&format!("code/{key}"), key, false));
+    }
+    let counted = (0..1000).filter(|_| report("code/a", "liar", true)).count();
+    assert!(counted < 10, "{counted}");
+}
+
 const OPTIONS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 /// The success rate of each option.
@@ -204,7 +253,7 @@ enum Reporters {
 }
 
 /// Returns the successes that the honest reporters lose against always choosing the best option.
-fn regret(reporters: Reporters, attack: Option<Attack>, seed: u64) -> f64 {
+fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
     let nodes = if reporters == Reporters::Nodes {
         HONEST as u64 + 1
     } else {
@@ -214,8 +263,8 @@ fn regret(reporters: Reporters, attack: Option<Attack>, seed: u64) -> f64 {
     let mut regret = 0.0;
     for round in 0..ROUNDS {
         let now = NOW + round * 5000;
-        let is_lying = attack.is_some_and(|attack| !matches!(attack, Attack::Sleep) || round > ROUNDS / 3);
-        let turns = if is_lying && !matches!(attack, Some(Attack::Flip)) {
+        let is_lying = !matches!(attack, Attack::Sleep) || round > ROUNDS / 3;
+        let turns = if is_lying && !matches!(attack, Attack::Flip) {
             20
         } else {
             1
@@ -233,18 +282,18 @@ fn regret(reporters: Reporters, attack: Option<Attack>, seed: u64) -> f64 {
                 .position(|name| Some(*name) == chosen)
                 .expect("one is chosen");
             let succeeded = chance(&[&run.to_le_bytes()]) < RATES[option];
-            let reported = match attack.filter(|_| is_lying && reporter == HONEST) {
-                None => succeeded,
-                Some(Attack::Flip) => !succeeded,
-                Some(Attack::Flood | Attack::Sleep) => option == 1,
+            let reported = match attack {
+                _ if !is_lying || reporter < HONEST => succeeded,
+                Attack::Flip => !succeeded,
+                Attack::Flood | Attack::Sleep => option == 1,
             };
             regret += if reporter < HONEST {
                 0.8 - RATES[option]
             } else {
                 0.0
             };
-            let score = 1000 * u16::from(reported);
-            if reporters != Reporters::Keys || bases[own].screen(&receipt, &reporter.to_string(), score, now)
+            let outcome = outcome(&receipt, reported);
+            if reporters != Reporters::Keys || bases[own].screen(&receipt, &reporter.to_string(), &outcome).0
             {
                 facts.extend(conclude(&mut bases[own], receipt, reported));
             }
@@ -259,10 +308,29 @@ fn regret(reporters: Reporters, attack: Option<Attack>, seed: u64) -> f64 {
 
 #[test]
 fn a_lying_key_costs_no_more_than_a_lying_node() {
-    let mean = |reporters, attack| (0..20).map(|seed| regret(reporters, attack, seed)).sum::<f64>() / 20.0;
-    for attack in [None, Some(Attack::Flip), Some(Attack::Flood), Some(Attack::Sleep)] {
-        let all = [Reporters::Keys, Reporters::Nodes, Reporters::UnscreenedKeys]
-            .map(|reporters| mean(reporters, attack));
-        eprintln!("{attack:?} {all:.1?}");
+    let seeds = extent(4, 100);
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / seeds as f64;
+    for attack in [Attack::Flip, Attack::Flood, Attack::Sleep] {
+        let all = |reporters| {
+            (0..seeds)
+                .map(|seed| regret(reporters, attack, seed))
+                .collect::<Vec<_>>()
+        };
+        let [keys, nodes, unscreened] =
+            [Reporters::Keys, Reporters::Nodes, Reporters::UnscreenedKeys].map(all);
+        let differences: Vec<f64> = keys.iter().zip(&nodes).map(|(key, node)| key - node).collect();
+        let excess = mean(&differences);
+        let squares: Vec<f64> = differences.iter().map(|one| (one - excess).powi(2)).collect();
+        let error = (mean(&squares) / (seeds - 1) as f64).sqrt();
+        let [keys, nodes, unscreened] = [keys, nodes, unscreened].map(|all| mean(&all));
+        let figures = format!(
+            "{attack:?}: key {keys:.1}, node {nodes:.1} (difference ± {error:.1}), unscreened {unscreened:.1}"
+        );
+        eprintln!("{figures}");
+        assert!(excess <= 2.0 * error, "{figures}");
+        assert!(
+            matches!(attack, Attack::Flip) || unscreened > 3.0 * keys,
+            "{figures}"
+        );
     }
 }

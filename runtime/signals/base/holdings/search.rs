@@ -91,6 +91,12 @@ impl Holdings {
         index.candidates_without(query, &Hidden { signals, vectors })
     }
 
+    /// Returns texts that a task could be shown whatever its words, as [`Index::sample`] does.
+    pub(in crate::base) fn sample(&self, query: &Query<'_>, start: f64, max: usize) -> Vec<SignalId> {
+        let index = self.search.indexes.get(&ScopeId::tree_of(query.scope));
+        index.map_or_else(Vec::new, |index| index.sample(query, start, max))
+    }
+
     /// Returns the hashed words of an indexed signal.
     pub(in crate::base) fn terms(&self, signal: &Signal) -> &[u32] {
         let index = self.search.indexes.get(&ScopeId::tree_of(&signal.scope));

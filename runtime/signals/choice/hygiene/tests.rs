@@ -328,3 +328,22 @@ proptest! {
         let _ = check_body(&text(&words));
     }
 }
+
+#[test]
+fn an_excerpt_has_no_secrets_however_they_are_printed() {
+    let slashes = "/".repeat(60_000);
+    for (text, expected) in [
+        ("got \u{1b}[31mghp_abcdefghijkl\u{1b}[0m\n", "got [secret]"),
+        (
+            "DB_PASSWORD=hunter2x [ghp_abcdefghijkl] [ok]",
+            "DB_PASSWORD=[secret] [[secret]] [ok]",
+        ),
+        (&format!("a {slashes} b"), "a [long] b"),
+        (
+            &format!("{} ghp_abcdefghijkl", "x".repeat(33)),
+            &format!("{} [secre", "x".repeat(33)),
+        ),
+    ] {
+        assert_eq!(excerpt(text, 40), expected);
+    }
+}

@@ -60,6 +60,22 @@ impl Index {
         found
     }
 
+    /// Returns at most `max` texts that pass the gate, in a row from the place that `start`, from 0 to 1, selects.
+    pub fn sample(&self, query: &Query<'_>, start: f64, max: usize) -> Vec<SignalId> {
+        let open = self.open(query, &self.absent(query, &Hidden::default()));
+        let places = (0..open.len()).filter(|place| open[*place]);
+        let before = start * places.clone().count() as f64;
+        let rotated = places
+            .clone()
+            .enumerate()
+            .filter(|(nth, _)| *nth as f64 >= before);
+        let wrapped = places.enumerate().take_while(|(nth, _)| (*nth as f64) < before);
+        let entries = rotated
+            .chain(wrapped)
+            .filter_map(|(_, place)| self.entries[place].as_ref());
+        entries.take(max).map(|entry| entry.signal.id).collect()
+    }
+
     fn fitting_actions(&self, query: &Query<'_>, asked: &Asked<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
         let of_lineage = query.scope.lineage().filter_map(|scope| self.actions.get(&scope));
         let ids = of_lineage.flatten().filter(|id| !hidden.signals.contains(id));

@@ -29,6 +29,9 @@ const KIND_LAST: u8 = 254;
 /// Kinds with this bit are evidence.
 const EVIDENCE_BIT: u8 = 0x80;
 
+/// The kind of an operator's pins. As evidence, it does not leave its tenant.
+pub const PIN_KIND: u8 = 144;
+
 /// A fact of a kind of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Other {

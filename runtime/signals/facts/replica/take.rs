@@ -10,7 +10,9 @@ use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody};
 use super::claims::{Claims, Order, Stamped, content_hash};
 use super::{Entry, Item, Merged, Proof, Replica, Stream};
 use crate::facts::codec::is_short;
-use crate::facts::fact::{Cell, CellKey, Fact, Other, ScopeId, Stamp, Target, Tomb, VOTES_MAX, Why};
+use crate::facts::fact::{
+    Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, Target, Tomb, VOTES_MAX, Why,
+};
 use crate::facts::fixed::HALF_LIVES_MAX;
 use crate::facts::replica::OtherId;
 
@@ -492,14 +494,18 @@ impl Replica {
         now.saturating_sub(tomb.at) > self.horizon_ms().saturating_add(2 * FUTURE_MS_MAX)
     }
 
-    /// Whether a signal is old and has no evidence left.
+    /// Whether a signal is old, and has neither evidence nor a pin left.
     pub fn is_retired(&self, id: SignalId, now: u64) -> bool {
         let Some(held) = self.signals.get(&id) else {
             return true;
         };
         let latest = held.claims.all().iter().map(|(_, (_, signal))| signal.created.0);
         let age = now.saturating_sub(latest.max().unwrap_or(0));
-        age > self.horizon_ms() && !self.has_evidence(id, now)
+        let has_pin = || {
+            self.others_about(id)
+                .any(|(_, other)| other.kind == PIN_KIND && !other.is_faded(now, &self.params))
+        };
+        age > self.horizon_ms() && !self.has_evidence(id, now) && !has_pin()
     }
 
     /// Whether anything is left of what runs have shown of a signal.

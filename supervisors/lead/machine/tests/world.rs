@@ -176,6 +176,7 @@ pub(super) fn receipt(key: AgentKey) -> Receipt {
         at: Timestamp::default(),
         model: None,
         weighed: Vec::new(),
+        external: None,
     }
 }
 

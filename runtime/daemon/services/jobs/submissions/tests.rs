@@ -11,6 +11,7 @@ fn caller(tenant: Option<&str>) -> Caller {
         tenant: tenant.map(|name| name.parse().expect("a tenant")),
         is_owner: false,
         is_approver: false,
+        evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
     }
 }
 

@@ -105,6 +105,7 @@ async fn tokens_count_beside_keys_as_long_as_the_configuration_names_their_issue
         tenant: None,
         expires_at: None,
         approver: false,
+        evidence: None,
     };
     let made = keys.control(&Caller::owner()).create(request).await;
     let key = made.expect("the owner may").key;

@@ -101,6 +101,7 @@ fn taught(lesson: &str) -> JobEvent {
         at: Timestamp(1),
         model: Some("cloud/small".parse().expect("a model")),
         weighed: Vec::new(),
+        external: None,
     });
     JobEvent::SignalExposed { task_id, receipt }
 }

@@ -65,6 +65,7 @@ fn claims_say_who_calls_and_what_that_caller_may_do() {
             tenant: tenant.map(|name| name.parse().expect("a tenant")),
             is_owner: false,
             is_approver: false,
+            evidence: anthill_contracts::knowledge::signal::EvidenceClass::SelfReport,
         });
         let token = signed(&json!({ "alg": "EdDSA", "kid": "new" }), &claims, 1);
         assert_eq!(read(&token), expected, "{changes}");
