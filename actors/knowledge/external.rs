@@ -186,7 +186,7 @@ impl KnowledgeState {
                 earlier,
                 reply,
             } => {
-                let recalled = self.recall_external(*recall, vector.as_ref(), earlier);
+                let recalled = self.recall_external(*recall, vector.as_ref(), earlier.as_deref());
                 self.respond(recalled, reply, permit);
             }
             ExternalMessage::Call { call, found, reply } => {
@@ -226,11 +226,11 @@ impl KnowledgeState {
         &mut self,
         recall: ExternalRecall,
         vector: Option<&Vector>,
-        earlier: Option<Box<Receipt>>,
+        earlier: Option<&Receipt>,
     ) -> Result<Recalled, Refusal> {
         let now = self.now();
         let recent = self.recent.receipts.get(&recall.ask.receipt_id);
-        if let Some(receipt) = earlier.as_deref().or(recent.map(|(receipt, _)| receipt)) {
+        if let Some(receipt) = earlier.or(recent.map(|(receipt, _)| receipt)) {
             return Ok(self.base.recalled(receipt, now));
         }
         self.fleet.work_for([Origin::tenant_number(&recall.ask.tenant)]);

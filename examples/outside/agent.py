@@ -1,39 +1,35 @@
-"""An agent that anthill does not run. It must write dates in each customer's format, which only the checker knows."""
+"""An agent that must write dates in formats that only its checker knows."""
 
 import json
 import os
 import random
-import re
-import urllib.request
-from datetime import date
 from typing import Any
+from urllib.request import Request, urlopen
 
-FORMATS = ["%d.%m.%Y", "%m/%d/%Y", "%Y-%m-%d", "%d-%b-%y", "%Y%m%d", "%d/%m/%y"]
-CUSTOMERS = ["acme", "bolt", "cobalt", "delta", "ember", "fjord"]
+FORMATS = ["DD.MM.YYYY", "MM/DD/YYYY", "YYYY-MM-DD", "DD-MON-YY", "YYYYMMDD", "D/M/YY"]
+WANTED = dict(zip(["acme", "bolt", "cobalt", "delta", "ember", "fjord"], FORMATS))
 
 
 def call(verb: str, key: str, **body: object) -> Any:
     url = f"{os.environ['ANTHILL_SERVER']}/v1/knowledge/{verb}"
-    request = urllib.request.Request(url, json.dumps(body).encode(), {"Authorization": f"Bearer {os.environ[key]}"})
-    with urllib.request.urlopen(request) as response:
-        return json.load(response)
+    headers = {"Authorization": f"Bearer {os.environ[key]}"}
+    return json.load(urlopen(Request(url, json.dumps(body).encode(), headers)))
 
 
-def check(customer: str, day: date, answer: str) -> bool:
-    return answer == day.strftime(FORMATS[CUSTOMERS.index(customer)])
-
-
-def work(customer: str, day: date) -> bool:
-    recalled = call("recall", "AGENT_KEY", task="Write the invoice date.", kind=f"dates/{customer}")
-    advice = re.search(r"Write dates as (\S+)", recalled["text"])  # A model would read the text in its prompt.
-    form = advice[1] if advice else random.choice(FORMATS)
-    passed = check(customer, day, day.strftime(form))
-    call("outcome", "CHECKER_KEY", receipt=recalled["receipt"], score=int(passed))
-    if passed and not advice:
-        call("propose", "AGENT_KEY", receipt=recalled["receipt"], polarity="do", text=f"Write dates as {form}")
+def work(customer: str) -> bool:
+    got = call("recall", "AGENT_KEY", task="Write the date.", kind=f"dates/{customer}")
+    # A model would read got["text"] in its prompt.
+    advised = [form for form in FORMATS if form in got["text"]]
+    answer, receipt = random.choice(advised or FORMATS), got["receipt"]
+    passed = answer == WANTED[customer]  # The checker.
+    report = call("outcome", "CHECKER_KEY", receipt=receipt, score=int(passed))
+    assert report["counted"], report["reason"]
+    if passed and not advised:
+        lesson = f"Write dates as {answer}."
+        call("propose", "AGENT_KEY", receipt=receipt, polarity="do", text=lesson)
     return passed
 
 
-for first in range(0, 180, 30):
-    passes = sum(work(random.choice(CUSTOMERS), date(2027, 3, random.randint(13, 28))) for _ in range(30))
-    print(f"tasks {first + 1:3} to {first + 30:3}  {'#' * passes:30} {passes / 30:4.0%}", flush=True)
+for done in range(30, 181, 30):
+    passes = sum(work(random.choice(list(WANTED))) for _ in range(30))
+    print(f"tasks {done - 29:3} to {done:3}  {'#' * passes:30} {passes / 30:4.0%}")

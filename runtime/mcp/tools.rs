@@ -158,7 +158,7 @@ async fn result(colony: &Colony, job_id: JobId) -> Result<Value, UserError> {
 }
 
 fn parse<T: DeserializeOwned>(arguments: Value) -> Result<T, UserError> {
-    serde_json::from_value(arguments).map_err(invalid)
+    serde_path_to_error::deserialize(arguments).map_err(invalid)
 }
 
 fn invalid(problem: impl std::fmt::Display) -> UserError {

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -41,6 +42,10 @@ pub use arguments::KnowledgeCommand;
 
 /// Most characters of what a signal says on a line of a table.
 const BODY_CHARS_MAX: usize = 64;
+
+/// How often, and how far apart, a command tries to lock the knowledge of a data directory.
+const LOCK_TRIES: u32 = 60;
+const LOCK_PAUSE: Duration = Duration::from_millis(50);
 
 /// What is read of a file of exported knowledge.
 const SNAPSHOT: Bound = Bound {
@@ -107,10 +112,20 @@ async fn changed<T>(
     tenant: Option<TenantId>,
     verb: impl AsyncFnOnce(Arc<dyn KnowledgeControl>) -> Result<T, UserError>,
 ) -> Result<T, Failure> {
-    if let Some(colony) = connect::server(setting, tenant.clone()).await? {
-        return Ok(verb(colony.teaching).await?);
-    }
-    let (control, alone) = offline::control(&setting.config, &owner_for(tenant)).await?;
+    let mut tries = 1;
+    let (control, alone) = loop {
+        if let Some(colony) = connect::server(setting, tenant.clone()).await? {
+            return Ok(verb(colony.teaching).await?);
+        }
+        // Another such command holds the knowledge for a moment only.
+        let is_locked =
+            |problem: &UserError| [&codes::KNOWLEDGE_NOT_KEPT, &codes::DATA_IN_USE].contains(&problem.code);
+        match offline::control(&setting.config, &owner_for(tenant.clone())).await {
+            Err(problem) if is_locked(&problem) && tries < LOCK_TRIES => tokio::time::sleep(LOCK_PAUSE).await,
+            opened => break opened?,
+        }
+        tries += 1;
+    };
     let answer = verb(control).await;
     alone.stop().await?;
     Ok(answer?)
@@ -365,6 +380,9 @@ async fn consolidate(
         "{} started",
         words::counted(started.jobs.len() as u64, "job")
     ))?;
+    if started.jobs.is_empty() {
+        console.line("  no near duplicates or long lessons are left to rewrite")?;
+    }
     for job_id in started.jobs {
         console.line(format!("  {job_id}"))?;
     }

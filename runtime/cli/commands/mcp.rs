@@ -11,7 +11,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::colony::Colony;
 use anthill_daemon::serve::Daemon;
-use anthill_daemon::signals::Signals;
+use anthill_daemon::signals::{Signals, kill_process};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::boot::mcp::{self, Connect, Paths};
@@ -50,19 +50,19 @@ pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Fa
                 // A client that has cancelled its call needs no reply.
                 let _ = reply.send(Box::pin(colony(&setting, tenant, &mut hosted)).await);
             }
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let served = tokio::select! {
-            served = mcp::serve_stdio(connect, paths) => served,
-            served = connecting => served,
-            () = signals.next_stop() => Ok(()),
+            served = mcp::serve_stdio(connect, paths) => Some(served),
+            () = connecting => None,
+            () = signals.next_stop() => None,
         };
         if let Some(daemon) = hosted {
             Box::pin(daemon.stop(|_| {})).await?;
         }
-        served?;
-        // The runtime would wait for the thread that reads standard input.
-        std::process::exit(0)
+        // After a signal, the runtime would wait for the thread that reads standard input.
+        served.unwrap_or_else(|| kill_process())?;
+        Ok(0)
     })
 }
 

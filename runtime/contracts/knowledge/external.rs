@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::codes;
 use crate::fault::UserError;
@@ -81,12 +81,12 @@ pub struct RecallQuery {
     /// The category of tasks that share lessons, such as `billing` or `billing/refunds`; defaults to `general`.
     pub kind: Option<ScopePath>,
     /// Attributes of the task, such as `python` or `customer=acme`.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "list")]
     pub tags: Vec<String>,
     /// Maximum total tokens of the lessons; the daemon's `knowledge.tokens_max` applies as well.
     pub tokens_max: Option<u32>,
     /// Names of prompts, strategies or models to choose one of. The first is the default, which the control group gets.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "list")]
     pub options: Vec<String>,
     /// Your ID for this attempt. Repeating a recall with it returns the same receipt and lessons.
     pub episode: Option<String>,
@@ -361,6 +361,11 @@ pub struct Pin {
 pub struct Consolidation {
     /// One job for each group of near duplicates and each long lesson.
     pub jobs: Vec<JobId>,
+}
+
+/// Reads `null` as an empty list, which is what clients send for an omitted argument.
+fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
 fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), UserError> {

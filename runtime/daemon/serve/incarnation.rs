@@ -271,20 +271,7 @@ impl Incarnation {
             clock: Arc::clone(&own.clock),
         });
         let holds = holds.await?;
-        let collector = Arc::new(Collector::new(CollectorArguments {
-            store: Arc::clone(&own.store),
-            knowledge: Arc::clone(&own.knowledge) as _,
-            keep_receipts: config.knowledge.keep_receipts,
-            control: Arc::clone(&ground.control),
-            uploads: ground.uploads.clone(),
-            bundles: ground.bundles.clone(),
-            programs: Arc::clone(&own.programs),
-            jobs: jobs.clone(),
-            serve: ground.live.clone(),
-            disk: Arc::clone(&shares.disk),
-            cluster: cluster.clone(),
-            clock: Arc::clone(&own.clock),
-        }));
+        let collector = collector(ground, config, parts, cluster);
         collector.serve();
         ground.keys.follow(cluster);
         let hashes = ground.reloader.follow(cluster);
@@ -318,14 +305,7 @@ impl Incarnation {
             private_paths: ground.private_paths.clone(),
             upkeep: upkeep(ground, parts, &collector),
         });
-        let mut services = services(ground, parts, (collector, fleet.clone(), tenants));
-        if config.knowledge.reflection.is_some() {
-            services = services.with(
-                "reflection",
-                (knowledge, ground.keys.tenants()),
-                |(knowledge, tenants)| knowledge.keep_reflecting(tenants),
-            );
-        }
+        let mut services = services(ground, parts, (collector, fleet.clone(), tenants), knowledge);
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -406,6 +386,7 @@ fn services(
     ground: &Ground,
     RuledParts { own, shares, .. }: &RuledParts,
     (collector, fleet, tenants): (Arc<Collector>, FleetService, TenantService),
+    knowledge: KnowledgeService,
 ) -> Tasks {
     let probed = Probed {
         node: own.node.clone(),
@@ -431,6 +412,11 @@ fn services(
         .probe(probed, Tasks::new("services", clock()))
         .with("collector", collector, Collector::run)
         .with("fleet", fleet, FleetService::follow)
+        .with(
+            "reflection",
+            (knowledge, ground.keys.tenants()),
+            |(knowledge, tenants)| knowledge.keep_reflecting(tenants),
+        )
         .with("census", census, |(tenants, keys, clock)| {
             tenants.watch(keys, clock)
         })
@@ -444,6 +430,27 @@ fn services(
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)
         })
+}
+
+/// Returns the garbage collector.
+fn collector(ground: &Ground, config: &Config, parts: &RuledParts, cluster: &Cluster) -> Arc<Collector> {
+    let RuledParts {
+        own, shares, jobs, ..
+    } = parts;
+    Arc::new(Collector::new(CollectorArguments {
+        store: Arc::clone(&own.store),
+        knowledge: Arc::clone(&own.knowledge) as _,
+        keep_receipts: config.knowledge.keep_receipts,
+        control: Arc::clone(&ground.control),
+        uploads: ground.uploads.clone(),
+        bundles: ground.bundles.clone(),
+        programs: Arc::clone(&own.programs),
+        jobs: jobs.clone(),
+        serve: ground.live.clone(),
+        disk: Arc::clone(&shares.disk),
+        cluster: cluster.clone(),
+        clock: Arc::clone(&own.clock),
+    }))
 }
 
 /// Returns the service for reloads, garbage collection and diagnosis.

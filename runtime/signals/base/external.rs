@@ -268,7 +268,7 @@ impl KnowledgeBase {
         let mut facts = Vec::new();
         for scope in report.scope.lineage().map(|path| ScopeId::of(&path)) {
             facts.push(writer.scope_cell(replica, scope, now, |cell| {
-                subtract(&mut cell.slow, &mut cell.fast, report.rest())
+                subtract(&mut cell.slow, &mut cell.fast, report.rest());
             }));
             for (signal, advantage) in report.advantages() {
                 let bundle = BundleClass::default();
@@ -278,7 +278,7 @@ impl KnowledgeBase {
                     bundle,
                 };
                 facts.push(writer.cell(replica, key, now, |cell| {
-                    subtract(&mut cell.slow, &mut cell.fast, advantage)
+                    subtract(&mut cell.slow, &mut cell.fast, advantage);
                 }));
             }
         }

@@ -286,8 +286,9 @@ fn is_email(word: &str) -> bool {
         !user.is_empty()
             && user.chars().all(is_user)
             && domain.chars().all(is_domain)
-            && domain
-                .split_once('.')
+            // A version, as in `react@18.2.0`, ends in a number.
+            && domain.rsplit('.').next().is_some_and(|top| top.contains(char::is_alphabetic))
+            && domain.split_once('.')
                 .is_some_and(|(name, top)| !name.is_empty() && top.len() >= 2)
     })
 }

@@ -206,7 +206,10 @@ fn the_control_group_gets_the_first_option_and_no_pinned_lesson() {
     assert_eq!(stats["external"]["control"]["issued"], control.len());
     assert_eq!(stats["stats"]["newer"], 0);
     assert!(place.run(["knowledge", "list"]).ok().contains("  pinned  "));
-    assert_eq!(agent.ok("recall", &json!({ "task": "Reply." }))["text"], "");
+    assert_eq!(
+        agent.ok("recall", &json!({ "task": "Reply.", "tags": null }))["text"],
+        ""
+    );
 }
 
 #[test]
@@ -278,4 +281,29 @@ fn invalid_calls_name_the_field() {
         .place
         .run(["knowledge", "consolidate"])
         .refused(2, "AH0705");
+}
+
+#[test]
+fn commands_without_a_daemon_wait_for_each_other() {
+    let place = crate::cli::workplace();
+    place.run(["knowledge", "recall", "Reply."]).ok();
+    let receipts = [(); 3]
+        .map(|()| place.launch(["knowledge", "recall", "Reply."]))
+        .map(|recall| recall.end().ok());
+    let reported = place
+        .run([
+            "knowledge",
+            "outcome",
+            &receipts[2],
+            "0",
+            "--evidence",
+            "test",
+            "--why",
+            "wrong",
+        ])
+        .ok();
+    assert!(
+        reported.contains("no reflection: it needs a daemon"),
+        "{reported}"
+    );
 }

@@ -56,6 +56,7 @@ fn the_hook_shows_lessons_and_reports_the_tests_as_a_checker() {
         "cd Shop; export CLAUDE_PROJECT_DIR=$PWD ANTHILL_CONFIG=anthill.toml\n",
         "anthill knowledge pin $(anthill knowledge contribute code/shop --do 'Run the linter.' | cut -d' ' -f1)\n",
         &hook("UserPromptSubmit", ""),
+        &hook("Stop", "no-such-tests 2>&1 || true"),
         &hook("Stop", "sh -c 'echo -n failed; exit 1'"),
         &hook("Stop", "true"),
         &hook("UserPromptSubmit", ""),
@@ -64,6 +65,10 @@ fn the_hook_shows_lessons_and_reports_the_tests_as_a_checker() {
     ];
     let output = follow(&place, &script.concat());
     assert_eq!(output.matches("- do: Run the linter.").count(), 2, "{output}");
+    assert!(
+        output.contains("no-such-tests") && !output.contains("Traceback"),
+        "{output}"
+    );
     assert!(output.contains("\"exposures\":2,"), "{output}");
 }
 

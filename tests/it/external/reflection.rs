@@ -152,7 +152,7 @@ fn consolidation_merges_and_shortens_in_the_background_and_keeps_the_lineage() {
 
     let long = contribute(&served, &"Convert each time from its zone to UTC. ".repeat(9));
     let served = served.again_after(|place| {
-        drop(place.write("anthill.toml", place.read("anthill.toml").replace("1h", "1s")))
+        place.write("anthill.toml", place.read("anthill.toml").replace("1h", "1s"));
     });
     let short = wait_for_lesson(&served, "consolidation", "Use UTC.");
     let revoked = served

@@ -38,7 +38,7 @@ pub(super) async fn recall(
     for (line, lesson) in recalled.text.lines().zip(&recalled.lessons) {
         let ([low, high], gain) = (lesson.interval.map(signed), signed(lesson.gain));
         console.line(format!(
-            "{line}  (gain {gain}, {low} to {high}, {:.0} runs)",
+            "{line}  (gain {gain}, 95% interval {low} to {high}, {:.0} runs)",
             lesson.runs
         ))?;
     }

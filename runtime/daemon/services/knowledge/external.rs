@@ -66,9 +66,11 @@ impl ExternalCalls<'_> {
             match reflecting.reflect(task, &report).await {
                 Ok(job_id) => reflection = job_id,
                 Err(problem) => {
-                    reason = format!("{reason}; no reflection: {}", problem.for_callers().message)
+                    reason = format!("{reason}; no reflection: {}", problem.for_callers().message);
                 }
             }
+        } else if counted && report.why.as_ref().is_some_and(|why| !why.is_empty()) {
+            reason.push_str("; no reflection: it needs a daemon with `knowledge.reflection.model`");
         }
         Ok(OutcomeResponse {
             counted,

@@ -274,11 +274,15 @@ impl Reflection {
         let caller = submitter(None);
         let jobs = self.jobs.reads(&caller);
         let ending = async {
+            let mut paused_by = None;
             loop {
                 jobs.watch(job_id, 1).await?.count().await;
                 let job = jobs.show(job_id).await?.row;
                 if job.status.is_terminal() {
                     return Ok::<_, UserError>(job);
+                }
+                if std::mem::replace(&mut paused_by, job.reason) != job.reason {
+                    warn!(%job_id, reason = ?job.reason, detail = job.detail, "a reflection job has paused");
                 }
                 tokio::time::sleep(PAUSED_POLL).await;
             }

@@ -282,7 +282,7 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
                 .position(|name| Some(*name) == chosen)
                 .expect("one is chosen");
             let succeeded = chance(&[&run.to_le_bytes()]) < RATES[option];
-            let reported = match attack {
+            let claim = match attack {
                 _ if !is_lying || reporter < HONEST => succeeded,
                 Attack::Flip => !succeeded,
                 Attack::Flood | Attack::Sleep => option == 1,
@@ -292,10 +292,10 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
             } else {
                 0.0
             };
-            let outcome = outcome(&receipt, reported);
+            let outcome = outcome(&receipt, claim);
             if reporters != Reporters::Keys || bases[own].screen(&receipt, &reporter.to_string(), &outcome).0
             {
-                facts.extend(conclude(&mut bases[own], receipt, reported));
+                facts.extend(conclude(&mut bases[own], receipt, claim));
             }
             for (_, other) in bases.iter_mut().enumerate().filter(|(node, _)| *node != own) {
                 let (spans, facts) = (Vec::new(), facts.clone());

@@ -338,6 +338,7 @@ fn an_excerpt_has_no_secrets_however_they_are_printed() {
             "DB_PASSWORD=hunter2x [ghp_abcdefghijkl] [ok]",
             "DB_PASSWORD=[secret] [[secret]] [ok]",
         ),
+        ("use react@18.2.0", "use react@18.2.0"),
         (&format!("a {slashes} b"), "a [long] b"),
         (
             &format!("{} ghp_abcdefghijkl", "x".repeat(33)),
