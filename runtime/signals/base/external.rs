@@ -152,13 +152,10 @@ impl KnowledgeBase {
         let (replica, Some(view)) = (&self.held.replica, self.views.get(tenant)) else {
             return;
         };
-        for scope in scope.lineage().map(|path| ScopeId::of(&path)) {
+        for path in scope.lineage() {
+            let scope = ScopeId::of(&path);
             self.proven.entry((tenant, scope)).or_insert_with(|| {
-                let is_here = |id: &SignalId| {
-                    replica
-                        .signal(*id)
-                        .is_some_and(|signal| ScopeId::of(&signal.scope) == scope)
-                };
+                let is_here = |id: &SignalId| replica.signal(*id).is_some_and(|signal| signal.scope == path);
                 let states = view.signals(scope).filter(is_here);
                 let states =
                     states.map(|id| (id, lifecycle::state(replica, view, id, now, &self.held.params)));

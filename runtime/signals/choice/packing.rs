@@ -5,6 +5,8 @@
 //! Likeness lowers a gain by half at most, and in proportion: gains are some hundredths of an outcome while likeness
 //! goes up to 1, so half of it subtracted as it is would throw out whatever shares a word with what is chosen.
 
+use std::cell::Cell;
+
 use anthill_contracts::knowledge::signal::Polarity;
 
 use crate::facts::dedup::near::jaccard;
@@ -31,14 +33,15 @@ pub struct Candidate<'a> {
 
 /// The places of the signals to show, the one with the largest score first.
 pub fn pack(candidates: &[Candidate<'_>], tokens_max: u32, slots_max: u32) -> Vec<usize> {
-    let room = Room {
-        candidates,
-        tokens_max,
-        slots_max: slots_max as usize,
-    };
-    let mut best = (0.0, Vec::new());
+    let room = Room::new(candidates, tokens_max, slots_max as usize);
+    let (mut best, mut tried) = ((0.0, Vec::new()), Vec::new());
     for power in [1.0, 0.5, 0.0] {
         let mut chosen = room.greedy(power);
+        let set = room.ordered(chosen.clone());
+        if tried.contains(&set) {
+            continue;
+        }
+        tried.push(set);
         room.exchange(&mut chosen);
         let gain = room.gain(&chosen);
         if gain > best.0 {
@@ -50,29 +53,46 @@ pub fn pack(candidates: &[Candidate<'_>], tokens_max: u32, slots_max: u32) -> Ve
 
 /// The gain of some candidates shown together: each counts in the order of scores, less what it repeats of those before.
 pub fn gain(candidates: &[Candidate<'_>], chosen: &[usize]) -> f64 {
-    let room = Room {
-        candidates,
-        tokens_max: u32::MAX,
-        slots_max: usize::MAX,
-    };
-    room.gain(chosen)
+    Room::new(candidates, u32::MAX, usize::MAX).gain(chosen)
 }
 
 struct Room<'a> {
     candidates: &'a [Candidate<'a>],
     tokens_max: u32,
     slots_max: usize,
+    /// The likeness of each pair that was compared so far.
+    likeness: Vec<Cell<Option<f64>>>,
 }
 
-impl Room<'_> {
+impl<'a> Room<'a> {
+    fn new(candidates: &'a [Candidate<'a>], tokens_max: u32, slots_max: usize) -> Self {
+        Self {
+            candidates,
+            tokens_max,
+            slots_max,
+            likeness: vec![Cell::new(None); candidates.len().pow(2)],
+        }
+    }
+
+    fn likeness(&self, one: usize, other: usize) -> f64 {
+        let known = &self.likeness[one.min(other) * self.candidates.len() + one.max(other)];
+        let likeness = known
+            .get()
+            .unwrap_or_else(|| jaccard(self.candidates[one].terms, self.candidates[other].terms));
+        known.set(Some(likeness));
+        likeness
+    }
+
     /// Takes, again and again, what has the most gain by a power of its tokens.
     fn greedy(&self, power: f64) -> Vec<usize> {
         let mut chosen = Vec::new();
         let mut kept: Vec<f64> = vec![1.0; self.candidates.len()];
+        let size = |candidate: &Candidate<'_>| f64::from(candidate.tokens.max(1)).powf(power);
+        let sizes: Vec<f64> = self.candidates.iter().map(size).collect();
         loop {
             let mut best: Option<(f64, usize)> = None;
             for (place, candidate) in self.candidates.iter().enumerate() {
-                let value = candidate.score * kept[place] / f64::from(candidate.tokens.max(1)).powf(power);
+                let value = candidate.score * kept[place] / sizes[place];
                 let is_better = value > best.map_or(0.0, |(value, _)| value);
                 if is_better && !chosen.contains(&place) && self.fits(&chosen, place) {
                     best = Some((value, place));
@@ -82,9 +102,8 @@ impl Room<'_> {
                 return chosen;
             };
             chosen.push(place);
-            for (kept, candidate) in kept.iter_mut().zip(self.candidates) {
-                let likeness = jaccard(candidate.terms, self.candidates[place].terms);
-                *kept = kept.min(1.0 - LIKENESS_LOSS * likeness);
+            for (other, kept) in kept.iter_mut().enumerate() {
+                *kept = kept.min(1.0 - LIKENESS_LOSS * self.likeness(other, place));
             }
         }
     }
@@ -96,8 +115,15 @@ impl Room<'_> {
             for out in 0..chosen.len() {
                 let mut without = chosen.clone();
                 without.swap_remove(out);
+                let rest = self.gain(&without);
                 for place in 0..self.candidates.len() {
-                    if chosen.contains(&place) || !self.is_gain(place) || !self.fits(&without, place) {
+                    // A signal adds at most its score.
+                    let is_futile = rest + self.candidates[place].score <= best.0;
+                    if is_futile
+                        || chosen.contains(&place)
+                        || !self.is_gain(place)
+                        || !self.fits(&without, place)
+                    {
                         continue;
                     }
                     without.push(place);
@@ -145,7 +171,7 @@ impl Room<'_> {
             let candidate = &self.candidates[*place];
             let likeness = chosen[..rank]
                 .iter()
-                .map(|before| jaccard(candidate.terms, self.candidates[*before].terms))
+                .map(|before| self.likeness(*place, *before))
                 .fold(0.0, f64::max);
             gain += candidate.score * (1.0 - LIKENESS_LOSS * likeness);
         }
