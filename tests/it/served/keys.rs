@@ -52,6 +52,8 @@ fn least(method: &str, path: &str) -> &'static str {
             _,
             "/v1/knowledge/revocations"
             | "/v1/knowledge/import"
+            | "/v1/knowledge/pins"
+            | "/v1/knowledge/consolidate"
             | "/v1/jobs/{job_id}/keep"
             | "/v1/audit"
             | "/v1/audit/calls"
