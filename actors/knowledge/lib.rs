@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
@@ -53,6 +52,7 @@ mod peers;
 mod question;
 mod receipts;
 mod recent;
+mod upkeep;
 mod verbs;
 
 pub use anthill_signals::base::Builtin;
@@ -64,13 +64,8 @@ pub use external::WrittenLesson;
 pub use handle::KnowledgeHandle;
 pub use kept::{claim_node_number, node_number};
 pub use receipts::{ReceiptExpiry, collect_receipts};
+use upkeep::{Schedule, Surveyed};
 pub use verbs::{Exposed, KnowledgeReport, RevokeReport, exposed};
-
-/// How often it looks after what time changes.
-const TICK: Duration = Duration::from_secs(10);
-
-/// Part of the time that looks at everything for the metrics may take: one in this many.
-const LOOKS_SHARE: u128 = 100;
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
@@ -144,6 +139,8 @@ enum KnowledgeMessage {
     },
     /// Own mail: time has passed.
     Ticked,
+    /// Own mail: a survey has ended.
+    Surveyed { surveyed: Box<Surveyed> },
 }
 
 struct KnowledgeActor;
@@ -169,9 +166,7 @@ struct KnowledgeState {
     cuts: BTreeMap<JobId, Snapshot>,
     /// After a failed write the memory is ahead of the store, so nothing more is told or taken in.
     failed: Option<KnowledgeError>,
-    ticks: u64,
-    /// At which tick everything is looked at next for the metrics.
-    next_look: u64,
+    schedule: Schedule,
     embedding: Embedding,
     fleet: Fleet,
     /// The exchange with other nodes; `None` for a node alone.
@@ -307,8 +302,7 @@ impl KnowledgeState {
             open,
             cuts: BTreeMap::new(),
             failed: None,
-            ticks: 0,
-            next_look: 0,
+            schedule: Schedule::default(),
             embedding: Embedding::with(vectors),
             fleet,
             exchange: None,
@@ -390,6 +384,7 @@ impl KnowledgeState {
             }
             KnowledgeMessage::BatchEnded { outcome, waiting } => self.on_batch_ended(outcome, waiting),
             KnowledgeMessage::Ticked => self.on_ticked(),
+            KnowledgeMessage::Surveyed { surveyed } => self.on_surveyed(*surveyed),
         }
     }
 
@@ -842,39 +837,6 @@ impl KnowledgeState {
             exchange.release(&self.base, batch);
         }
     }
-
-    fn on_ticked(&mut self) {
-        let now = self.now();
-        let ticked = self.base.tick(now);
-        self.keep(&ticked.facts);
-        self.drop_overdue();
-        self.expire_receipts();
-        if self.ticks >= self.next_look {
-            let clock = Arc::clone(&self.arguments.clock);
-            let began = clock.mono();
-            metrics::knowledge_stats(&self.base.node_stats(now));
-            self.next_look = self.ticks + ticks_after(clock.mono().saturating_sub(began));
-        }
-        // A peer may have said that nothing is missing, which is no fact. A node passes on what its counts cover.
-        if self.exchange.is_some() && self.base.versions() != self.versions_kept {
-            self.keep_node();
-        }
-        self.embed_signals();
-        self.publish_guards();
-        self.ticks += 1;
-    }
-
-    fn begin_ticking(&mut self) {
-        let myself = self.myself.clone();
-        self.tasks.spawn(async move {
-            loop {
-                tokio::time::sleep(TICK).await;
-                if myself.send_message(Mail::own(KnowledgeMessage::Ticked)).is_err() {
-                    return;
-                }
-            }
-        });
-    }
 }
 
 /// Returns whether a fact may put a guard in force or revoke one.
@@ -883,12 +845,6 @@ fn may_change_guards(fact: &Fact) -> bool {
         Fact::Signal { signal, .. } => matches!(signal.body, SignalBody::Action { .. }),
         _ => matches!(fact, Fact::Tomb { .. }),
     }
-}
-
-/// Ticks from a look at everything that took this long to the next one.
-fn ticks_after(took: Duration) -> u64 {
-    let pause = took.as_nanos() * LOOKS_SHARE / TICK.as_nanos();
-    u64::try_from(pause).unwrap_or(u64::MAX).saturating_add(1)
 }
 
 #[cfg(test)]

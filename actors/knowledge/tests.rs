@@ -23,6 +23,7 @@ use anthill_store::MemoryKnowledge;
 use futures::future::BoxFuture;
 use ractor::ActorCell;
 
+use super::upkeep::{STATS_SHARE, SURVEY_SHARE, TICK};
 use super::*;
 
 mod cost;
@@ -592,8 +593,9 @@ async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
 }
 
 #[test]
-fn looks_at_everything_take_a_hundredth_of_the_time() {
-    for (took_ms, ticks) in [(0, 1), (90, 1), (100, 2), (2_000, 21)] {
-        assert_eq!(ticks_after(Duration::from_millis(took_ms)), ticks, "{took_ms} ms");
+fn metrics_take_a_hundredth_of_the_time_and_surveys_a_twentieth() {
+    for (took_ms, ticks) in [(0, [1, 1]), (90, [1, 1]), (100, [2, 1]), (2_000, [21, 5])] {
+        let after = |share| Schedule::default().after(Duration::from_millis(took_ms), share);
+        assert_eq!([STATS_SHARE, SURVEY_SHARE].map(after), ticks, "{took_ms} ms");
     }
 }

@@ -40,6 +40,7 @@ mod report;
 mod route;
 mod shipped;
 mod trials;
+mod upkeep;
 mod views;
 
 pub use crate::facts::exchange::Received;
@@ -55,20 +56,8 @@ pub use holdings::{Builtin, Opening, Revoked};
 pub use learn::{Concluded, Contributed, Contribution, Refusal};
 pub use report::Query;
 pub use shipped::{SHIPPED_RUNS_MAX, Shipped};
+pub use upkeep::{Findings, Survey, Ticked};
 pub use views::VIEW_MS;
-
-/// Most tenants that one tick looks after. The others have their turn with the next ones: each look takes milliseconds, and all
-/// runs wait for it.
-const TENANTS_PER_TICK: usize = 8;
-
-/// What a tick did.
-#[derive(Debug, Clone, PartialEq, Default)]
-pub struct Ticked {
-    /// Facts to be kept: warnings that mirror refuted advice, and what others have sent before its time had come.
-    pub facts: Vec<Fact>,
-    /// Entries that were dropped because their weight has faded.
-    pub dropped: usize,
-}
 
 /// The knowledge of one node.
 pub struct KnowledgeBase {
@@ -187,57 +176,6 @@ impl KnowledgeBase {
         let revoked = self.held.revoke(what, why, tenant, now);
         self.views.clear();
         revoked
-    }
-
-    /// Looks after what time changes: views, evidence that has faded, mirrored warnings.
-    pub fn tick(&mut self, now: u64) -> Ticked {
-        let mut facts = self.take_due(now);
-        let dropped = self.held.replica.collect(now);
-        self.expire_newest(now);
-        self.trials.expire(now);
-        self.proven.clear();
-        let tenants = self.next_tenants();
-        // They count for all, whichever tenant writes them.
-        if let Some(tenant) = tenants.first() {
-            let tombs = self.held.write_overdue_tombs(*tenant, now);
-            if !tombs.is_empty() {
-                self.views.clear();
-            }
-            facts.extend(tombs);
-        }
-        for tenant in tenants {
-            self.views.renew(&self.held, tenant, now);
-            facts.extend(self.learner().second(tenant, now));
-            facts.extend(self.learner().mirror(tenant, now));
-            facts.extend(self.renew_pins(tenant, now));
-        }
-        Ticked { facts, dropped }
-    }
-
-    /// The tenants whose turn it is to be looked after.
-    fn next_tenants(&mut self) -> Vec<u128> {
-        let all: Vec<u128> = self.held.tenant_numbers().collect();
-        let next = all.partition_point(|tenant| Some(*tenant) <= self.looked_after);
-        let ring = all[next..].iter().chain(&all[..next]);
-        let tenants: Vec<u128> = ring.copied().take(TENANTS_PER_TICK).collect();
-        self.looked_after = tenants.last().copied();
-        tenants
-    }
-
-    /// Takes in what has waited for its time, as if it arrived now.
-    fn take_due(&mut self, now: u64) -> Vec<Fact> {
-        let due = self.held.replica.take_due(now);
-        if due.is_empty() {
-            return Vec::new();
-        }
-        let (spans, facts) = (Vec::new(), due.iter().map(|(fact, _)| fact.clone()).collect());
-        let received = self.receive(Delta { spans, facts }, now);
-        for (fact, proof) in due {
-            if let Some(proof) = proof {
-                self.keep_proof(&fact, proof);
-            }
-        }
-        [received.news, received.written].concat()
     }
 
     /// Writes down the choices that a run's list of models makes, where they are new; answers the facts to be kept and

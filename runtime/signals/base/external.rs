@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
+use anthill_contracts::id::{JobId, ReceiptId, ScopePath, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::external::{DEFAULT_KIND, Lesson, RecallQuery, Recalled, ReceiptToken};
 use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{
     Arm, BundleClass, EvidenceClass, ExternalRun, Origin, Outcome, PROPOSALS_PER_RUN_MAX, Polarity, Proposal,
-    Receipt, SignalBody, SignalState, TaskExcerpt, Trigger, Visibility,
+    Receipt, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 
+use super::upkeep::proven;
 use super::{Contributed, Contribution, KnowledgeBase, Refusal};
 use crate::beliefs::reporters::Report;
 use crate::beliefs::view::ReadContext;
@@ -29,9 +30,6 @@ const OPTION: &str = "option";
 
 /// Most options of one tenant in one scope tree, which they share with lessons.
 const OPTIONS_MAX: usize = 256;
-
-/// Most proven lessons of a scope that are candidates for every task of its kind.
-const PROVEN_MAX: usize = 32;
 
 /// An external agent's request, prepared for the knowledge base.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,22 +147,12 @@ impl KnowledgeBase {
     /// Lists the best active lessons of a scope and those above it, unless that was done since the last tick.
     fn find_proven(&mut self, tenant: u128, scope: &ScopePath, now: u64) {
         self.views.refresh(&self.held, tenant, now);
-        let (replica, Some(view)) = (&self.held.replica, self.views.get(tenant)) else {
+        let Some(view) = self.views.get(tenant) else {
             return;
         };
-        for path in scope.lineage() {
-            let scope = ScopeId::of(&path);
-            self.proven.entry((tenant, scope)).or_insert_with(|| {
-                let is_here = |id: &SignalId| replica.signal(*id).is_some_and(|signal| signal.scope == path);
-                let states = view.signals(scope).filter(is_here);
-                let states =
-                    states.map(|id| (id, lifecycle::state(replica, view, id, now, &self.held.params)));
-                let mut active: Vec<_> = states
-                    .filter(|(_, status)| status.state == SignalState::Active)
-                    .collect();
-                active.sort_by(|(_, a), (_, b)| b.posterior.mean.total_cmp(&a.posterior.mean));
-                active.into_iter().take(PROVEN_MAX).map(|(id, _)| id).collect()
-            });
+        for scope in scope.lineage().map(|path| ScopeId::of(&path)) {
+            let known = self.proven.entry((tenant, scope));
+            known.or_insert_with(|| proven(&self.held, view, scope, now));
         }
     }
 

@@ -3,8 +3,6 @@
 //! Weight moves by what users of a signal achieved, and only on the word of others than the run itself. A
 //! signal that was born in the very job proves nothing by that job.
 
-use std::collections::BTreeSet;
-
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
@@ -17,9 +15,9 @@ use super::Counts;
 use super::holdings::{Holdings, tokens};
 use super::views::Views;
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::beliefs::{credit, lifecycle, votes};
+use crate::beliefs::{credit, votes};
 use crate::choice::outage::Outage;
-use crate::choice::{guard, hygiene, route};
+use crate::choice::{guard, hygiene};
 use crate::facts::codec::PARENTS_MAX;
 use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId};
@@ -152,7 +150,7 @@ impl Learner<'_> {
         let params = self.held.params.clone();
         self.views.refresh(self.held, tenant, run.now);
         let blank = (run.now, BeliefCache::blank(self.held.origin(tenant)));
-        let (at, mut view) = self.views.take(tenant).unwrap_or(blank);
+        let (expiry, mut view) = self.views.take(tenant).unwrap_or(blank);
         let scopes: Vec<ScopeId> = scope.lineage().map(|path| ScopeId::of(&path)).collect();
         for scope in &scopes {
             view.refresh(&self.held.replica, *scope, run.now, &params);
@@ -181,13 +179,13 @@ impl Learner<'_> {
             .collect();
         self.counts.votes += votes.len() as u64;
         facts.extend(votes);
-        self.views.put(tenant, at, view);
+        self.views.put(tenant, expiry, view);
     }
 
     /// Seconds what others have voted for, as far as this node's facts say the same.
     pub(super) fn second(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
         let params = self.held.params.clone();
-        let Some((at, view)) = self.views.take(tenant) else {
+        let Some((expiry, view)) = self.views.take(tenant) else {
             return Vec::new();
         };
         let reader = ReadContext {
@@ -200,7 +198,7 @@ impl Learner<'_> {
         let (writer, replica) = self.held.writer_for(tenant);
         let facts = votes::second(replica, writer, &reader);
         self.counts.votes += facts.len() as u64;
-        self.views.put(tenant, at, view);
+        self.views.put(tenant, expiry, view);
         facts
     }
 
@@ -355,42 +353,24 @@ impl Learner<'_> {
         Ok(signal)
     }
 
-    /// Warnings that mirror refuted advice; they have to prove themselves like any other signal.
-    pub(super) fn mirror(&mut self, tenant: u128, now: u64) -> Vec<Fact> {
-        let Some((at, view)) = self.views.take(tenant) else {
-            return Vec::new();
-        };
-        let replica = &self.held.replica;
-        let used: BTreeSet<SignalId> = replica.signal_keys().map(|key| key.signal).collect();
-        let advice: Vec<_> = used
-            .into_iter()
-            .filter_map(|id| replica.signal(id).cloned())
-            .collect();
+    /// Adds the warnings that mirror refuted advice; they have to prove themselves like any other signal.
+    pub(super) fn mirror(&mut self, warnings: &[Contribution], now: u64) -> Vec<Fact> {
         let mut facts = Vec::new();
-        for signal in advice {
-            // A model that does worse is chosen less often; no run has to be warned of it.
-            if route::is_choice(&signal.body) {
+        for warning in warnings {
+            // The advice may have been revoked while a survey ran.
+            if warning
+                .proposal
+                .parents
+                .iter()
+                .any(|advice| self.held.replica.is_dead(*advice))
+            {
                 continue;
             }
-            let Some(proposal) =
-                lifecycle::twin(&self.held.replica, &view, signal.id, now, &self.held.params)
-            else {
-                continue;
-            };
-            let contribution = Contribution {
-                scope: signal.scope.clone(),
-                proposal,
-                tenant,
-                share: Visibility::Tenant,
-                born_in: None,
-                bundle: signal.bundle,
-            };
-            match self.contribute(&contribution, now) {
+            match self.contribute(warning, now) {
                 Ok(contributed) => facts.extend(contributed.facts),
                 Err(_) => self.counts.refused += 1,
             }
         }
-        self.views.put(tenant, at, view);
         facts
     }
 }

@@ -9,6 +9,7 @@
 //! origins: each is a receipt of its own, and the run in which a signal was born never counts for it. Once a second
 //! origin has made [`RUNS_MIN`] runs in the scope, its evidence is asked for, too.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -216,7 +217,8 @@ pub fn twin(
     let harms = 1.0 - record.posterior(params).above(TWIN_LOSS) >= TWIN_FROM;
     let (confirmed, _) = record.confirmed(signal, view.own());
     let has_twin = |other: &Signal| other.polarity == Polarity::Avoid && other.parents.contains(&signal.id);
-    if !harms || !confirmed || replica.signals().any(|other| has_twin(other)) {
+    let mut tree = replica.tree(crate::facts::fact::ScopeId::tree_of(&signal.scope));
+    if !harms || !confirmed || tree.any(|other| has_twin(other)) {
         return None;
     }
     Some(Proposal {
@@ -286,7 +288,10 @@ impl Record {
             view, now, params, ..
         } = reading.by;
         // Where a signal stands outlasts an alarm, so one node's votes do not move it.
-        let (regime, bound) = (view.carried(key.scope, key.signal), view.bound(key));
+        let (regime, bound) = (
+            view.carried(key.scope, key.signal),
+            LazyCell::new(|| view.bound(key)),
+        );
         for (origin, cell) in reading.replica.cells(key) {
             let sums = cell.slow_at(now, params);
             self.claimed += fixed::to_f64(i64::from(sums.n));

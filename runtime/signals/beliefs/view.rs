@@ -5,6 +5,7 @@
 //! facts. Regimes matter most right after they change, so a reader brings those of one scope up to date by itself
 //! before it acts there (see [`BeliefCache::refresh`]).
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::SignalId;
@@ -208,6 +209,11 @@ impl BeliefCache {
         self.regimes.get(&scope).map_or(0, ScopeRegimes::era)
     }
 
+    /// Returns the scopes that had evidence when the view was taken.
+    pub fn scopes(&self) -> impl Iterator<Item = ScopeId> {
+        self.signals.keys().copied()
+    }
+
     /// The signals that had evidence in a scope when the view was taken, by id.
     pub fn signals(&self, scope: ScopeId) -> impl Iterator<Item = SignalId> {
         self.signals.get(&scope).into_iter().flatten().copied()
@@ -299,7 +305,7 @@ impl Reading<'_> {
                 bundle,
             };
             let alike = bundle_weight(bundle, here, params);
-            let (regime, bound) = (view.regime(scope, signal), view.bound(&key));
+            let (regime, bound) = (view.regime(scope, signal), LazyCell::new(|| view.bound(&key)));
             for (origin, held) in self.replica.cells(&key) {
                 // What its origin has not cut yet is read as it will be.
                 let cell = if regime.is_past(&held) {

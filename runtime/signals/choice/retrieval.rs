@@ -38,6 +38,7 @@ pub const ACTIONS_MAX: usize = 512;
 /// What the gate asks of a text, small and in one row, for it is asked of every text at every query.
 #[derive(Debug, Clone, Copy)]
 struct Gate {
+    id: SignalId,
     /// Number of its scope in [`Index::scopes`].
     scope: u32,
     author: Origin,
@@ -51,6 +52,7 @@ struct Gate {
 
 impl Gate {
     const CLOSED: Self = Self {
+        id: SignalId::from_bytes([0; 16]),
         scope: 0,
         author: Origin::BUILTIN,
         share: Visibility::Private,
@@ -82,6 +84,10 @@ pub struct Index {
     gates: Vec<Gate>,
     /// Every scope that has ever been seen, by number.
     scopes: BTreeMap<ScopePath, u32>,
+    /// The places of the texts, after the number of their scope.
+    texts: BTreeSet<(u32, u32)>,
+    /// Every author that has ever been seen, with each way in which it has shared.
+    authors: BTreeSet<(Origin, Visibility)>,
     free: BTreeSet<u32>,
     places: HashMap<SignalId, u32>,
     actions: BTreeMap<ScopePath, BTreeSet<SignalId>>,
@@ -104,6 +110,8 @@ impl Index {
             entries: Vec::new(),
             gates: Vec::new(),
             scopes: BTreeMap::new(),
+            texts: BTreeSet::new(),
+            authors: BTreeSet::new(),
             free: BTreeSet::new(),
             places: HashMap::new(),
             actions: BTreeMap::new(),
@@ -141,13 +149,14 @@ impl Index {
             self.entries.push(None);
             self.gates.push(Gate::CLOSED);
         }
+        let place = (self.number(&signal.scope), slot);
         let mut terms = signal.trigger.terms.clone();
         match &signal.body {
             SignalBody::Text { text } => {
                 let indexed = Indexed::of(text, &signal.trigger.terms);
                 terms.clone_from(&indexed.words);
-                self.grams.insert(slot, indexed.grams.len(), indexed.grams);
-                self.words.insert(slot, indexed.length, indexed.terms);
+                self.grams.insert(place, indexed.grams.len(), indexed.grams);
+                self.words.insert(place, indexed.length, indexed.terms);
             }
             SignalBody::Action { .. } => {
                 let of_scope = self.actions.entry(signal.scope.clone()).or_default();
@@ -178,13 +187,24 @@ impl Index {
         }
     }
 
-    fn set_gate(&mut self, signal: &Signal) {
+    fn number(&mut self, scope: &ScopePath) -> u32 {
         let next = u32::try_from(self.scopes.len()).unwrap_or(u32::MAX);
-        let scope = match self.scopes.get(&signal.scope) {
-            Some(scope) => *scope,
-            None => *self.scopes.entry(signal.scope.clone()).or_insert(next),
-        };
-        self.gates[self.places[&signal.id] as usize] = Gate {
+        match self.scopes.get(scope) {
+            Some(number) => *number,
+            None => *self.scopes.entry(scope.clone()).or_insert(next),
+        }
+    }
+
+    fn set_gate(&mut self, signal: &Signal) {
+        let scope = self.number(&signal.scope);
+        let (slot, is_text) = (
+            self.places[&signal.id],
+            matches!(signal.body, SignalBody::Text { .. }),
+        );
+        self.texts.extend(is_text.then_some((scope, slot)));
+        self.authors.insert((signal.author, signal.share));
+        self.gates[slot as usize] = Gate {
+            id: signal.id,
             scope,
             author: signal.author,
             share: signal.share,
@@ -192,13 +212,17 @@ impl Index {
                 .entry(signal.id)
                 .is_some_and(|entry| !entry.others.is_empty()),
             requires: !signal.trigger.require.is_empty(),
-            is_text: matches!(signal.body, SignalBody::Text { .. }),
+            is_text,
         };
     }
 
     /// Returns, by place, the texts that do not exist for this query: hidden ones, and those that its audience may not see. They
     /// count for no statistic either. Empty if there are none.
     fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<bool> {
+        let sees = |(author, share): &(Origin, Visibility)| is_seen(*author, *share, query);
+        if hidden.signals.is_empty() && self.authors.iter().all(sees) {
+            return Vec::new();
+        }
         let is_unseen = |(gate, entry): (&Gate, &Option<Entry>)| {
             gate.is_text
                 && !is_seen(gate.author, gate.share, query)
@@ -215,28 +239,30 @@ impl Index {
         }
     }
 
-    /// By place: whether a text there may be shown for this task.
-    fn open(&self, query: &Query<'_>, absent: &[bool]) -> Vec<bool> {
-        let scopes: Vec<u32> = query
+    /// Returns the numbers of the task's scope and of those above it.
+    fn lineage(&self, query: &Query<'_>) -> impl Iterator<Item = u32> {
+        query
             .scope
             .lineage()
             .filter_map(|scope| self.scopes.get(&scope).copied())
-            .collect();
-        let is_open = |(place, (gate, entry)): (usize, (&Gate, &Option<Entry>))| {
-            gate.is_text
-                && scopes.contains(&gate.scope)
-                && absent.get(place) != Some(&true)
-                && (!gate.requires
-                    || entry
+    }
+
+    /// Returns the places of the texts that may be shown for this task, in order.
+    fn open(&self, query: &Query<'_>, absent: &[bool]) -> Vec<u32> {
+        let texts = self
+            .lineage(query)
+            .flat_map(|scope| self.texts.range((scope, 0)..=(scope, u32::MAX)));
+        let is_open = |slot: &u32| {
+            let place = *slot as usize;
+            absent.get(place) != Some(&true)
+                && (!self.gates[place].requires
+                    || self.entries[place]
                         .as_ref()
                         .is_some_and(|entry| requirements_hold(&entry.signal, query.state)))
         };
-        self.gates
-            .iter()
-            .zip(&self.entries)
-            .enumerate()
-            .map(is_open)
-            .collect()
+        let mut open: Vec<u32> = texts.map(|(_, slot)| *slot).filter(is_open).collect();
+        open.sort_unstable();
+        open
     }
 
     /// Takes a signal out; whether it was held.
@@ -245,7 +271,8 @@ impl Index {
             return false;
         };
         let entry = self.entries[slot as usize].take();
-        self.gates[slot as usize] = Gate::CLOSED;
+        let gate = std::mem::replace(&mut self.gates[slot as usize], Gate::CLOSED);
+        self.texts.remove(&(gate.scope, slot));
         self.free.insert(slot);
         let signal = entry.expect("a place that an id points to is taken").signal;
         match &signal.body {

@@ -19,6 +19,7 @@ use claims::Claims;
 use log::{Item, Log, Logs};
 use others::Others;
 use serde::{Deserialize, Serialize};
+use shared::SharedMap;
 
 use crate::facts::fact::{Alias, Cell, CellKey, Fact, OtherId, ScopeCell, ScopeId, Stamp, Target, Tomb};
 use crate::params::Params;
@@ -27,7 +28,7 @@ pub use cells::ORIGINS_PER_KEY_MAX;
 pub use history::{Earlier, History, RecordKey, Subject};
 pub use log::{Proof, STREAMS_MAX};
 pub use others::{OTHER_BYTES_MAX, OTHER_BYTES_PER_ORIGIN_MAX};
-pub use take::{CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, PARKED_MAX, SIGNALS_PER_TREE_MAX};
+pub use take::{CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, Fading, PARKED_MAX, SIGNALS_PER_TREE_MAX};
 
 pub use crate::facts::fact::Stream;
 
@@ -37,6 +38,7 @@ mod claims;
 mod history;
 mod log;
 mod others;
+mod shared;
 mod take;
 
 /// How far a replica has come with each stream: it holds, or has seen superseded, everything up to that count.
@@ -98,7 +100,7 @@ pub struct Replica {
     params: Params,
     logs: Logs,
     cells: Cells,
-    signals: BTreeMap<SignalId, Proposed>,
+    signals: SharedMap<Proposed>,
     scopes: BTreeMap<ScopeId, Claims<(Stamp, ScopePath)>>,
     scope_cells: BTreeMap<ScopeId, Claims<ScopeCell>>,
     aliases: BTreeMap<Alias, Claims<(Stamp, ())>>,
@@ -217,7 +219,7 @@ impl Replica {
     /// A signal. Where several have proposed it, it stands as the earliest has said it that is still believed, then as the smaller
     /// origin has.
     pub fn signal(&self, id: SignalId) -> Option<&Arc<Signal>> {
-        self.standing(&self.signals.get(&id)?.claims)
+        self.standing(&self.signals.get(id)?.claims)
     }
 
     fn standing<'a>(&self, claims: &'a Claims<(Stamp, Arc<Signal>)>) -> Option<&'a Arc<Signal>> {
@@ -228,7 +230,7 @@ impl Replica {
 
     /// What each origin has proposed under this id, in order of origins: they may share it differently.
     pub fn claims(&self, id: SignalId) -> impl Iterator<Item = &Arc<Signal>> {
-        let claims = self.signals.get(&id).map_or(&[][..], |held| held.claims.all());
+        let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
         let signals = claims.iter().map(|(_, (_, signal))| signal);
         signals.filter(|signal| self.has_claim(signal))
     }
@@ -259,8 +261,8 @@ impl Replica {
 
     /// Every signal, by id.
     pub fn signals(&self) -> impl Iterator<Item = &Arc<Signal>> {
-        let held = self.signals.values();
-        held.filter_map(move |held| self.standing(&held.claims))
+        let held = self.signals.iter();
+        held.filter_map(move |(_, held)| self.standing(&held.claims))
     }
 
     /// The path of a scope.
@@ -360,6 +362,11 @@ impl Replica {
         self.cells.len()
     }
 
+    /// Returns the number of signals.
+    pub const fn signal_count(&self) -> usize {
+        self.signals.len()
+    }
+
     /// How many facts bounds have refused since the start.
     pub const fn refused(&self) -> u64 {
         self.refused
@@ -374,7 +381,7 @@ impl Replica {
     pub fn fact(&self, entry: Entry) -> Option<Fact> {
         Some(match entry {
             Entry::Signal(id, origin) => {
-                let (stamp, signal) = self.signals.get(&id)?.claims.get(origin)?;
+                let (stamp, signal) = self.signals.get(id)?.claims.get(origin)?;
                 Fact::Signal {
                     stamp: *stamp,
                     signal: Box::new(Signal::clone(signal)),
@@ -465,7 +472,7 @@ impl Replica {
     /// The names of every entry, in order.
     pub fn entries(&self) -> Vec<Entry> {
         let mut entries = Vec::with_capacity(self.cells.len() + self.signals.len());
-        for (id, held) in &self.signals {
+        for (id, held) in self.signals.iter() {
             let claims = held.claims.all().iter();
             entries.extend(claims.map(|(origin, _)| Entry::Signal(*id, *origin)));
         }

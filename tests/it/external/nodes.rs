@@ -36,6 +36,16 @@ fn a_fleet_forwards_to_the_issuer_or_asks_to_retry() {
     let text = second.as_str().expect("a string");
     let of_no_node = json!(format!("{}{}", &text[..text.len() - 16], "1".repeat(16)));
     assert_eq!(at_two.refusal("outcome", &success(&of_no_node)), "404 AH0608");
+    // The node restarts on another port, so only it can renew the link, and it saves its peers with a delay.
+    let peer = two.place.run(["node", "list", "--json"]).json();
+    let mut nodes = peer["nodes"].as_array().into_iter().flatten();
+    let address = nodes.find_map(|node| node["address"].as_str().filter(|_| node["name"] == "two"));
+    wait_for("the saved peer", || {
+        let saved = std::fs::read(one.place.path(".anthill/fleet/members")).ok()?;
+        String::from_utf8_lossy(&saved)
+            .contains(address.expect("an address"))
+            .then_some(())
+    });
     one.kill();
     assert_eq!(at_two.refusal("outcome", &success(&second)), "503 AH0609");
     one.restart();

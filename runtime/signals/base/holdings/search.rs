@@ -49,11 +49,10 @@ impl Holdings {
             return;
         }
         let mut index = Index::new(&self.params);
-        for signal in self
-            .replica
-            .tree(tree)
-            .filter(|signal| self.is_searchable(signal))
-        {
+        let mut signals: Vec<_> = self.replica.tree(tree).collect();
+        // In this order every posting is appended to its list.
+        signals.sort_by_key(|signal| &signal.scope);
+        for signal in signals.into_iter().filter(|signal| self.is_searchable(signal)) {
             index.insert(signal);
             index.set_others(signal.id, self.replica.other_tenants(signal));
         }

@@ -52,10 +52,13 @@ pub(super) struct Found<'a> {
 #[derive(Debug, Clone)]
 pub(super) struct Postings {
     saturation: Saturation,
-    /// By term: place in the upper 24 bits, count in the lower 8; in order of places.
+    /// By term: place in the upper 24 bits, count in the lower 8; ordered by scope, then place, so that a query visits
+    /// only the postings of its scopes.
     lists: HashMap<u32, Vec<u32>>,
     /// By place: number of terms.
     lengths: Vec<u32>,
+    /// By place: number of the text's scope.
+    scopes: Vec<u32>,
     texts: usize,
     length_sum: u64,
 }
@@ -66,6 +69,7 @@ impl Postings {
             saturation,
             lists: HashMap::new(),
             lengths: Vec::new(),
+            scopes: Vec::new(),
             texts: 0,
             length_sum: 0,
         }
@@ -77,11 +81,14 @@ impl Postings {
     }
 
     /// Puts a text in at a free place; its length need not be the number of its terms.
-    pub(super) fn insert(&mut self, slot: u32, length: usize, mut terms: Vec<u32>) {
+    pub(super) fn insert(&mut self, (scope, slot): (u32, u32), length: usize, mut terms: Vec<u32>) {
         let place = slot as usize;
         if self.lengths.len() <= place {
             self.lengths.resize(place + 1, 0);
+            self.scopes.resize(place + 1, 0);
         }
+        self.scopes[place] = scope;
+        let is_before = |held: &u32| (self.scopes[(held >> 8) as usize], held >> 8) < (scope, slot);
         let length = u32::try_from(length).unwrap_or(u32::MAX);
         self.lengths[place] = length;
         self.length_sum += u64::from(length);
@@ -91,12 +98,10 @@ impl Postings {
             let count = u32::try_from(run.len()).unwrap_or(u32::MAX).min(COUNT_MAX);
             let list = self.lists.entry(run[0]).or_default();
             let posting = (slot << 8) | count;
-            match list.last() {
-                Some(end) if *end > posting => {
-                    let at = list.partition_point(|held| *held < posting);
-                    list.insert(at, posting);
-                }
-                _ => list.push(posting),
+            if list.last().is_none_or(is_before) {
+                list.push(posting);
+            } else {
+                list.insert(list.partition_point(is_before), posting);
             }
         }
     }
@@ -108,11 +113,12 @@ impl Postings {
         self.texts -= 1;
         terms.sort_unstable();
         terms.dedup();
+        let key = |slot: u32| (self.scopes[slot as usize], slot);
         for term in terms {
             let Some(list) = self.lists.get_mut(&term) else {
                 continue;
             };
-            let at = list.partition_point(|held| held >> 8 < slot);
+            let at = list.partition_point(|held| key(held >> 8) < key(slot));
             if list.get(at).is_some_and(|held| held >> 8 == slot) {
                 list.remove(at);
             }
@@ -205,23 +211,26 @@ impl<'a> Corpus<'a> {
         known.into_iter().take(count).map(|(_, found)| found).collect()
     }
 
-    /// BM25 of every text for these terms, by place; 0 where none of them stands.
-    pub(super) fn scores(&self, terms: &[Found<'_>]) -> Vec<f32> {
-        let mut scores = vec![0.0_f32; self.postings.lengths.len()];
+    /// Returns, by place, BM25 of the texts in these scopes; 0 for all others.
+    pub(super) fn scores(&self, terms: &[Found<'_>], scopes: &[u32]) -> Vec<f32> {
+        let lengths = &self.postings.lengths;
+        let mut scores = vec![0.0_f32; lengths.len()];
         let Saturation { k1, b } = self.postings.saturation;
         let average = (self.length_sum as f32 / self.texts.max(1) as f32).max(1.0);
-        let norms: Vec<f32> = self
-            .postings
-            .lengths
-            .iter()
-            .map(|length| k1 * (1.0 - b + b * *length as f32 / average))
-            .collect();
-        for Found { list, gain, .. } in terms {
-            let gain = gain * (k1 + 1.0);
-            for posting in *list {
-                let place = (posting >> 8) as usize;
-                let count = (posting & COUNT_MAX) as f32;
-                scores[place] += gain * count / (count + norms[place]);
+        let scope_of = |posting: &u32| self.postings.scopes[(posting >> 8) as usize];
+        for scope in scopes {
+            for Found { list, gain, .. } in terms {
+                let gain = gain * (k1 + 1.0);
+                let first = list.partition_point(|posting| scope_of(posting) < *scope);
+                for posting in list[first..]
+                    .iter()
+                    .take_while(|posting| scope_of(posting) == *scope)
+                {
+                    let place = (posting >> 8) as usize;
+                    let count = (posting & COUNT_MAX) as f32;
+                    let norm = k1 * (1.0 - b + b * lengths[place] as f32 / average);
+                    scores[place] += gain * count / (count + norm);
+                }
             }
         }
         scores

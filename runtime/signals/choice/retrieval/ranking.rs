@@ -11,7 +11,7 @@ use anthill_contracts::id::SignalId;
 
 use super::asked::{Asked, Hidden, Query};
 use super::postings::full;
-use super::{ACTIONS_MAX, CANDIDATES_MAX, Entry, Index, Vector};
+use super::{ACTIONS_MAX, CANDIDATES_MAX, Entry, Gate, Index, Vector};
 
 /// Texts of one node that come before the rest of what it has said.
 const FIRST_OF_NODE: usize = CANDIDATES_MAX / 4;
@@ -34,7 +34,13 @@ impl Best {
         }
         self.found.push(scored);
         if self.found.len() == 4 * max {
-            // What is below the best so far never comes back.
+            self.keep(max, order);
+        }
+    }
+
+    /// Keeps only the best `max`. What is below them never comes back.
+    fn keep(&mut self, max: usize, order: impl Fn(&Scored, &Scored) -> Ordering) {
+        if self.found.len() > max {
             let (_, worst, _) = self.found.select_nth_unstable_by(max - 1, order);
             self.least = worst.0;
             self.found.truncate(max);
@@ -63,17 +69,13 @@ impl Index {
     /// Returns at most `max` texts that pass the gate, in a row from the place that `start`, from 0 to 1, selects.
     pub fn sample(&self, query: &Query<'_>, start: f64, max: usize) -> Vec<SignalId> {
         let open = self.open(query, &self.absent(query, &Hidden::default()));
-        let places = (0..open.len()).filter(|place| open[*place]);
-        let before = start * places.clone().count() as f64;
-        let rotated = places
-            .clone()
-            .enumerate()
-            .filter(|(nth, _)| *nth as f64 >= before);
-        let wrapped = places.enumerate().take_while(|(nth, _)| (*nth as f64) < before);
-        let entries = rotated
-            .chain(wrapped)
-            .filter_map(|(_, place)| self.entries[place].as_ref());
-        entries.take(max).map(|entry| entry.signal.id).collect()
+        let before = start * open.len() as f64;
+        let first = (0..open.len()).take_while(|nth| (*nth as f64) < before).count();
+        let slots = open[first..].iter().chain(&open[..first]);
+        slots
+            .take(max)
+            .map(|slot| self.gates[*slot as usize].id)
+            .collect()
     }
 
     fn fitting_actions(&self, query: &Query<'_>, asked: &Asked<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
@@ -90,14 +92,15 @@ impl Index {
         &self,
         query: &Query<'_>,
         asked: &Asked<'_>,
-        open: &[bool],
+        open: &[u32],
         hidden: &Hidden,
     ) -> Vec<(SignalId, f64)> {
         if asked.all.is_empty() && query.vector.is_none() {
             return self.admitted_texts(open);
         }
-        let word_scores = asked.word_corpus.scores(&asked.words);
-        let gram_scores = asked.gram_corpus.scores(&asked.grams);
+        let scopes: Vec<u32> = self.lineage(query).collect();
+        let word_scores = asked.word_corpus.scores(&asked.words, &scopes);
+        let gram_scores = asked.gram_corpus.scores(&asked.grams, &scopes);
         let first = self.ranked(&word_scores, open);
         let second = self.second_vote(&gram_scores, open, query.vector, hidden);
         let weight = self.tuning.second_weight;
@@ -108,25 +111,29 @@ impl Index {
             }
         }
         let best = (1.0 + weight) / (self.tuning.rank_offset + 1.0);
-        let mut found: Vec<(f32, &Entry)> = fused
+        let gate = |slot: u32| &self.gates[slot as usize];
+        let mut found: Vec<Scored> = fused
             .into_iter()
-            .filter_map(|(slot, score)| Some((score / best, self.entries[slot as usize].as_ref()?)))
+            .map(|(slot, score)| (score / best, slot))
             .collect();
-        found.sort_by(|(a, left), (b, right)| b.total_cmp(a).then(left.signal.id.cmp(&right.signal.id)));
+        found.sort_unstable_by(|a, b| self.order(a, b));
         let gram_full = full(&asked.grams).max(f32::MIN_POSITIVE);
-        let fits = |entry: &Entry| {
-            let place = self.places[&entry.signal.id] as usize;
+        let fits = |place: usize| {
+            let Some(entry) = &self.entries[place] else {
+                return false;
+            };
             let grams = gram_scores.get(place).map_or(0.0, |score| score / gram_full);
             let nearness = query
                 .vector
                 .and_then(|vector| self.nearness(entry, vector, hidden))
                 .unwrap_or(0.0);
-            asked.match_with(entry).max(f64::from(grams.max(nearness))) >= self.relevance_min
+            f64::from(grams.max(nearness)) >= self.relevance_min
+                || asked.match_with(entry) >= self.relevance_min
         };
-        in_turn(found, |(_, entry)| entry.signal.author.node)
-            .filter(|(_, entry)| fits(entry))
+        in_turn(found, |(_, slot)| gate(*slot).author.node)
+            .filter(|(_, slot)| fits(*slot as usize))
             .take(CANDIDATES_MAX)
-            .map(|(score, entry)| (entry.signal.id, f64::from(score.min(1.0))))
+            .map(|(score, slot)| (gate(slot).id, f64::from(score.min(1.0))))
             .collect()
     }
 
@@ -140,13 +147,12 @@ impl Index {
     }
 
     /// Every text that the gate lets through, for a task without words.
-    fn admitted_texts(&self, open: &[bool]) -> Vec<(SignalId, f64)> {
-        let texts = self.entries.iter().zip(open).filter(|(_, is_open)| **is_open);
-        let mut found: Vec<&Entry> = texts.filter_map(|(entry, _)| entry.as_ref()).collect();
-        found.sort_unstable_by_key(|entry| entry.signal.id);
-        in_turn(found, |entry| entry.signal.author.node)
+    fn admitted_texts(&self, open: &[u32]) -> Vec<(SignalId, f64)> {
+        let mut found: Vec<&Gate> = open.iter().map(|slot| &self.gates[*slot as usize]).collect();
+        found.sort_unstable_by_key(|gate| gate.id);
+        in_turn(found, |gate| gate.author.node)
             .take(CANDIDATES_MAX)
-            .map(|entry| (entry.signal.id, 1.0))
+            .map(|gate| (gate.id, 1.0))
             .collect()
     }
 
@@ -154,7 +160,7 @@ impl Index {
     fn second_vote(
         &self,
         gram_scores: &[f32],
-        open: &[bool],
+        open: &[u32],
         vector: Option<&Vector>,
         hidden: &Hidden,
     ) -> Vec<u32> {
@@ -164,8 +170,8 @@ impl Index {
         let mut cosines = vec![0.0_f32; self.entries.len()];
         let mut without = gram_scores.to_vec();
         without.resize(self.entries.len(), 0.0);
-        for (place, entry) in self.entries.iter().enumerate().filter(|(place, _)| open[*place]) {
-            if let Some(nearness) = entry
+        for place in open.iter().map(|slot| *slot as usize) {
+            if let Some(nearness) = self.entries[place]
                 .as_ref()
                 .and_then(|entry| self.nearness(entry, vector, hidden))
             {
@@ -182,23 +188,32 @@ impl Index {
             .collect()
     }
 
-    /// The open places with the largest scores, in order; equal scores by id.
-    fn ranked(&self, scores: &[f32], open: &[bool]) -> Vec<u32> {
+    /// The larger score first; equal scores by ID.
+    fn order(&self, a: &Scored, b: &Scored) -> Ordering {
+        let id = |slot: u32| self.gates[slot as usize].id;
+        b.0.total_cmp(&a.0).then_with(|| id(a.1).cmp(&id(b.1)))
+    }
+
+    /// The open places with the largest scores, in order.
+    fn ranked(&self, scores: &[f32], open: &[u32]) -> Vec<u32> {
         let depth = self.tuning.depth;
-        let id = |slot: u32| self.entries[slot as usize].as_ref().map(|entry| entry.signal.id);
-        let order = |a: &Scored, b: &Scored| b.0.total_cmp(&a.0).then_with(|| id(a.1).cmp(&id(b.1)));
+        let order = |a: &Scored, b: &Scored| self.order(a, b);
         let node = |slot: u32| self.gates[slot as usize].author.node;
         let (mut best, mut of_nodes) = (Best::default(), BTreeMap::<u64, Best>::new());
-        for ((slot, score), is_open) in (0_u32..).zip(scores).zip(open) {
-            if *score <= 0.0 || !is_open {
-                continue;
+        for slot in open.iter().copied() {
+            let score = scores[slot as usize];
+            if score > 0.0 {
+                best.note((score, slot), depth, order);
+                let of_node = of_nodes.entry(node(slot)).or_default();
+                of_node.note((score, slot), FIRST_OF_NODE, order);
             }
-            best.note((*score, slot), depth, order);
-            let of_node = of_nodes.entry(node(slot)).or_default();
-            of_node.note((*score, slot), FIRST_OF_NODE, order);
         }
+        best.keep(depth, order);
         let mut ranked = best.found;
-        ranked.extend(of_nodes.into_values().flat_map(|best| best.found));
+        for mut of_node in of_nodes.into_values() {
+            of_node.keep(FIRST_OF_NODE, order);
+            ranked.extend(of_node.found);
+        }
         ranked.sort_unstable_by(order);
         ranked.dedup();
         let ranked = in_turn(ranked, |(_, slot)| node(*slot)).take(depth);

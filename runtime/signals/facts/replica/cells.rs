@@ -9,6 +9,7 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Origin;
 
 use super::log::{Item, Logs, node_share};
+use super::shared::SharedVec;
 use crate::facts::fact::{Cell, CellKey, Stamp, Sums};
 
 /// Most origins whose evidence of one key is kept.
@@ -93,7 +94,7 @@ pub(super) type Place = Result<usize, usize>;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cells {
     index: HashMap<CellKey, u32>,
-    slots: Vec<Slot>,
+    slots: SharedVec<Slot>,
     free: Vec<u32>,
     /// One set of pairs: a list for each signal would be an allocation for each.
     by_signal: BTreeSet<(SignalId, u32)>,
@@ -273,7 +274,7 @@ impl Cells {
         let map = self.index.capacity() * 8 / 7 * (size_of::<(CellKey, u32)>() + 1);
         cells * size_of::<Packed>()
             + streams * size_of::<u32>()
-            + self.slots.capacity() * size_of::<Slot>()
+            + self.slots.len() * size_of::<Slot>()
             + self.slots.len() * 2 * ALLOCATION
             + map
             + self.free.capacity() * size_of::<u32>()

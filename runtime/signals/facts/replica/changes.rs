@@ -36,7 +36,7 @@ impl Replica {
     /// Origins, times and decaying sums are left out, so that nodes that learned the same on different days choose alike.
     pub fn fingerprint(&mut self) -> u128 {
         let sum = self.changes.fingerprint.unwrap_or_else(|| {
-            let signals = self.signals.keys().map(|id| self.signal_term(*id));
+            let signals = self.signals.iter().map(|(id, _)| self.signal_term(*id));
             let cells = self.cells.keys().flat_map(|key| {
                 let origins = self.cells(key).map(|(origin, _)| origin);
                 origins.map(|origin| self.term(Entry::Cell(*key, origin)))

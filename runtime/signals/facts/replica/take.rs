@@ -8,13 +8,20 @@ use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody};
 
 use super::claims::{Claims, Order, Stamped, content_hash};
-use super::{Entry, Item, Merged, Proof, Replica, Stream};
+use super::{Entry, Item, Merged, Proof, Proposed, Replica, Stream};
 use crate::facts::codec::is_short;
 use crate::facts::fact::{
     Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, Target, Tomb, VOTES_MAX, Why,
 };
 use crate::facts::fixed::HALF_LIVES_MAX;
 use crate::facts::replica::OtherId;
+
+/// Evidence and signals that may have faded.
+#[derive(Debug, Clone, Default)]
+pub struct Fading {
+    keys: Vec<CellKey>,
+    signals: Vec<SignalId>,
+}
 
 /// Most living entries of one stream.
 pub const ENTRIES_PER_STREAM_MAX: usize = 262_144;
@@ -125,7 +132,7 @@ impl Replica {
                 if matches!(signal.body, SignalBody::Action { .. }) {
                     self.actions.insert(signal.id);
                 }
-                let held = self.signals.entry(signal.id).or_default();
+                let held = self.signals.get_or_default(signal.id);
                 held.seen = held.seen.max(now);
                 held.claims.settle(origin, value)
             }
@@ -216,7 +223,7 @@ impl Replica {
             self.refused += 1;
             return Merged::Full;
         }
-        if let Some(signal) = self.signals.get_mut(&key.signal) {
+        if let Some(signal) = self.signals.get_mut(key.signal) {
             signal.seen = signal.seen.max(now);
         }
         self.forget(origin, before, Item::Slot(slot));
@@ -253,7 +260,7 @@ impl Replica {
     /// Of more than [`CLAIMS_MAX`] finders of a signal the latest is dropped.
     fn keep_earliest(&mut self, entry: Entry) {
         let Entry::Signal(id, _) = entry else { return };
-        let Some(held) = self.signals.get(&id) else { return };
+        let Some(held) = self.signals.get(id) else { return };
         if held.claims.all().len() <= CLAIMS_MAX {
             return;
         }
@@ -336,7 +343,7 @@ impl Replica {
                 let cells = keys
                     .iter()
                     .flat_map(|key| self.cells(key).map(|(origin, _)| Entry::Cell(*key, origin)));
-                let claims = self.signals.get(&id).map_or(&[][..], |held| held.claims.all());
+                let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
                 let signals = claims.iter().map(|(origin, _)| Entry::Signal(id, *origin));
                 cells.chain(signals).chain(self.others.about(id)).collect()
             }
@@ -384,10 +391,10 @@ impl Replica {
                 gone.first().map(|(_, cell)| cell.stamp)
             }
             Entry::Signal(id, _) => {
-                let held = self.signals.get_mut(&id)?;
+                let held = self.signals.get_mut(id)?;
                 let stamp = take_out(&mut held.claims, origin);
                 if held.claims.all().is_empty() {
-                    self.signals.remove(&id);
+                    self.signals.remove(id);
                 }
                 stamp
             }
@@ -399,7 +406,7 @@ impl Replica {
         };
         self.forget(origin, stamp, Item::Entry(entry));
         match &fact {
-            Fact::Signal { signal, .. } if !self.signals.contains_key(&signal.id) => {
+            Fact::Signal { signal, .. } if self.signals.get(signal.id).is_none() => {
                 self.trees.remove(&(ScopeId::tree_of(&signal.scope), signal.id));
                 self.actions.remove(&signal.id);
             }
@@ -496,7 +503,7 @@ impl Replica {
 
     /// Whether a signal is old, and has neither evidence nor a pin left.
     pub fn is_retired(&self, id: SignalId, now: u64) -> bool {
-        let Some(held) = self.signals.get(&id) else {
+        let Some(held) = self.signals.get(id) else {
             return true;
         };
         let latest = held.claims.all().iter().map(|(_, (_, signal))| signal.created.0);
@@ -525,9 +532,33 @@ impl Replica {
                 self.keep_proof(&fact, proof);
             }
         }
+        self.collect_among(&self.fading(now), now)
+    }
+
+    /// Finds the evidence and the signals that may have faded. This reads all of them, and can be done on a copy.
+    pub fn fading(&self, now: u64) -> Fading {
+        let has_faded = |slot: &u32| {
+            let mut cells = self.cells.in_slot(Some(*slot), &self.logs);
+            cells.any(|(_, cell)| cell.is_faded(now, &self.params))
+        };
+        let slots = self.cells.slots().into_iter().filter(has_faded);
+        let signals = self
+            .signals
+            .iter()
+            .filter(|(id, held)| self.faded_claims(*id, held, now).next().is_some());
+        Fading {
+            keys: slots.map(|slot| *self.cells.key_of(slot)).collect(),
+            signals: signals.map(|(id, _)| *id).collect(),
+        }
+    }
+
+    /// Drops what has faded, but checks only the given evidence and signals. Returns the number of dropped entries.
+    pub fn collect_among(&mut self, fading: &Fading, now: u64) -> usize {
         let mut dropped = 0;
-        for slot in self.cells.slots() {
-            let (params, key) = (&self.params, *self.cells.key_of(slot));
+        for key in fading.keys.iter().copied() {
+            let (params, Some(slot)) = (&self.params, self.cells.slot(&key)) else {
+                continue;
+            };
             let gone = self
                 .cells
                 .drop_from(slot, &mut self.logs, |_, cell| cell.is_faded(now, params));
@@ -536,7 +567,7 @@ impl Replica {
                 self.track_removal(Fact::Cell { origin, key, cell });
             }
         }
-        for entry in self.faded_entries(now) {
+        for entry in self.faded_entries(&fading.signals, now) {
             dropped += usize::from(self.remove(entry).is_some());
             if let Entry::Tomb(target, _) = entry {
                 self.ask_again(target);
@@ -546,7 +577,15 @@ impl Replica {
         dropped
     }
 
-    fn faded_entries(&self, now: u64) -> Vec<Entry> {
+    fn faded_claims(&self, id: SignalId, held: &Proposed, now: u64) -> impl Iterator<Item = Entry> {
+        let is_unseen = now.saturating_sub(held.seen) > self.horizon_ms();
+        let is_gone = is_unseen && self.is_retired(id, now);
+        let claims = held.claims.all().iter();
+        let gone = claims.filter(move |(_, (_, signal))| is_gone || is_past(signal, now));
+        gone.map(move |(origin, _)| Entry::Signal(id, *origin))
+    }
+
+    fn faded_entries(&self, signals: &[SignalId], now: u64) -> Vec<Entry> {
         let scope_cells = self.scope_cells.iter().flat_map(|(scope, claims)| {
             let faded = claims
                 .all()
@@ -561,13 +600,8 @@ impl Replica {
                 .filter(|(_, (_, tomb))| self.is_tomb_over(tomb, now));
             over.map(|(origin, _)| Entry::Tomb(*target, *origin))
         });
-        let signals = self.signals.iter().flat_map(|(id, held)| {
-            let is_unseen = now.saturating_sub(held.seen) > self.horizon_ms();
-            let is_gone = is_unseen && self.is_retired(*id, now);
-            let claims = held.claims.all().iter();
-            let gone = claims.filter(move |(_, (_, signal))| is_gone || is_past(signal, now));
-            gone.map(|(origin, _)| Entry::Signal(*id, *origin))
-        });
+        let signals = signals.iter().filter_map(|id| Some((id, self.signals.get(*id)?)));
+        let signals = signals.flat_map(|(id, held)| self.faded_claims(*id, held, now));
         let others = self.others.faded(now, &self.params);
         scope_cells.chain(tombs).chain(signals).chain(others).collect()
     }

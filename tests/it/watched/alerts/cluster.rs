@@ -78,6 +78,8 @@ fn a_node_that_is_cut_off_fires_the_alerts_and_moves_the_panels_of_a_cluster() {
     };
 
     link.cut();
+    // The node's own polling is not retried, but a client's request is.
+    assert_eq!(nodes[0].admin(("GET", "/v1/jobs"), None).status, 503);
     let cut = episode(&FIRED[..3]);
     link.heal();
     configure(&nodes[1], ["usd = 5.0", "usd = 6.0"]);

@@ -457,6 +457,12 @@ fn faults_of_all_kinds_have_their_alerts() {
     faulty.push(look());
 
     scene.mend();
+    // A restart ends a daemon's alerts until the next scrape, even if their causes are still reported.
+    look();
+    wait_for("no open calls", || {
+        let open = "anthill_supervisors_in_doubt_effects > 0 or anthill_supervisors_approval_age_seconds > 0";
+        prometheus.query(open).is_empty().then_some(())
+    });
     stretched::wait_for_end(&prometheus, &alerts);
     wait_for("daemons that are at work", || {
         let ready = prometheus.query("sum(anthill_daemon_ready) == 5");

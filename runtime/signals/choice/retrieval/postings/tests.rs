@@ -13,7 +13,7 @@ fn a_place_above_the_bound_is_not_given_out() {
 fn a_term_counts_at_most_as_often_as_the_bound_says() {
     let mut postings = Postings::new(Saturation { k1: 1.0, b: 0.5 });
     for (slot, count) in [(0, COUNT_MAX), (1, COUNT_MAX + 1)] {
-        postings.insert(slot, 1, vec![7; count as usize]);
+        postings.insert((0, slot), 1, vec![7; count as usize]);
     }
     assert_eq!(postings.lists[&7], [COUNT_MAX, (1 << 8) | COUNT_MAX]);
 }

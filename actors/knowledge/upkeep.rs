@@ -1,0 +1,126 @@
+//! The actor's periodic work. With much knowledge, the part that reads every fact runs on a blocking thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::Clock;
+use anthill_otp::mailbox::Mail;
+use anthill_signals::base::Findings;
+use anthill_signals::facts::exchange::Exchange as _;
+use tokio::task::spawn_blocking;
+
+use super::{KnowledgeMessage, KnowledgeState, metrics};
+
+/// The time between two ticks.
+pub(super) const TICK: Duration = Duration::from_secs(10);
+
+/// Computing the metrics may take one part in this many of a core's time.
+pub(super) const STATS_SHARE: u128 = 100;
+
+/// The same for surveys.
+pub(super) const SURVEY_SHARE: u128 = 20;
+
+/// When the costly work is due, in ticks.
+#[derive(Default)]
+pub(super) struct Schedule {
+    now: u64,
+    stats: u64,
+    survey: u64,
+}
+
+/// A survey's findings, and how long it and the metrics took. A survey that panicked has found nothing.
+#[derive(Default)]
+pub(super) struct Surveyed {
+    findings: Option<Findings>,
+    took: Duration,
+    stats_took: Option<Duration>,
+}
+
+impl Schedule {
+    /// Returns the tick at which work that took this long may run again.
+    pub(super) fn after(&self, took: Duration, share: u128) -> u64 {
+        let pause = took.as_nanos() * share / TICK.as_nanos();
+        self.now
+            .saturating_add(u64::try_from(pause).unwrap_or(u64::MAX))
+            .saturating_add(1)
+    }
+}
+
+impl KnowledgeState {
+    pub(super) fn begin_ticking(&mut self) {
+        let myself = self.myself.clone();
+        self.tasks.spawn(async move {
+            loop {
+                tokio::time::sleep(TICK).await;
+                if myself.send_message(Mail::own(KnowledgeMessage::Ticked)).is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    pub(super) fn on_ticked(&mut self) {
+        let (now, is_large) = (self.now(), self.base.is_large());
+        self.schedule.now += 1;
+        let facts = if is_large {
+            self.base.tick_briefly(now)
+        } else {
+            self.base.tick(now).facts
+        };
+        self.keep(&facts);
+        self.drop_overdue();
+        self.expire_receipts();
+        let are_stats_due = self.schedule.now >= self.schedule.stats;
+        if is_large && self.schedule.now >= self.schedule.survey {
+            self.begin_survey(are_stats_due);
+        } else if !is_large && are_stats_due {
+            let (stats, took) = timed(&*self.arguments.clock, || self.base.node_stats(now));
+            metrics::knowledge_stats(&stats);
+            self.schedule.stats = self.schedule.after(took, STATS_SHARE);
+        }
+        // A peer may have said that nothing is missing, which is no fact. A node passes on what its counts cover.
+        if self.exchange.is_some() && self.base.versions() != self.versions_kept {
+            self.keep_node();
+        }
+        self.embed_signals();
+        self.publish_guards();
+    }
+
+    fn begin_survey(&mut self, with_stats: bool) {
+        self.schedule.survey = u64::MAX;
+        let survey = self.base.survey(self.now());
+        let (clock, myself) = (Arc::clone(&self.arguments.clock), self.myself.clone());
+        let run = move || {
+            let (findings, took) = timed(&*clock, || survey.run());
+            let stats = || timed(&*clock, || metrics::knowledge_stats(&survey.node_stats())).1;
+            Surveyed {
+                findings: Some(findings),
+                took,
+                stats_took: with_stats.then(stats),
+            }
+        };
+        self.tasks.spawn(async move {
+            let surveyed = Box::new(spawn_blocking(run).await.unwrap_or_default());
+            // An actor that is gone needs no findings; the next one makes its own.
+            let _ = myself.send_message(Mail::own(KnowledgeMessage::Surveyed { surveyed }));
+        });
+    }
+
+    pub(super) fn on_surveyed(&mut self, surveyed: Surveyed) {
+        self.schedule.survey = self.schedule.after(surveyed.took, SURVEY_SHARE);
+        if let Some(took) = surveyed.stats_took {
+            self.schedule.stats = self.schedule.after(took, STATS_SHARE);
+        }
+        if let Some(mut findings) = surveyed.findings {
+            let facts = self.base.adopt(&mut findings, self.now());
+            self.keep(&facts);
+            self.tasks.spawn_blocking(move || drop(findings));
+        }
+    }
+}
+
+fn timed<T>(clock: &dyn Clock, work: impl FnOnce() -> T) -> (T, Duration) {
+    let began = clock.mono();
+    let result = work();
+    (result, clock.mono().saturating_sub(began))
+}
