@@ -24,6 +24,8 @@ pub struct CallIntent {
     pub reason: String,
     /// Why the agent's role may not make the call, if that is so.
     pub refusal: Option<String>,
+    /// The question with which the tool has just answered this call. A person has to see it.
+    pub question: Option<String>,
 }
 
 /// The lead's order on a call.

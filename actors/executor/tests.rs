@@ -46,6 +46,7 @@ impl Toolbox for Tools {
                 passages: Vec::new(),
                 is_unknown: false,
                 hindrance: None,
+                question: None,
                 note: None,
             }
         })

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anthill_contracts::ports::clock::Clock;
 use anthill_otp::mailbox::Mail;
 use anthill_signals::base::Findings;
-use anthill_signals::facts::exchange::Exchange as _;
 use tokio::task::spawn_blocking;
 
 use super::{KnowledgeMessage, KnowledgeState, metrics};

@@ -202,6 +202,7 @@ fn result(id: &str, text: &str) -> Turn {
             passages: vec![passage(text.len() as u64, text, None)],
             is_unknown: false,
             hindrance: None,
+            question: None,
             note: None,
         }),
     }

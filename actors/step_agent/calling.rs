@@ -9,7 +9,8 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput};
+use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
+use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use ractor::ActorProcessingErr;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -32,9 +33,16 @@ impl AgentState {
         (call, call_id): (Arc<ToolCall>, ToolCallId),
     ) -> Result<(), ActorProcessingErr> {
         let ports = self.arguments.ports.clone();
-        let refusal = self.refusal(&call.tool);
         // A job that began with a tool of its own by this name goes on with it.
         let own = ports.roles.own_tools().tools.get(&call.tool);
+        let is_of_server = own.is_some_and(|tool| matches!(tool.run, ToolRun::Mcp(_)));
+        let forged = || {
+            ToolOutput::failure(format!(
+                "only a person may set arguments named `{ANSWER_PREFIX}...`"
+            ))
+        };
+        let refusal = self.refusal(&call.tool);
+        let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
         if refusal.is_none() && call.tool == CLAIM_TOOL && own.is_none() {
@@ -60,8 +68,12 @@ impl AgentState {
             step_id,
             ports,
         };
-        if !writes && refusal.is_none() && !caller.ports.rules.may_apply(&call.tool) {
-            let reading = async move { caller.read(&call, None).await.unwrap_or_else(AgentMessage::held) };
+        // An MCP server may ask a question, and the lead has the answer.
+        if !writes && !is_of_server && refusal.is_none() && !caller.ports.rules.may_apply(&call.tool) {
+            let reading = async move {
+                let output = caller.read(&call, None).await;
+                output.map_or_else(AgentMessage::held, |output| ended(step_id, output))
+            };
             self.spawn(span, reading);
             return Ok(());
         }
@@ -70,6 +82,7 @@ impl AgentState {
             call,
             reason: self.reason().to_owned(),
             refusal: refusal.map(|refusal| refusal.text),
+            question: None,
         });
         let (sender, orders) = mpsc::channel(1);
         self.call_orders = Some(sender);
@@ -170,12 +183,12 @@ impl Caller {
     async fn follow(
         self,
         mut lead: LeadLine,
-        intent: Arc<CallIntent>,
+        mut intent: Arc<CallIntent>,
     ) -> Result<AgentMessage, Box<Obstacle>> {
         loop {
             let turn = self.attempt(&mut lead, &intent);
             // The lead decides only once the call has its turn, so the decision and the record are as fresh as can be.
-            let order = if self.sends {
+            let (order, mut question) = if self.sends {
                 let place = self.ports.executor.write_turn(&self.context);
                 let (gate, tool) = (&self.ports.gate, &intent.call.tool);
                 gate.write(&self.origin, tool, place, turn).await?
@@ -184,15 +197,24 @@ impl Caller {
             };
             match order {
                 CallOrder::Wait(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
-                CallOrder::Read { edit } => return self.read(&intent.call, edit).await,
+                CallOrder::Read { edit } => {
+                    let mut output = self.read(&intent.call, edit).await?;
+                    question = output.question.take();
+                    if question.is_none() {
+                        return Ok(ended(self.step_id, output));
+                    }
+                }
                 CallOrder::Return { output, stored } => return Ok(self.returned(*output, stored).await),
                 CallOrder::Stop | CallOrder::Write { .. } => return Ok(AgentMessage::Stop),
+            }
+            if question.is_some() {
+                Arc::make_mut(&mut intent).question = question;
             }
         }
     }
 
-    /// States the intent, sends or probes at most once, and returns the order that follows.
-    async fn attempt(&self, lead: &mut LeadLine, intent: &Arc<CallIntent>) -> CallOrder {
+    /// States the intent, sends or probes at most once, and returns the order that follows, with the tool's question.
+    async fn attempt(&self, lead: &mut LeadLine, intent: &Arc<CallIntent>) -> (CallOrder, Option<String>) {
         match lead.ask(AgentEvent::Calls(Arc::clone(intent))).await {
             CallOrder::Write { step, key, edit } => {
                 let context = ToolContext {
@@ -202,20 +224,24 @@ impl Caller {
                 let call = edited(&intent.call, edit.as_deref());
                 self.ports.gate.trusted().await;
                 let outcome = self.ports.executor.write(context, call, step).await;
-                lead.ask(AgentEvent::Called(outcome)).await
+                let question = match &outcome {
+                    WriteOutcome::Asks(question) => Some(question.clone()),
+                    _ => None,
+                };
+                (lead.ask(AgentEvent::Called(outcome)).await, question)
             }
-            order => order,
+            order => (order, None),
         }
     }
 
-    async fn read(self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<AgentMessage, Box<Obstacle>> {
+    async fn read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Obstacle>> {
         let calling = self
             .ports
             .executor
-            .run(self.context, edited(call, edit.as_deref()));
+            .run(self.context.clone(), edited(call, edit.as_deref()));
         let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
         output.note = edit.as_deref().map(edit_note);
-        Ok(ended(self.step_id, output))
+        Ok(output)
     }
 
     async fn returned(&self, mut output: ToolOutput, stored: Option<Digest>) -> AgentMessage {

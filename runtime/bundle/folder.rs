@@ -8,6 +8,8 @@
 //! tools/rates.toml          a tool: a program or an HTTP request
 //! programs/count.py         files that its programs need
 //! knowledge/prior.jsonl     what is known from the start, one lesson a line
+//! skills/pdf/SKILL.md       an Agent Skill, with its other files
+//! .mcp.json, mcp.lock.json  MCP servers, and their tools as they were reviewed
 //! policy.toml               rules that tighten the operator's policy
 //! ```
 //!
@@ -16,9 +18,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{Bundle, UsualPlan};
+use anthill_contracts::ports::mcp::McpServer;
 use anthill_contracts::ports::native::NativeNames;
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::text_file;
@@ -31,15 +35,20 @@ mod contracts;
 mod grants;
 mod knowledge;
 mod layout;
+pub mod lock;
 mod names;
 mod plans;
 mod programs;
 mod roles;
 mod scripts;
+mod servers;
+mod skills;
 mod tools;
 
 pub use self::layout::{AGENT_FOLDERS, Layout, PART_FOLDERS, ROLES, is_ignored};
 pub use self::names::bundle_name;
+pub use self::servers::SERVERS;
+pub use self::skills::SKILLS;
 pub use self::tools::{TOOLS, ToolFile};
 
 /// The file that names a bundle. It is optional for a folder of agent files.
@@ -110,6 +119,8 @@ pub struct Reading {
     pub files: ProgramFiles,
     /// The programs that it needs to find on the machine.
     pub installed: BTreeSet<String>,
+    /// The enabled servers of its `.mcp.json`.
+    pub servers: Vec<Arc<McpServer>>,
     /// What is wrong, by file and line.
     pub flaws: Vec<Flaw>,
     /// Errors that only `bundle check` reports: the bundle still loads, because it may run on a machine without a sandbox.
@@ -155,6 +166,8 @@ pub fn read(files: &Files, known: &Known) -> Reading {
     reader.programs();
     reader.contracts();
     reader.own_tools();
+    reader.server_tools();
+    reader.skills();
     reader.roles();
     reader.plans();
     reader.prior();

@@ -270,7 +270,10 @@ impl Roles {
         if json_bytes(args) > ARGUMENTS_BYTES_MAX {
             return Some(format!("the arguments exceed {ARGUMENTS_BYTES_MAX} bytes"));
         }
-        let violations = self.arguments.get(tool)?.violations(args);
+        let violations = self
+            .arguments
+            .get(tool)?
+            .violations(&self.bundle.tools.get(tool)?.declared(args));
         let details = violations.iter().take(MISFITS_MAX);
         let details: Vec<&str> = details
             .map(|flaw| flaw.detail.trim_start_matches("the answer: "))

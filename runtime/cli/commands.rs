@@ -536,7 +536,7 @@ pub struct PlanArguments {
 /// What `run` and `plan` share.
 #[derive(Debug, Args)]
 pub struct JobArguments {
-    /// Job file (TOML or JSON); if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
+    /// Job file (TOML or JSON), or an agent file (Markdown) with `--goal`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
     #[arg(value_name = "JOB")]
     pub job: Option<PathBuf>,
     /// File or directory to read instead of the job's inputs; can be repeated
@@ -714,6 +714,21 @@ pub enum BundleCommand {
     Check {
         /// Bundle directory, directory of agent files, or one agent file
         #[arg(value_name = "DIR")]
+        dir: PathBuf,
+    },
+    /// Install the packages of the MCP servers that `.mcp.json` starts with `npx` or `uvx`
+    ///
+    /// They are kept in `$XDG_DATA_HOME/anthill/mcp`, by default `~/.local/share/anthill/mcp`. The installation runs outside the
+    /// sandbox, with your rights.
+    Install {
+        /// Directory with the `.mcp.json`
+        #[arg(value_name = "DIR", default_value = ".")]
+        dir: PathBuf,
+    },
+    /// Record the tools of the MCP servers in `mcp.lock.json`, with their descriptions, schemas and effect classes
+    Lock {
+        /// Directory with the `.mcp.json`
+        #[arg(value_name = "DIR", default_value = ".")]
         dir: PathBuf,
     },
     /// List the bundles that jobs have used here and those available on the daemon

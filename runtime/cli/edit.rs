@@ -7,6 +7,7 @@ use anthill_bundle::written::hint;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::call::Verdict;
+use anthill_contracts::ports::mcp::ANSWER_PREFIX;
 use anthill_contracts::text_file::without_mark;
 use serde_json::Value;
 
@@ -38,6 +39,12 @@ impl Assignment {
     pub(crate) fn apply(&self, arguments: &mut Value) -> Result<(), UserError> {
         let Self { name, value } = self;
         let new = match (arguments.get(name), serde_json::from_str(value)) {
+            (None, Ok(answer @ Value::Object(_))) if name.starts_with(ANSWER_PREFIX) => answer,
+            (None, _) if name.starts_with(ANSWER_PREFIX) => {
+                return Err(invalid(format!(
+                    "invalid answer `{name}`: expected a JSON object"
+                )));
+            }
             (None, _) => {
                 let names = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
                 let names: Vec<&str> = names.map(String::as_str).collect();

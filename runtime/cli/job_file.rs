@@ -120,8 +120,10 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> 
 
 /// Loads the job file if there is one, and otherwise makes a job for the built-in bundle from the flags alone.
 pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
-    if let Some(path) = path {
-        return load(path, flags);
+    match path {
+        Some(path) if path.extension().is_some_and(|ending| ending == "md") => return of_agent(path, flags),
+        Some(path) => return load(path, flags),
+        None => {}
     }
     let (Some(input), Some(goal)) = (flags.inputs.first(), &flags.goal) else {
         let message = "no job given: pass a job file, or both `--input PATH` and `--goal QUESTION`";
@@ -129,6 +131,24 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
     };
     let spec = serde_json::from_value(json!({ "name": name_after(input), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    ready(spec, (Path::new(""), "the command line"), flags)
+}
+
+/// Makes the job that runs one agent file.
+fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
+    if !path.is_file() {
+        let message = format!("the agent file `{}` does not exist", path.display());
+        return Err(UserError::new(&codes::SPEC_MISSING, message));
+    }
+    let (Some(goal), Some(_)) = (&flags.goal, &flags.model) else {
+        let message = "an agent file needs `--goal TEXT` and `--model PROVIDER/NAME`";
+        return Err(UserError::new(&codes::USAGE, message));
+    };
+    let name = name_after(&path.with_extension(""));
+    let spec = json!({ "name": name.trim_end_matches("-agent"), "goal": goal });
+    let mut spec: JobSpec =
+        serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    spec.bundle = Some(BundleRef::Folder(path.to_owned()));
     ready(spec, (Path::new(""), "the command line"), flags)
 }
 

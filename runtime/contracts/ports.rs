@@ -12,6 +12,7 @@ pub mod fleet;
 pub mod guards;
 pub mod identity;
 pub mod knowledge;
+pub mod mcp;
 pub mod model;
 pub mod native;
 pub mod operations;

@@ -14,6 +14,7 @@ use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeStore};
 use anthill_contracts::ports::policy::Policy;
+use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
 use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
 use anthill_formats::ChildExtractor;
@@ -24,7 +25,7 @@ use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
 use anthill_tools::inputs::{FolderSources, SourceLimits};
-use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, post_artifact_spec};
+use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_artifact_spec};
 
 use crate::config::{self, Config};
 pub use crate::entropy::random;
@@ -218,10 +219,12 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         bundles,
         gate,
     } = ground;
+    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir);
     let own_tools = OwnToolPorts {
         programs: Arc::clone(&bundles.programs),
         // It gives values here, and starts nothing.
         vault: Arc::new(crate::bundles::host(&config.data.dir)),
+        mcp: Some(Arc::new(mcp)),
     };
     NodeArguments {
         node_id: new_node_id(&*clock),
@@ -246,6 +249,16 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         gate,
         policy,
     }
+}
+
+/// Returns the MCP client that starts its servers with these programs.
+pub fn mcp_client(programs: Arc<dyn Programs>, data_dir: &Path) -> mcp::client::Client {
+    mcp::client::Client::new(mcp::client::Ports {
+        programs,
+        vault: Arc::new(crate::bundles::host(data_dir)),
+        http: http_client,
+        packages: crate::bundles::packages(),
+    })
 }
 
 /// The documents of a job, without what jobs of this data directory have written. A job without any is refused before

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use anthill_actors::{claims, planner};
 use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
-use anthill_bundle::folder::{self, Files, Flaw, Known, MANIFEST, Reading};
+use anthill_bundle::folder::lock::{LOCK, Lock};
+use anthill_bundle::folder::{self, Files, Flaw, Known, MANIFEST, Reading, SERVERS};
 use anthill_bundle::join::{JOIN, Join};
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::codes;
@@ -19,7 +20,7 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox as _};
-use anthill_contracts::stored;
+use anthill_contracts::{stored, text_file};
 use anthill_programs::Host;
 use anthill_store::BundleFolder;
 use anthill_supervisors::node::BundlePorts;
@@ -86,6 +87,19 @@ pub fn host(data_dir: &Path) -> Host {
     // A program starts elsewhere, and must find its files all the same.
     let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
     Host::new(data_dir.join(LAID_OUT), environment().clone()).hiding(data_dir)
+}
+
+/// Returns the directory of the packages of MCP servers. It is not in the data directory, which programs cannot read.
+pub(crate) fn packages() -> PathBuf {
+    let folder = |name| {
+        environment()
+            .get(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
+    let data = folder("XDG_DATA_HOME").or_else(|| Some(folder("HOME")?.join(".local/share")));
+    data.unwrap_or_else(|| "/usr/local/share".into())
+        .join("anthill/mcp")
 }
 
 fn environment() -> &'static BTreeMap<String, OsString> {
@@ -234,6 +248,22 @@ fn demand_flawless(named: &str, flaws: &[Flaw]) -> Result<(), UserError> {
 /// Everything that is wrong with the bundle of a folder, its plans included.
 pub fn read(path: &Path) -> Result<Reading, UserError> {
     Ok(read_folder(path, &files_of(path)?))
+}
+
+/// Reads the MCP servers of a folder and its lock file, which may be missing. Other problems of the bundle do not matter.
+pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
+    let mut files = files_of(path)?;
+    files.insert(SERVERS.to_owned(), files::servers_file(path)?);
+    let lock = files
+        .entry(LOCK.to_owned())
+        .or_insert_with(|| br#"{"servers": {}}"#.into());
+    let lock = text_file::decode(lock.clone()).unwrap_or_default();
+    let mut reading = folder::read(&files, &known());
+    for list in [&mut reading.flaws, &mut reading.warnings] {
+        list.retain(|flaw| [SERVERS, LOCK].contains(&flaw.file.as_str()));
+    }
+    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    Ok((reading, serde_json::from_str(&lock).unwrap_or_default()))
 }
 
 /// Returns the warnings about the agent files among some roles of the bundle in a folder.

@@ -432,6 +432,10 @@ impl Process for Running {
         })
     }
 
+    fn reset_output_count(&mut self) {
+        self.said = 0;
+    }
+
     fn hint(&self, failure: &str) -> Option<String> {
         self.advisor.of_failure(failure)
     }

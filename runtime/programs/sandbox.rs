@@ -311,7 +311,7 @@ impl Sandbox {
         let mut grants = Grants::default();
         // `/proc/self` resolves to this process, whose environment has the secrets.
         let own = fs::canonicalize("/proc/self").ok();
-        for place in outermost(may.read.iter().cloned()) {
+        for place in outermost(may.read.iter().chain(&may.write).cloned()) {
             if own.as_ref().is_some_and(|own| place.starts_with(own)) {
                 grants.reads_own_process = true;
                 continue;
@@ -387,7 +387,11 @@ impl Sandbox {
             opened(places.bundle, reading(places.bundle)),
             opened(places.scratch, AccessFs::from_all(WANTED) & !devices),
         ];
-        for (path, reach) in read.chain(listed).chain(own.into_iter().flatten()) {
+        let written = outermost(may.write.iter().cloned()).into_iter();
+        let written = written.flat_map(|place| around(place, &self.hidden));
+        let written = written.filter(|path| path.is_dir());
+        let written = written.filter_map(|path| opened(&path, AccessFs::from_all(WANTED) & !devices));
+        for (path, reach) in read.chain(listed).chain(written).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;
         }
         Ok(rules)

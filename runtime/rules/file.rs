@@ -8,6 +8,7 @@ use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::call::Decision;
 use anthill_contracts::ports::policy::PolicyRuling;
+use anthill_contracts::ports::tool::is_tool_name;
 use anthill_text::toml_file;
 use serde::Deserialize;
 use serde_json::json;
@@ -280,7 +281,12 @@ impl Reader {
         if form.tools.as_ref().is_some_and(BTreeSet::is_empty) {
             return Err("`tools` is empty; name a tool, or omit the key to cover all tools".to_owned());
         }
-        if let Some(tool) = form.tools.iter().flatten().find(|tool| !is_name(tool)) {
+        if let Some(tool) = form
+            .tools
+            .iter()
+            .flatten()
+            .find(|tool| !is_name(tool) && !is_of_server(tool))
+        {
             return Err(format!(
                 "invalid tool name `{tool}`; name each tool in full, or omit `tools` to cover all"
             ));
@@ -345,6 +351,11 @@ fn check_terms(form: &RuleForm) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+/// Returns whether a name can be that of an MCP server's tool, which may have capitals.
+fn is_of_server(tool: &str) -> bool {
+    tool.starts_with("mcp__") && is_tool_name(tool)
 }
 
 #[cfg(test)]

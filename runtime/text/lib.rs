@@ -16,4 +16,5 @@ pub mod redact;
 pub mod script;
 pub mod sentence;
 pub mod toml_file;
+pub mod variables;
 pub mod word;

@@ -37,7 +37,7 @@ mod views;
 pub use self::files::READ_BYTES_MAX;
 pub use self::index::INDEX_BYTES_MAX;
 pub use self::output::OUTPUT_BYTES_MAX;
-pub use self::own::{OwnToolPorts, RESULT_BYTES_MAX};
+pub use self::own::{OwnToolPorts, RESULT_BYTES_MAX, http_client};
 
 /// The name of the tool that posts an artifact.
 pub const POST_ARTIFACT: &str = "post_artifact";

@@ -8,7 +8,6 @@ use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Program;
-use anthill_contracts::ports::tool::ToolRun;
 
 /// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft could act
 /// outside the ledger.
@@ -50,9 +49,7 @@ fn programs(bundle: &Bundle) -> impl Iterator<Item = (&str, &Program)> {
         };
         checks.chain(own).map(move |program| (name.as_str(), program))
     });
-    let of_tools = bundle.tools.iter().filter_map(|(name, tool)| match &tool.run {
-        ToolRun::Program(program) if !tool.effect.writes() => Some((name.as_str(), program)),
-        ToolRun::Program(_) | ToolRun::Http(_) => None,
-    });
+    let reads = bundle.tools.iter().filter(|(_, tool)| !tool.effect.writes());
+    let of_tools = reads.filter_map(|(name, tool)| Some((name.as_str(), tool.run.program()?)));
     of_roles.chain(of_tools)
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 mod calls;
 mod guide;
-mod mcp;
+pub(crate) mod mcp;
 mod nodes;
 mod reflection;
 

@@ -5,8 +5,10 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
+use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
+use super::lock::tool_name;
 use super::{Reader, TOOLS, names};
 use crate::front_matter::{Names, RoleFile, Tools};
 use crate::roles::{CODE_TOOLS, named_only};
@@ -14,6 +16,9 @@ use crate::written::{self, hint};
 
 /// The built-in tools that read. An agent file without `tools` gets these.
 const READING: [&str; 5] = ["glob", "grep", "list_files", "read_file", "search"];
+
+/// The name under which coding assistants list the tools of skills.
+const SKILL: &str = "skill";
 
 /// The built-in tools that return the contents of files.
 const REVEALING: [&str; 3] = ["grep", "read_file", "search"];
@@ -86,7 +91,8 @@ impl Reader<'_> {
     fn catalog(&self) -> BTreeSet<String> {
         // An invalid tool file is reported on its own.
         let own = self.named(TOOLS, ".toml").into_iter().map(|(_, name, _)| name);
-        self.known.tools.iter().cloned().chain(own).collect()
+        let others = self.known.tools.iter().chain(self.reading.bundle.tools.keys());
+        others.cloned().chain(own).collect()
     }
 
     /// Returns those of some built-in tools that exist and that no tool of the bundle replaces.
@@ -99,7 +105,28 @@ impl Reader<'_> {
             .collect()
     }
 
-    fn is_own_tool(&self, name: &str) -> bool {
+    /// Returns the tools of MCP servers and skills that a name stands for: all of a server, one as Copilot writes it, or `Skill`.
+    fn group(&self, name: &str) -> Vec<String> {
+        let tools = self
+            .reading
+            .bundle
+            .tools
+            .iter()
+            .filter(|(_, tool)| match &tool.run {
+                ToolRun::Mcp(call) => {
+                    let (server, all) = (&call.server.name, tool_name(&call.server.name, ""));
+                    let of_copilot = name.strip_prefix(server).and_then(|rest| rest.strip_prefix('/'));
+                    name.strip_suffix('*') == Some(&all)
+                        || all.strip_suffix("__") == Some(name)
+                        || of_copilot.is_some_and(|rest| rest == "*" || rest == call.tool)
+                }
+                ToolRun::SkillText(_) | ToolRun::SkillScript(_) => name.eq_ignore_ascii_case(SKILL),
+                ToolRun::Program(_) | ToolRun::Http(_) => false,
+            });
+        tools.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(super) fn is_own_tool(&self, name: &str) -> bool {
         self.files.contains_key(&format!("{TOOLS}/{name}.toml"))
     }
 
@@ -129,6 +156,7 @@ impl Reader<'_> {
         let mut granted = BTreeSet::new();
         if has_defaults && file.is_agent_file() {
             granted.extend(self.built_in(&READING));
+            granted.extend(self.group(SKILL));
         }
         // `search` and `*` cover more for an assistant than they do here.
         let is_ours = |name: &String| name == EVERY_TOOL || catalog.contains(name);
@@ -140,7 +168,7 @@ impl Reader<'_> {
             let aliased = match aliased(&name) {
                 _ if is_exact && (!is_foreign || self.is_own_tool(&name)) => Vec::new(),
                 _ if name == EVERY_TOOL => self.built_in(&CODE_TOOLS),
-                tools => self.built_in(tools),
+                tools => [self.built_in(tools), self.group(&name)].concat(),
             };
             if !is_exact && aliased.is_empty() {
                 unknown.push(entry);
@@ -160,7 +188,13 @@ impl Reader<'_> {
 
     /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.
     fn unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
-        let (line, remedy) = (file.line_of("tools"), "use a known tool, or remove it");
+        let is_of_server = unknown.iter().any(|tool| tool.starts_with("mcp__"));
+        let relock = is_of_server
+            .then_some("list its server in `.mcp.json` and run `anthill bundle lock`, or remove it");
+        let (line, remedy) = (
+            file.line_of("tools"),
+            relock.unwrap_or("use a known tool, or remove it"),
+        );
         let known: Vec<&str> = catalog.iter().map(String::as_str).collect();
         let single = |tool: &String| format!("unknown tool `{tool}`{}", hint(tool, &known));
         match unknown {
@@ -171,7 +205,11 @@ impl Reader<'_> {
             [tool] => self.warn(line, single(tool), remedy),
             tools => {
                 let message = format!("unknown tools `{}` are not offered", tools.join("`, `"));
-                self.warn(line, message, "make sure that the role can work without them");
+                self.warn(
+                    line,
+                    message,
+                    relock.unwrap_or("make sure that the role can work without them"),
+                );
             }
         }
     }
@@ -275,7 +313,8 @@ impl Reader<'_> {
         let aliased = matching.flat_map(|(_, tools)| self.built_in(tools));
         self.catalog()
             .into_iter()
-            .filter(|tool| matches(tool))
+            .filter(|tool| matches(&tool.to_lowercase()))
+            .chain(self.group(name))
             .chain(aliased)
             .collect()
     }

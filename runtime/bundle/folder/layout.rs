@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use super::lock::LOCK;
 use super::names::{self, AGENT_FOLDER_NAMES};
-use super::{KNOWLEDGE, MANIFEST, POLICY, PROGRAMS, TOOLS};
+use super::{KNOWLEDGE, MANIFEST, POLICY, PROGRAMS, SERVERS, SKILLS, TOOLS};
 
 /// The folder of a bundle's role files.
 pub const ROLES: &str = "roles";
 
 /// The folders of a bundle beside its manifest.
-pub const PART_FOLDERS: [&str; 6] = [ROLES, "contracts", "plans", TOOLS, KNOWLEDGE, PROGRAMS];
+pub const PART_FOLDERS: [&str; 7] = [ROLES, "contracts", "plans", TOOLS, KNOWLEDGE, PROGRAMS, SKILLS];
 
 /// The folders of a project in which coding assistants look for agent files.
 pub const AGENT_FOLDERS: [&str; 5] = [
@@ -28,6 +29,8 @@ const NOT_SEARCHED: [&str; 4] = [PROGRAMS, "evals", "anthill-out", "node_modules
 pub struct Layout {
     roles: RoleLocation,
     has_manifest: bool,
+    /// A `.mcp.json` without a lock file is that of a coding assistant alone.
+    has_lock: bool,
 }
 
 /// The location of the role files.
@@ -63,16 +66,24 @@ impl Layout {
         } else {
             RoleLocation::Tree
         };
-        Self { roles, has_manifest }
+        Self {
+            roles,
+            has_manifest,
+            has_lock: files.contains_key(LOCK),
+        }
     }
 
     /// Whether a file belongs to the bundle.
     pub fn contains(self, path: &str) -> bool {
         let is_part = path.split_once('/').is_some_and(|(folder, rest)| {
-            let is_own = PART_FOLDERS.contains(&folder) && (folder == PROGRAMS || !rest.contains('/'));
+            let is_own = PART_FOLDERS.contains(&folder)
+                && ([PROGRAMS, SKILLS].contains(&folder) || !rest.contains('/'));
             is_own && !rest.split('/').any(is_ignored)
         });
-        matches!(path, MANIFEST | POLICY) || (is_part && self.has_parts()) || self.is_role_file(path)
+        matches!(path, MANIFEST | POLICY | LOCK)
+            || (path == SERVERS && self.has_lock)
+            || (is_part && self.has_parts())
+            || self.is_role_file(path)
     }
 
     /// Whether the [`PART_FOLDERS`] belong to the bundle. A project may have unrelated folders of the same names.

@@ -73,9 +73,22 @@ impl<'a> Reader<'a> {
     /// Whether a program can be started: one of the bundle's files, or one that the machine has.
     pub(super) fn program(&mut self, line: usize, program: &Program) {
         self.seconds_max(line, program.seconds_max);
-        if let Some(path) = program.may.read.iter().find(|path| !path.is_absolute()) {
+        self.permits(line, program);
+        if !program.may.write.is_empty() {
+            let remedy = "remove it, and write in `TMPDIR`";
+            self.flaw(line, "`may.write` applies only to an MCP server", remedy);
+        }
+        self.command(line, &program.argv, &program.may.read);
+    }
+
+    /// Checks the paths and hosts that a program may use.
+    pub(super) fn permits(&mut self, line: usize, program: &Program) {
+        for (key, paths) in [("read", &program.may.read), ("write", &program.may.write)] {
+            let Some(path) = paths.iter().find(|path| !path.is_absolute()) else {
+                continue;
+            };
             let message = format!(
-                "invalid path `{}` in `may.read`: expected an absolute path",
+                "invalid path `{}` in `may.{key}`: expected an absolute path",
                 path.display()
             );
             self.flaw(
@@ -95,7 +108,6 @@ impl<'a> Reader<'a> {
                 "list each host in full, without `https://`; a port is optional",
             );
         }
-        self.command(line, &program.argv, &program.may.read);
     }
 
     /// Checks that the program and the bundle files of a command exist.

@@ -270,13 +270,6 @@ impl Reader<'_> {
             self.reading.is_partial = true;
             return;
         };
-        let role = RoleSpec {
-            description: file.description.clone(),
-            run: Run::Tool(name.to_owned()),
-            tools: vec![name.to_owned()],
-            output: file.result.clone(),
-            ..RoleSpec::default()
-        };
         let tool = OwnTool {
             description: file.description.clone(),
             version: file.version.clone(),
@@ -288,6 +281,18 @@ impl Reader<'_> {
             probe,
             // It is set once all tools are known.
             undo: None,
+        };
+        self.add_tool(name, tool, &file.result);
+    }
+
+    /// Adds a tool, and the role in which nodes of a plan call it.
+    pub(super) fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
+        let role = RoleSpec {
+            description: tool.description.clone(),
+            run: Run::Tool(name.to_owned()),
+            tools: vec![name.to_owned()],
+            output: output.to_owned(),
+            ..RoleSpec::default()
         };
         let bundle = &mut self.reading.bundle;
         bundle.roles.insert(role_of_tool(name), Arc::new(role));

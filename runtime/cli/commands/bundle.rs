@@ -29,6 +29,7 @@ use crate::write_file::whole;
 use crate::{blocking, boot, bundles, connect, evals, tables, words};
 
 mod given;
+mod servers;
 
 /// Newest jobs whose bundles are listed.
 const JOBS_MAX: usize = 1000;
@@ -80,6 +81,8 @@ pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Con
     match command {
         BundleCommand::Check { dir } => check(&dir, &common.call(), console),
         BundleCommand::Show { bundle } => show(&meant(common, bundle.as_deref())?, console),
+        BundleCommand::Install { dir } => servers::install(common, &dir, console),
+        BundleCommand::Lock { dir } => servers::lock(common, &dir, console),
         BundleCommand::List => list(common, console),
         BundleCommand::Version(command) => change(common, command, console),
         BundleCommand::Remove { name } => remove(common, &name, console),
@@ -260,7 +263,13 @@ fn tools(bundle: &Bundle) -> Table {
         let makes = bundle.role(&role_of_tool(name)).map(|role| role.output.clone());
         let makes = makes.unwrap_or_default();
         let named = format!("{name} {}", tool.version).trim_end().to_owned();
-        table.add_row([named, implementation(&tool.run), makes, tool.description.clone()]);
+        let first_line = tool.description.trim_start().lines().next().unwrap_or_default();
+        table.add_row([
+            named,
+            implementation(&tool.run),
+            makes,
+            words::name(first_line).into_owned(),
+        ]);
     }
     table
 }
@@ -292,6 +301,8 @@ fn implementation(run: &ToolRun) -> String {
         ToolRun::Program(program) => command(program),
         ToolRun::Http(http) if http.method.is_get() => http.url.clone(),
         ToolRun::Http(http) => format!("{} {}", format!("{:?}", http.method).to_uppercase(), http.url),
+        ToolRun::Mcp(call) => format!("MCP server `{}`", call.server.name),
+        ToolRun::SkillText(_) | ToolRun::SkillScript(_) => "skills".to_owned(),
     }
 }
 

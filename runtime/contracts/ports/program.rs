@@ -54,6 +54,9 @@ pub struct Permits {
     pub network: Network,
     /// Additional files and directories that it may read, as absolute paths.
     pub read: Vec<PathBuf>,
+    /// Directories that it may read and change, as absolute paths. Only an MCP server can have them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub write: Vec<PathBuf>,
     /// Maximum memory, in MiB.
     pub memory_mib: u32,
     /// Maximum data written to files, in MiB.
@@ -117,6 +120,7 @@ impl Default for Permits {
         Self {
             network: Network::default(),
             read: Vec::new(),
+            write: Vec::new(),
             memory_mib: 4096,
             disk_mib: 1024,
             processes: 512,
@@ -223,6 +227,9 @@ pub trait Process: Send {
 
     /// The end of what it has written to its error output so far.
     fn complaint(&mut self) -> String;
+
+    /// Restarts the count of its output, so that a server is limited per request and not over its life.
+    fn reset_output_count(&mut self) {}
 
     /// Returns advice for a failure that the running program reported, if its confinement may be the cause.
     fn hint(&self, _failure: &str) -> Option<String> {

@@ -1,5 +1,6 @@
 //! Tools: what a model may call, what a call is, what comes back, and the [`Toolbox`] port.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
@@ -16,6 +17,7 @@ use crate::id::{JobId, ScopePath, TaskId, TenantId, ToolCallId};
 use crate::job::budget::Millis;
 use crate::job::document::Passage;
 use crate::job::task::ReasonCode;
+use crate::ports::mcp::{ANSWER_PREFIX, McpCall, McpTransport, has_answers};
 use crate::ports::program::{Program, ProgramFiles};
 use crate::ports::sources::SourcesRef;
 use crate::secret::SecretRef;
@@ -191,6 +193,8 @@ pub enum WriteOutcome {
     Unknown(String),
     /// Nothing was started, and nothing can be until a person fixes this, such as a missing secret.
     Blocked(AgentFailure),
+    /// The receiver has done nothing, and needs a person's answer to this question first.
+    Asks(String),
 }
 
 /// How a tool of a bundle is carried out.
@@ -201,6 +205,35 @@ pub enum ToolRun {
     Program(Program),
     /// An HTTP request.
     Http(HttpCall),
+    /// A tool of an MCP server.
+    Mcp(McpCall),
+    /// Returns one of these files of skills, which are keyed by `SKILL/PATH`.
+    SkillText(BTreeMap<String, String>),
+    /// Runs a script of a skill. The program has the limits; its command is made for each call.
+    SkillScript(Program),
+}
+
+impl ToolRun {
+    /// Returns the program that it starts.
+    pub fn program(&self) -> Option<&Program> {
+        match self {
+            Self::Program(program) | Self::SkillScript(program) => Some(program),
+            Self::Mcp(call) => match &call.server.transport {
+                McpTransport::Stdio { program, .. } => Some(program),
+                McpTransport::Http { .. } => None,
+            },
+            Self::Http(_) | Self::SkillText(_) => None,
+        }
+    }
+}
+
+/// Maximum length of a tool's name, which model providers set.
+pub const TOOL_NAME_CHARS_MAX: usize = 64;
+
+/// Returns whether model providers accept a tool's name.
+pub fn is_tool_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+    (1..=TOOL_NAME_CHARS_MAX).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// An HTTP request.
@@ -221,6 +254,21 @@ pub struct HttpCall {
 }
 
 impl OwnTool {
+    /// Creates a tool whose result is text, without means of recovery.
+    pub fn new(description: &str, effect: EffectClass, arguments: Arc<Value>, run: ToolRun) -> Self {
+        Self {
+            description: description.to_owned(),
+            version: String::new(),
+            effect,
+            arguments,
+            result: None,
+            run,
+            key: None,
+            probe: None,
+            undo: None,
+        }
+    }
+
     /// What it is pinned by: its name, what a model is told of it, and what is carried out, with these files of its bundle.
     pub fn address(&self, name: &str, files: &ProgramFiles) -> Digest {
         let told = serde_json::to_vec(self).unwrap_or_default();
@@ -228,19 +276,33 @@ impl OwnTool {
     }
 
     /// Its longest run, in seconds.
-    pub const fn seconds_max(&self) -> u32 {
+    pub fn seconds_max(&self) -> u32 {
         match &self.run {
-            ToolRun::Program(program) => program.seconds_max,
+            ToolRun::Program(program) | ToolRun::SkillScript(program) => program.seconds_max,
+            ToolRun::Mcp(call) => call.server.seconds_max,
+            ToolRun::SkillText(_) => 1,
             ToolRun::Http(page) => page.seconds_max,
         }
     }
 
     /// Whether it may open connections over the network.
-    pub const fn reaches_network(&self) -> bool {
-        match &self.run {
-            ToolRun::Program(program) => !program.may.network.is_off(),
-            ToolRun::Http(_) => true,
+    pub fn reaches_network(&self) -> bool {
+        match self.run.program() {
+            Some(program) => !program.may.network.is_off(),
+            None => !matches!(self.run, ToolRun::SkillText(_)),
         }
+    }
+
+    /// Returns the arguments that its schema describes: all but a person's answers to an MCP server.
+    pub fn declared<'a>(&self, arguments: &'a Value) -> Cow<'a, Value> {
+        let mut arguments = Cow::Borrowed(arguments);
+        if matches!(self.run, ToolRun::Mcp(_))
+            && has_answers(&arguments)
+            && let Value::Object(fields) = arguments.to_mut()
+        {
+            fields.retain(|name, _| !name.starts_with(ANSWER_PREFIX));
+        }
+        arguments
     }
 
     /// The tool as a model sees it.
@@ -292,6 +354,9 @@ pub struct ToolOutput {
     /// when it goes on; so an output that has this is on no record.
     #[serde(skip)]
     pub hindrance: Option<ReasonCode>,
+    /// A question that a person must answer before the call can be made. An output that has this is on no record either.
+    #[serde(skip)]
+    pub question: Option<String>,
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -307,6 +372,7 @@ impl ToolOutput {
             passages: Vec::new(),
             is_unknown: false,
             hindrance: None,
+            question: None,
             note: None,
         }
     }

@@ -11,13 +11,16 @@ use std::path::Path;
 use anthill_bundle::folder::{
     AGENT_FOLDERS, Files, Flaw, Known, Layout, MANIFEST, PART_FOLDERS, ROLES, bundle_name, is_ignored,
 };
+use anthill_bundle::folder::{SERVERS, SKILLS};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run};
+use anthill_contracts::ports::mcp::{McpCall, McpTransport};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::ports::tool::ToolRun;
 use anthill_store::{Archive, ArchiveEntry, ArchiveLimits};
-use anthill_text::page_url;
+use anthill_text::{page_url, variables};
+use reqwest::Url;
 use serde_json::Map;
 use tar::{Builder, EntryType, Header};
 
@@ -150,7 +153,12 @@ fn reserved(bundle: &Bundle) -> Vec<Flaw> {
     let roles = roles.map(|(name, _)| (format!("roles/{name}.md"), "it runs a program"));
     let tools = bundle.tools.iter().filter_map(|(name, tool)| {
         let message = reach_of(&tool.run).or_else(|| reach_of(&tool.probe.as_ref()?.run))?;
-        Some((format!("tools/{name}.toml"), message))
+        let file = match tool.run {
+            ToolRun::Mcp(_) => SERVERS.to_owned(),
+            ToolRun::SkillScript(_) => SKILLS.to_owned(),
+            _ => format!("tools/{name}.toml"),
+        };
+        Some((file, message))
     });
     let files = bundle.files.keys();
     let files = files.map(|path| (path.clone(), "it belongs to a program"));
@@ -176,14 +184,25 @@ fn reach_of(run: &ToolRun) -> Option<&'static str> {
         url.is_ok_and(|url| url.domain().is_some())
     };
     match run {
-        ToolRun::Program(_) => Some("it runs a program"),
+        ToolRun::Program(_) | ToolRun::SkillScript(_) => Some("it runs a program"),
+        ToolRun::Mcp(McpCall { server, .. }) => match &server.transport {
+            McpTransport::Stdio { .. } => Some("it runs a program"),
+            _ if server.templates().any(|text| !variables::names(text).is_empty()) => {
+                Some("it sends a secret from the daemon's machine")
+            }
+            McpTransport::Http { url, .. } => {
+                let is_public =
+                    Url::parse(url).is_ok_and(|url| url.scheme() == "https" && url.domain().is_some());
+                (!is_public).then_some("it requests a URL, which may be on a private network")
+            }
+        },
         ToolRun::Http(page) if !page.headers.is_empty() => {
             Some("it sends a secret from the daemon's machine")
         }
         ToolRun::Http(page) if !page.hosts.iter().all(has_name) => {
             Some("it requests a URL, which may be on a private network")
         }
-        ToolRun::Http(_) => None,
+        ToolRun::Http(_) | ToolRun::SkillText(_) => None,
     }
 }
 

@@ -8,9 +8,10 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use anthill_bundle::folder::lock::LOCK;
 use anthill_bundle::folder::{
-    AGENT_FOLDERS, Files, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, TOOLS, bundle_name,
-    is_ignored,
+    AGENT_FOLDERS, Files, Layout, MANIFEST, PART_FOLDERS, POLICY, PROGRAMS, ROLES, SERVERS, SKILLS, TOOLS,
+    bundle_name, is_ignored,
 };
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -77,6 +78,12 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
     files.collect()
 }
 
+/// Returns the `.mcp.json` of a directory.
+pub(super) fn servers_file(path: &Path) -> Result<Vec<u8>, UserError> {
+    let path = path.join(SERVERS);
+    read_file(&path).map_err(|error| invalid(&path, &error))
+}
+
 /// Returns the name of a bundle that has no manifest.
 pub(super) fn name_of(path: &Path) -> String {
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -91,8 +98,15 @@ impl Listing<'_> {
         if manifest.is_file() {
             self.found.insert(MANIFEST.to_owned(), Ok(manifest));
         }
-        for name in [POLICY, ROLES, TOOLS] {
+        for name in [POLICY, LOCK, ROLES, TOOLS] {
             self.add(name, Scope::Files)?;
+        }
+        // It is hidden, which no other file of a bundle may be.
+        let servers = self.root.join(SERVERS);
+        if servers.symlink_metadata().is_ok_and(|file| file.is_file()) {
+            self.found.insert(SERVERS.to_owned(), Ok(servers));
+        } else {
+            self.add(SERVERS, Scope::Files)?;
         }
         // Docker creates a directory for a missing mount. That must not pass for a bundle without rules.
         if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
@@ -115,7 +129,7 @@ impl Listing<'_> {
             {
                 self.add(
                     name,
-                    if name == PROGRAMS {
+                    if [PROGRAMS, SKILLS].contains(&name) {
                         Scope::Tree
                     } else {
                         Scope::Files

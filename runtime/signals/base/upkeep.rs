@@ -219,3 +219,6 @@ pub(super) fn proven(held: &Holdings, view: &BeliefCache, scope: ScopeId, now: u
     active.sort_by(|(_, a), (_, b)| b.posterior.mean.total_cmp(&a.posterior.mean));
     active.into_iter().take(PROVEN_MAX).map(|(id, _)| id).collect()
 }
+
+#[cfg(test)]
+mod tests;

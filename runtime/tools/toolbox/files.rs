@@ -145,6 +145,7 @@ impl ReadFile {
             passages,
             is_unknown: false,
             hindrance: None,
+            question: None,
             note: None,
         }
     }

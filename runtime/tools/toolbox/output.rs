@@ -58,6 +58,7 @@ impl Capped {
             passages: self.passages,
             is_unknown: false,
             hindrance: None,
+            question: None,
             note: None,
         }
     }

@@ -10,18 +10,22 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::ports::mcp::{McpCall, McpClient};
 use anthill_contracts::ports::program::{Programs, Variables};
-use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun};
+use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_contracts::secret::Vault;
 use jsonschema::Validator;
 use serde_json::Value;
 
 use self::pages::Pages;
+pub use self::pages::http_client;
 use super::arguments::flaws;
 use super::output::OUTPUT_BYTES_MAX;
 
 mod pages;
 mod programs;
+mod skills;
 mod writes;
 
 /// Most bytes of a result. A model is shown the first [`OUTPUT_BYTES_MAX`] of them.
@@ -40,6 +44,8 @@ pub struct OwnToolPorts {
     pub programs: Arc<dyn Programs>,
     /// Gives the secrets that stand in headers of requests.
     pub vault: Arc<dyn Vault>,
+    /// Calls the tools of MCP servers; `None` where there is no client.
+    pub mcp: Option<Arc<dyn McpClient>>,
 }
 
 /// Carries tools of bundles out.
@@ -73,6 +79,7 @@ impl OwnToolRunner {
             passages: Vec::new(),
             is_unknown: false,
             hindrance: None,
+            question: None,
             note: None,
         }
     }
@@ -94,12 +101,19 @@ impl OwnToolRunner {
             match &tool.run {
                 ToolRun::Program(program) => {
                     let starting = programs::start(&self.ports.programs, program, context, Variables::new());
-                    programs::read(starting.await.map_err(ToolOutput::not_begun)?, args).await
+                    programs::read(
+                        starting.await.map_err(ToolOutput::not_begun)?,
+                        format!("{args}\n"),
+                    )
+                    .await
                 }
                 ToolRun::Http(page) => {
                     let asked = (args, context.span);
                     self.pages.read(page, asked, &self.ports.vault).await
                 }
+                ToolRun::Mcp(call) => read_from(self.call_server(context, tool, call, args).await),
+                ToolRun::SkillText(texts) => skills::read(texts, args),
+                ToolRun::SkillScript(shell) => skills::run(&self.ports.programs, shell, context, args).await,
             }
         };
         let seconds = tool.seconds_max();
@@ -122,8 +136,26 @@ impl OwnToolRunner {
         }
     }
 
+    async fn call_server(
+        &self,
+        context: &ToolContext,
+        tool: &OwnTool,
+        call: &McpCall,
+        args: &Value,
+    ) -> WriteOutcome {
+        let Some(client) = &self.ports.mcp else {
+            return WriteOutcome::Blocked(AgentFailure::defect("this node has no MCP client"));
+        };
+        match client.call(context, tool, call, args).await {
+            WriteOutcome::NoEffect(text) => WriteOutcome::NoEffect(beginning_of_failure(&text)),
+            WriteOutcome::NotSent(text) => WriteOutcome::NotSent(beginning_of_failure(&text)),
+            WriteOutcome::Unknown(text) => WriteOutcome::Unknown(beginning_of_failure(&text)),
+            outcome => outcome,
+        }
+    }
+
     fn check_arguments(&self, tool: &OwnTool, args: &Value) -> Result<(), ToolOutput> {
-        match self.misfit(&tool.arguments, args) {
+        match self.misfit(&tool.arguments, &tool.declared(args)) {
             Some(flaws) => Err(ToolOutput::failure(format!("the arguments do not fit: {flaws}"))),
             None => Ok(()),
         }
@@ -148,6 +180,21 @@ impl OwnToolRunner {
         validators.insert(schema.clone(), validator);
         found
     }
+}
+
+/// Returns the outcome of a call to an MCP server as that of a read.
+fn read_from(outcome: WriteOutcome) -> Result<String, ToolOutput> {
+    Err(match outcome {
+        WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => too_long(),
+        WriteOutcome::Done(text) => return Ok(text),
+        WriteOutcome::NoEffect(text) => ToolOutput::failure(text),
+        WriteOutcome::NotSent(text) | WriteOutcome::Unknown(text) => ToolOutput::unknown(text),
+        WriteOutcome::Blocked(failure) => ToolOutput::not_begun(failure),
+        WriteOutcome::Asks(question) => ToolOutput {
+            question: Some(question.clone()),
+            ..ToolOutput::failure(question)
+        },
+    })
 }
 
 /// Describes a timeout.

@@ -164,12 +164,22 @@ impl<B: Bugs> Lead<B> {
         let mut ruling = self.ruling(call);
         let entry = self.record.job.calls.get(call_id);
         let is_draft = self.is_draft();
+        // A question is put to a person as a request for approval, and answered by an edit of the arguments.
+        let question = call
+            .intent
+            .question
+            .as_ref()
+            .filter(|_| ruling.decision != Decision::Deny);
+        if let Some(question) = question {
+            (ruling.decision, ruling.message) = (Decision::Ask, question.clone());
+        }
         if is_draft && !writes && ruling.decision == Decision::Ask {
             ruling.decision = Decision::Deny;
             "it needs approval, and a draft asks nobody".clone_into(&mut ruling.message);
         }
         let terms = (ruling.decision == Decision::Ask && !is_draft).then(|| self.terms(call, &ruling));
-        let terms = terms.filter(|terms| !entry.is_some_and(|entry| self.is_approved(entry, terms)));
+        let is_met = |terms: &ApprovalTerms| entry.is_some_and(|entry| self.is_approved(entry, terms));
+        let terms = terms.filter(|terms| question.is_some() || !is_met(terms));
         let is_permitted = ruling.decision != Decision::Deny && terms.is_none();
         if !is_permitted && entry.is_some_and(|entry| entry.state == CallState::Prepared) {
             let detail = "its outcome is unknown, and the policy no longer permits sending it again";
@@ -179,7 +189,7 @@ impl<B: Bugs> Lead<B> {
         let approved = entry
             .and_then(|entry| entry.approval.as_ref())
             .filter(|approval| !approval.approved_by.is_empty());
-        if terms.is_some() && approved.is_some() {
+        if terms.is_some() && approved.is_some() && question.is_none() {
             ruling.message.insert_str(
                 0,
                 "asked again, because the approval has expired or its rule has changed. ",

@@ -216,44 +216,28 @@ impl<B: Bugs> Lead<B> {
                 (CallState::Prepared, String::new())
             }
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) if !is_ambiguous => (CallState::Failed, detail),
+            // Its agent states the intent again, with the question.
+            (WriteStep::Send, WriteOutcome::Asks(detail)) if !is_ambiguous => (CallState::Allowed, detail),
             // A rejection, such as of the credentials, says nothing about the earlier send.
             (WriteStep::Send, WriteOutcome::NoEffect(detail)) => {
                 let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
                 let detail = format!("its outcome is unknown, and a resend was rejected: {detail}");
-                (
-                    if goes_on {
-                        CallState::Prepared
-                    } else {
-                        CallState::InDoubt
-                    },
-                    detail,
-                )
+                (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
             }
             (WriteStep::Send, WriteOutcome::NotSent(detail)) if !is_ambiguous => {
                 let is_keyed = tool.effect == EffectClass::IdempotentWrite;
                 let goes_on = is_keyed && sending.back_off(cx, UNSENT_TRIES_MAX);
-                (
-                    if goes_on {
-                        CallState::Allowed
-                    } else {
-                        CallState::Failed
-                    },
-                    detail,
-                )
+                (either(goes_on, CallState::Allowed, CallState::Failed), detail)
             }
-            (step, WriteOutcome::NotSent(detail) | WriteOutcome::Unknown(detail)) => {
+            (
+                step,
+                WriteOutcome::NotSent(detail) | WriteOutcome::Unknown(detail) | WriteOutcome::Asks(detail),
+            ) => {
                 if step == WriteStep::Send {
                     sending.lose(cx, Some(tool));
                 }
                 let goes_on = tool.effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
-                (
-                    if goes_on {
-                        CallState::Prepared
-                    } else {
-                        CallState::InDoubt
-                    },
-                    detail,
-                )
+                (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
             }
         };
         let wait = sending.wait(cx);
@@ -365,4 +349,8 @@ impl<B: Bugs> Lead<B> {
         }
         sending
     }
+}
+
+const fn either(goes_on: bool, retried: CallState, ended: CallState) -> CallState {
+    if goes_on { retried } else { ended }
 }

@@ -74,6 +74,7 @@ impl Toolbox for Tools {
                 passages: Vec::new(),
                 is_unknown,
                 hindrance: None,
+                question: None,
                 note: None,
             }
         })

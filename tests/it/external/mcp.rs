@@ -38,7 +38,7 @@ const SCENARIOS: [(&str, &[&str]); 2] = [
 ];
 
 /// Returns the directory of the Node scripts, and the Node that is installed for them.
-fn node() -> Option<(PathBuf, PathBuf)> {
+pub(crate) fn node() -> Option<(PathBuf, PathBuf)> {
     let scripts = environment().join("mcp");
     let node = scripts.join("node_modules/.bin/node");
     if !node.exists() {

@@ -288,6 +288,7 @@ impl World {
             call: Arc::new(call.clone()),
             reason: "the script says so".to_owned(),
             refusal: None,
+            question: None,
         };
         self.say(no, AgentEvent::Calls(Arc::new(intent)));
         self.invite_intervention();

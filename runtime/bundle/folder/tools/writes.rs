@@ -100,6 +100,7 @@ impl Reader<'_> {
         let (example, seconds_max) = match run {
             ToolRun::Http(http) => (r#"header = "Idempotency-Key""#, http.seconds_max),
             ToolRun::Program(program) => (r#"variable = "IDEMPOTENCY_KEY""#, program.seconds_max),
+            _ => return None,
         };
         let Some(key) = &file.key else {
             if file.effect.0 == EffectClass::IdempotentWrite {
@@ -206,7 +207,6 @@ impl Reader<'_> {
                 let mut program = file.program_of(argv);
                 self.program_name(line, argv);
                 match of {
-                    ToolRun::Program(_) => self.command(line, argv, &source.file.may.read),
                     ToolRun::Http(http) => {
                         if let Some(problem) = variable_problem(KEY_VARIABLE, file) {
                             let message =
@@ -216,6 +216,7 @@ impl Reader<'_> {
                         self.program(line, &program);
                         program.seconds_max = http.seconds_max;
                     }
+                    _ => self.command(line, argv, &source.file.may.read),
                 }
                 ToolRun::Program(program)
             }

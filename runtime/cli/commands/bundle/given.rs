@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
+use anthill_contracts::ports::mcp::{McpServer, McpTransport};
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{HttpCall, ToolRun};
 use anthill_contracts::secret::SecretRef;
-use anthill_text::page_url;
+use anthill_text::{page_url, variables};
 use comfy_table::Table;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -61,9 +62,35 @@ impl Given {
         }
     }
 
+    fn of_server(server: &McpServer) -> Self {
+        let (what, hosts, may) = match &server.transport {
+            McpTransport::Stdio { program, .. } => (
+                format!(": {}", command(program)),
+                Vec::new(),
+                unusual(&program.may),
+            ),
+            McpTransport::Http { url, .. } => (String::new(), vec![url.clone()], Map::new()),
+        };
+        Self {
+            to: format!("MCP server {}{what}", server.name),
+            env: server
+                .templates()
+                .flat_map(|text| variables::names(text))
+                .collect(),
+            hosts,
+            may,
+            ..Self::default()
+        }
+    }
+
     fn of_tool(to: String, run: &ToolRun) -> Self {
         match run {
-            ToolRun::Program(program) => Self::of_program(to, program),
+            ToolRun::Program(program) | ToolRun::SkillScript(program) => Self::of_program(to, program),
+            ToolRun::Mcp(call) => Self::of_server(&call.server),
+            ToolRun::SkillText(_) => Self {
+                to,
+                ..Self::default()
+            },
             ToolRun::Http(page) => Self::of_page(to, page),
         }
     }
@@ -107,6 +134,8 @@ pub(super) fn in_bundle(bundle: &Bundle) -> Vec<Given> {
         }
     }
     all.retain(|given| !given.is_nothing());
+    // The tools of a server follow each other.
+    all.dedup();
     all
 }
 

@@ -25,6 +25,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         passages: vec![passage(), passage()],
         is_unknown: false,
         hindrance: None,
+        question: None,
         note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {

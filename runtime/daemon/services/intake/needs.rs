@@ -20,6 +20,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::ports::cluster::{Resources, is_offered};
+use anthill_contracts::ports::mcp::PACKAGE_RUNNERS;
 use anthill_contracts::ports::model::Models as _;
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::ToolRun;
@@ -156,13 +157,13 @@ fn of_programs(bundle: &Bundle) -> Resources {
     }
     for tool in bundle.tools.values() {
         let runs = tool.probe.iter().map(|probe| &probe.run).chain([&tool.run]);
-        programs.extend(runs.filter_map(|run| match run {
-            ToolRun::Program(program) => Some(program),
-            ToolRun::Http(_) => None,
-        }));
+        programs.extend(runs.filter_map(ToolRun::program));
     }
     let names = programs.iter().filter_map(|program| program.argv.first());
     let installed = names.filter(|name| !bundle.files.contains_key(name.trim_start_matches("./")));
+    // The program behind a package runner or a variable is known only when it starts.
+    let installed =
+        installed.filter(|name| !PACKAGE_RUNNERS.contains(&name.as_str()) && !name.contains("${"));
     installed.map(|name| format!("program:{name}")).collect()
 }
 

@@ -11,10 +11,10 @@ use crate::facts::exchange::Exchange as _;
 use crate::facts::fact::Why;
 use crate::facts::replica::Delta;
 
-const NOW: u64 = 1_790_000_000_000;
+pub(in crate::base) const NOW: u64 = 1_790_000_000_000;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 
-fn base(node: u64) -> KnowledgeBase {
+pub(in crate::base) fn base(node: u64) -> KnowledgeBase {
     KnowledgeBase::open(Opening {
         node,
         inc: 1,
@@ -23,7 +23,7 @@ fn base(node: u64) -> KnowledgeBase {
     })
 }
 
-fn tenant() -> u128 {
+pub(in crate::base) fn tenant() -> u128 {
     Origin::tenant_number(&TenantId::default())
 }
 
@@ -70,7 +70,7 @@ fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<
     base.conclude(&report, at.0).facts
 }
 
-fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
+pub(in crate::base) fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
     let run = JobId::external(ReceiptId::external(&[text.as_bytes()]));
     let proposed = base.propose(
         (&TenantId::default(), &scope(), run),
@@ -82,7 +82,7 @@ fn teach(base: &mut KnowledgeBase, text: &str) -> SignalId {
 }
 
 /// Runs tasks that succeed as `succeeds` says of their lessons, and returns the lessons of each.
-fn work(
+pub(in crate::base) fn work(
     base: &mut KnowledgeBase,
     runs: std::ops::Range<u128>,
     succeeds: impl Fn(&[SignalId]) -> bool,

@@ -212,13 +212,13 @@ impl<'a> Corpus<'a> {
     }
 
     /// Returns, by place, BM25 of the texts in these scopes; 0 for all others.
-    pub(super) fn scores(&self, terms: &[Found<'_>], scopes: &[u32]) -> Vec<f32> {
+    pub(super) fn scores(&self, terms: &[Found<'_>], lineage: &[u32]) -> Vec<f32> {
         let lengths = &self.postings.lengths;
-        let mut scores = vec![0.0_f32; lengths.len()];
+        let mut totals = vec![0.0_f32; lengths.len()];
         let Saturation { k1, b } = self.postings.saturation;
         let average = (self.length_sum as f32 / self.texts.max(1) as f32).max(1.0);
         let scope_of = |posting: &u32| self.postings.scopes[(posting >> 8) as usize];
-        for scope in scopes {
+        for scope in lineage {
             for Found { list, gain, .. } in terms {
                 let gain = gain * (k1 + 1.0);
                 let first = list.partition_point(|posting| scope_of(posting) < *scope);
@@ -229,11 +229,11 @@ impl<'a> Corpus<'a> {
                     let place = (posting >> 8) as usize;
                     let count = (posting & COUNT_MAX) as f32;
                     let norm = k1 * (1.0 - b + b * lengths[place] as f32 / average);
-                    scores[place] += gain * count / (count + norm);
+                    totals[place] += gain * count / (count + norm);
                 }
             }
         }
-        scores
+        totals
     }
 }
 

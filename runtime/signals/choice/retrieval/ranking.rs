@@ -116,7 +116,7 @@ impl Index {
             .into_iter()
             .map(|(slot, score)| (score / best, slot))
             .collect();
-        found.sort_unstable_by(|a, b| self.order(a, b));
+        found.sort_unstable_by(|a, b| self.order(*a, *b));
         let gram_full = full(&asked.grams).max(f32::MIN_POSITIVE);
         let fits = |place: usize| {
             let Some(entry) = &self.entries[place] else {
@@ -189,7 +189,7 @@ impl Index {
     }
 
     /// The larger score first; equal scores by ID.
-    fn order(&self, a: &Scored, b: &Scored) -> Ordering {
+    fn order(&self, a: Scored, b: Scored) -> Ordering {
         let id = |slot: u32| self.gates[slot as usize].id;
         b.0.total_cmp(&a.0).then_with(|| id(a.1).cmp(&id(b.1)))
     }
@@ -197,7 +197,7 @@ impl Index {
     /// The open places with the largest scores, in order.
     fn ranked(&self, scores: &[f32], open: &[u32]) -> Vec<u32> {
         let depth = self.tuning.depth;
-        let order = |a: &Scored, b: &Scored| self.order(a, b);
+        let order = |a: &Scored, b: &Scored| self.order(*a, *b);
         let node = |slot: u32| self.gates[slot as usize].author.node;
         let (mut best, mut of_nodes) = (Best::default(), BTreeMap::<u64, Best>::new());
         for slot in open.iter().copied() {

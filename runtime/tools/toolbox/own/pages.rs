@@ -187,6 +187,11 @@ impl Pages {
     }
 }
 
+/// Returns a client that obeys the address rules of tools. It follows no redirect, and sends no request twice.
+pub fn http_client() -> Result<Client, String> {
+    built(Pages::default().builder().retry(reqwest::retry::never()))
+}
+
 fn built(builder: ClientBuilder) -> Result<Client, String> {
     builder.build().map_err(|error| error.to_string())
 }

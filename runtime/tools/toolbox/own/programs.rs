@@ -37,9 +37,9 @@ pub(super) async fn start(
 }
 
 /// Returns the result of a program that only reads.
-pub(super) async fn read(mut process: Box<dyn Process>, args: &Value) -> Result<String, ToolOutput> {
+pub(super) async fn read(mut process: Box<dyn Process>, input: String) -> Result<String, ToolOutput> {
     let mut said = Vec::new();
-    let Heard::Ended(exit) = collect(&mut *process, args, &mut said).await else {
+    let Heard::Ended(exit) = collect(&mut *process, input, &mut said).await else {
         return Err(too_long());
     };
     let was_killed = exit.signal.is_some() && exit.excess.is_none();
@@ -57,7 +57,7 @@ pub(super) async fn read(mut process: Box<dyn Process>, args: &Value) -> Result<
 /// Returns the outcome of a program that writes.
 pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOutcome {
     let mut said = Vec::new();
-    let mut heard = collect(&mut *process, args, &mut said).await;
+    let mut heard = collect(&mut *process, format!("{args}\n"), &mut said).await;
     // Only the exit code decides the outcome, so output beyond the limit is discarded and the program keeps running.
     let exit = loop {
         match heard {
@@ -76,10 +76,10 @@ pub(super) async fn send(mut process: Box<dyn Process>, args: &Value) -> WriteOu
     }
 }
 
-/// Passes the arguments and collects output until the program ends or exceeds the limit. Returns the last event.
-async fn collect(process: &mut dyn Process, args: &Value, said: &mut Vec<u8>) -> Heard {
+/// Passes the input and collects output until the program ends or exceeds the limit. Returns the last event.
+async fn collect(process: &mut dyn Process, input: String, said: &mut Vec<u8>) -> Heard {
     let mut told = Told {
-        bytes: format!("{args}\n").into_bytes(),
+        bytes: input.into_bytes(),
         is_last: true,
     };
     loop {

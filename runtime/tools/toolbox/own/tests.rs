@@ -113,6 +113,7 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
         undo: None,
     };
     let ports = OwnToolPorts {
+        mcp: None,
         programs: Arc::new(Scripts),
         vault: Arc::new(Empty),
     };

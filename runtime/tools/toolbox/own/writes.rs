@@ -13,7 +13,7 @@ use anthill_text::page_url::{self, KEY_PLACEHOLDER};
 use serde_json::Value;
 
 use super::pages::{Request, invalid};
-use super::{OwnToolRunner, late, programs, told_of};
+use super::{OwnToolRunner, late, programs, shortened, told_of};
 
 /// One call of a write tool.
 struct Write<'a> {
@@ -78,6 +78,18 @@ impl Write<'_> {
                 body.retain(|name, _| page_url::placeholders(&http.url).all(|used| used != name));
                 self.runner.pages.send(&self.request(http).await?, body).await
             }
+            ToolRun::Mcp(call) => {
+                let calling = self.runner.call_server(self.context, self.tool, call, args);
+                match self.limited(call.server.seconds_max, calling).await {
+                    Ok(WriteOutcome::Done(text)) => WriteOutcome::Done(shortened(&text)),
+                    Ok(WriteOutcome::Blocked(failure)) => return Err(ToolOutput::not_begun(failure)),
+                    Ok(outcome) => outcome,
+                    Err(timeout) => WriteOutcome::Unknown(timeout.text),
+                }
+            }
+            ToolRun::SkillText(_) | ToolRun::SkillScript(_) => {
+                return Err(ToolOutput::failure("it does not write"));
+            }
         };
         Ok(match outcome {
             WriteOutcome::Done(text) if self.tool.result.is_some() && text.trim().is_empty() => {
@@ -97,7 +109,7 @@ impl Write<'_> {
             ToolRun::Program(program) => {
                 let process = self.start(program).await.map_err(ToolOutput::not_begun)?;
                 Some(
-                    self.limited(program.seconds_max, programs::read(process, args))
+                    self.limited(program.seconds_max, programs::read(process, format!("{args}\n")))
                         .await??,
                 )
             }
@@ -106,6 +118,7 @@ impl Write<'_> {
                 self.limited(http.seconds_max, self.runner.pages.probe(&request))
                     .await??
             }
+            _ => return Err(ToolOutput::failure("a probe must be a program or a request")),
         };
         match found {
             Some(text) if is_yes(&text, &probe.at).map_err(ToolOutput::failure)? => {
@@ -121,8 +134,8 @@ impl Write<'_> {
     /// process that runs after its outcome was reported.
     async fn start(&self, program: &Program) -> Result<Box<dyn Process>, AgentFailure> {
         let name = match self.tool.run {
-            ToolRun::Program(_) => self.tool.key.as_ref().map(|key| key.name.clone().into()),
             ToolRun::Http(_) => Some(page_url::KEY_VARIABLE.into()),
+            _ => self.tool.key.as_ref().map(|key| key.name.clone().into()),
         };
         let variables = name.map(|name| (name, self.context.call_id.to_string()));
         let host = &self.runner.ports.programs;

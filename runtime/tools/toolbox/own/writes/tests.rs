@@ -124,6 +124,7 @@ impl Rig {
             files: Arc::default(),
         };
         let ports = OwnToolPorts {
+            mcp: None,
             programs: Arc::new(Machine),
             vault: Arc::new(Machine),
         };
@@ -151,6 +152,7 @@ impl Rig {
             WriteOutcome::NoEffect(text) => format!("no effect: {text}"),
             WriteOutcome::NotSent(text) => format!("not sent: {text}"),
             WriteOutcome::Unknown(text) => format!("unknown: {text}"),
+            WriteOutcome::Asks(question) => format!("asks: {question}"),
             WriteOutcome::Blocked(failure) => format!("blocked: {:?}", failure.reason),
         }
     }

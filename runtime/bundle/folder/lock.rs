@@ -1,0 +1,81 @@
+//! The lock file: each tool of the MCP servers as a person could review it, with its effect class.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::ports::mcp::ListedTool;
+use anthill_contracts::ports::tool::EffectClass;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The name of the lock file.
+pub const LOCK: &str = "mcp.lock.json";
+
+/// The contents of the lock file.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Lock {
+    /// The tools, by the names of their server and their own.
+    pub servers: BTreeMap<String, BTreeMap<String, LockedTool>>,
+}
+
+/// A locked tool.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LockedTool {
+    /// Its effect class, which a person may change.
+    pub effect: LockedEffect,
+    /// Its description.
+    pub description: String,
+    /// JSON Schema of its arguments.
+    pub arguments: Arc<Value>,
+}
+
+/// The effect classes that a tool of a server can have. The protocol has no idempotency key, so no write is ever resent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockedEffect {
+    /// Changes nothing.
+    Read,
+    /// Writes.
+    Irreversible,
+}
+
+impl From<LockedEffect> for EffectClass {
+    fn from(effect: LockedEffect) -> Self {
+        match effect {
+            LockedEffect::Read => Self::Read,
+            LockedEffect::Irreversible => Self::Irreversible,
+        }
+    }
+}
+
+impl LockedTool {
+    /// Locks a tool. An unchanged one keeps its class, and a server's hint never turns a write into a read.
+    pub fn of(listed: ListedTool, earlier: Option<&Self>) -> Self {
+        let effect = match earlier {
+            Some(earlier)
+                if earlier.description == listed.description && earlier.arguments == listed.arguments =>
+            {
+                earlier.effect
+            }
+            _ if listed.is_read_only
+                && earlier.is_none_or(|earlier| earlier.effect == LockedEffect::Read) =>
+            {
+                LockedEffect::Read
+            }
+            _ => LockedEffect::Irreversible,
+        };
+        Self {
+            effect,
+            description: listed.description,
+            arguments: listed.arguments,
+        }
+    }
+}
+
+/// Returns the name under which roles list a server's tool.
+pub fn tool_name(server: &str, tool: &str) -> String {
+    let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    format!("mcp__{server}__{tool}").replace(is_replaced, "_")
+}

@@ -1,0 +1,227 @@
+//! The MCP servers of `.mcp.json`, and the tools that the lock file records of them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::job::bundle::TEXT;
+use anthill_contracts::ports::mcp::{McpCall, McpServer, McpTransport};
+use anthill_contracts::ports::program::{Permits, Program};
+use anthill_contracts::ports::tool::{OwnTool, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
+use anthill_text::redact::is_secret;
+use anthill_text::{page_url, variables};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::Reader;
+use super::lock::{LOCK, Lock, LockedTool, tool_name};
+use crate::written::{self, Format};
+
+/// The file that lists MCP servers.
+pub const SERVERS: &str = ".mcp.json";
+
+const RELOCK: &str = "run `anthill bundle lock`";
+
+#[derive(Deserialize)]
+struct ServersFile {
+    #[serde(rename = "mcpServers", alias = "servers")]
+    servers: BTreeMap<String, Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    command: Option<String>,
+    #[serde(default)]
+    args: Vec<Value>,
+    #[serde(default)]
+    env: BTreeMap<String, Value>,
+    url: Option<String>,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    #[serde(default)]
+    disabled: bool,
+    #[serde(default)]
+    anthill: Settings,
+    #[serde(flatten)]
+    others: BTreeMap<String, Value>,
+}
+
+#[derive(Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Settings {
+    may: Permits,
+    seconds_max: u32,
+    silence_seconds_max: u32,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            may: Permits::default(),
+            seconds_max: 600,
+            silence_seconds_max: 60,
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// Reads the servers, and adds their locked tools.
+    pub(super) fn server_tools(&mut self) {
+        let Some((_, lock)) = self.json::<Lock>(LOCK) else {
+            return;
+        };
+        let Some((text, file)) = self.json::<ServersFile>(SERVERS) else {
+            if !self.files.contains_key(SERVERS) {
+                self.flaw(0, "file not found", format!("restore it, or remove `{LOCK}`"));
+            }
+            return;
+        };
+        for (name, entry) in file.servers.into_iter().filter(|(_, entry)| !entry.disabled) {
+            SERVERS.clone_into(&mut self.file);
+            let quoted = format!("\"{name}\"");
+            let line = text
+                .lines()
+                .position(|line| line.contains(&quoted))
+                .map_or(0, |line| line + 1);
+            let Some(server) = self.server(name, entry, line).map(Arc::new) else {
+                continue;
+            };
+            match lock.servers.get(&server.name) {
+                Some(tools) => self.locked_tools(&server, tools),
+                None => self.warn(
+                    line,
+                    format!("the server `{}` has no locked tools", server.name),
+                    RELOCK,
+                ),
+            }
+            self.reading.servers.push(server);
+        }
+    }
+
+    fn json<T: DeserializeOwned>(&mut self, path: &str) -> Option<(String, T)> {
+        path.clone_into(&mut self.file);
+        let text = self.text(self.files.get(path)?)?;
+        let parsed = written::parse(Format::Json, &text);
+        let value = parsed.inspect_err(|misread| self.misread(misread)).ok()?;
+        Some((text, value))
+    }
+
+    fn server(&mut self, name: String, entry: Entry, line: usize) -> Option<McpServer> {
+        let Settings {
+            may,
+            seconds_max,
+            silence_seconds_max,
+        } = entry.anthill;
+        if !entry.others.is_empty() {
+            let keys = entry.others.into_keys().collect::<Vec<_>>().join("`, `");
+            let remedy = "set limits under `anthill`, and approvals in `policy.toml`";
+            self.warn(
+                line,
+                format!("`{keys}` of the server `{name}` is ignored"),
+                remedy,
+            );
+        }
+        let env: BTreeMap<_, _> = entry
+            .env
+            .into_iter()
+            .map(|(key, value)| (key, plain(value)))
+            .collect();
+        let mut values = env.iter().chain(&entry.headers);
+        if let Some((key, _)) =
+            values.find(|(key, value)| is_secret(key, value) && variables::names(value).is_empty())
+        {
+            let message =
+                format!("the value of `{key}` is stored with every job, where its readers can see it");
+            self.warn(
+                line,
+                message,
+                "write `${NAME}`, and set that environment variable",
+            );
+        }
+        for seconds in [seconds_max, silence_seconds_max] {
+            self.seconds_max(line, seconds);
+        }
+        let transport = match (entry.kind.as_deref(), entry.command, entry.url) {
+            (None | Some("stdio"), Some(command), None) => {
+                let argv = [command].into_iter().chain(entry.args.into_iter().map(plain));
+                let program = Program {
+                    may,
+                    ..Program::new(argv.collect())
+                };
+                self.permits(line, &program);
+                McpTransport::Stdio { program, env }
+            }
+            (None | Some("http" | "streamable-http" | "streamableHttp"), None, Some(url)) => {
+                let headers = entry.headers;
+                if let Some(header) = headers.keys().find(|header| !page_url::is_header(header)) {
+                    self.flaw(line, format!("invalid header `{header}`"), "remove it");
+                }
+                McpTransport::Http { url, headers }
+            }
+            (Some(kind), None, Some(_)) => {
+                let message = format!("the server `{name}` is ignored: the type `{kind}` is not supported");
+                self.warn(line, message, "use the server's `http` endpoint");
+                return None;
+            }
+            _ => {
+                let remedy = "give it either `command`, or `\"type\": \"http\"` and `url`";
+                self.flaw(line, format!("invalid server `{name}`"), remedy);
+                return None;
+            }
+        };
+        Some(McpServer {
+            name,
+            transport,
+            seconds_max,
+            silence_seconds_max,
+        })
+    }
+
+    fn locked_tools(&mut self, server: &Arc<McpServer>, tools: &BTreeMap<String, LockedTool>) {
+        LOCK.clone_into(&mut self.file);
+        for (tool, locked) in tools {
+            let name = tool_name(&server.name, tool);
+            let problem = if !is_tool_name(&name) {
+                Some((
+                    format!("its name has more than {TOOL_NAME_CHARS_MAX} characters"),
+                    "shorten the server's name",
+                ))
+            } else if self.reading.bundle.tools.contains_key(&name) {
+                Some(("another tool has that name".to_owned(), "rename a server"))
+            } else {
+                let error = jsonschema::validator_for(&locked.arguments).err();
+                error.map(|error| {
+                    (
+                        format!("invalid schema: {error}"),
+                        "report it to the server's authors",
+                    )
+                })
+            };
+            if let Some((problem, remedy)) = problem {
+                self.warn(0, format!("`{name}` is not offered: {problem}"), remedy);
+                continue;
+            }
+            let call = McpCall {
+                server: Arc::clone(server),
+                tool: tool.clone(),
+            };
+            let tool = OwnTool::new(
+                &locked.description,
+                locked.effect.into(),
+                Arc::clone(&locked.arguments),
+                ToolRun::Mcp(call),
+            );
+            self.add_tool(&name, tool, TEXT);
+        }
+    }
+}
+
+/// Returns a value as text. People write ports and switches without quotes.
+fn plain(value: Value) -> String {
+    match value {
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,142 @@
+//! `anthill bundle install` and `anthill bundle lock`: preparing the MCP servers of a bundle.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use anthill_bundle::folder::lock::{LOCK, Lock, LockedTool, tool_name};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::tool::EffectClass;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::commands::Common;
+use crate::console::{Console, Failure};
+use crate::write_file::whole;
+use crate::{blocking, boot, bundles, notices, tables, words};
+
+/// A tool of the old or the new lock file.
+#[derive(Serialize)]
+struct Row {
+    tool: String,
+    effect: EffectClass,
+    /// `new`, `changed`, `unchanged` or `removed`.
+    status: &'static str,
+}
+
+/// Installs the packages that the servers' commands would download.
+pub(super) fn install(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let data_dir = common.begin(None)?.config.data.dir;
+    let client = boot::mcp_client(Arc::new(bundles::host(&data_dir)), &data_dir);
+    let (mut rows, mut problems) = (Vec::new(), Vec::new());
+    for server in bundles::read_servers(dir)?.0.servers {
+        let package = client.package(&server).unwrap_or_else(|problem| {
+            problems.push(problem);
+            None
+        });
+        let Some(package) = package else { continue };
+        let (name, specs, folder) = (&server.name, package.specs.join(" "), package.folder.display());
+        match package.install(dir) {
+            Err(problem) => problems.push(format!("cannot install the MCP server `{name}`: {problem}")),
+            Ok(is_new) => {
+                rows.push(json!({ "server": name, "packages": package.specs, "folder": package.folder, "new": is_new }));
+                if !console.is_json() {
+                    let state = if is_new { "installed" } else { "already installed" };
+                    console.line(words::name(&format!("{name}: {specs} is {state} in {folder}")))?;
+                }
+            }
+        }
+    }
+    if console.is_json() {
+        console.document(&json!({ "installed": rows }))?;
+    } else if rows.is_empty() && problems.is_empty() {
+        console.line("no server uses `npx` or `uvx`, so there is nothing to install")?;
+    }
+    finish(&problems)
+}
+
+/// Records the tools of the servers. A server that fails keeps its earlier entries.
+pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let (reading, old) = bundles::read_servers(dir)?;
+    let data_dir = common.begin(None)?.config.data.dir;
+    let client = boot::mcp_client(Arc::new(bundles::host(&data_dir)), &data_dir);
+    let (files, mut new, mut problems) = (Arc::new(reading.files), Lock::default(), Vec::new());
+    blocking::block_on(async {
+        for server in &reading.servers {
+            let earlier = old.servers.get(&server.name);
+            let tools = match client.list(server, &files).await {
+                Ok(listed) => {
+                    let tools = listed.into_iter().map(|(name, tool)| {
+                        let locked = LockedTool::of(tool, earlier.and_then(|tools| tools.get(&name)));
+                        (name, locked)
+                    });
+                    Some(tools.collect())
+                }
+                Err(problem) => {
+                    problems.push(problem);
+                    earlier.cloned()
+                }
+            };
+            new.servers
+                .extend(tools.map(|tools| (server.name.clone(), tools)));
+        }
+        Ok(())
+    })?;
+    if problems.is_empty() || !new.servers.is_empty() {
+        let text =
+            serde_json::to_string_pretty(&new).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        blocking::block_on(whole(&dir.join(LOCK), format!("{text}\n").as_bytes()))?;
+        for warning in bundles::read_servers(dir)?.0.warnings {
+            notices::notice(&format!("warning: {warning}"));
+        }
+        print(&compare(&old, &new), console)?;
+    }
+    finish(&problems)
+}
+
+fn compare(old: &Lock, new: &Lock) -> Vec<Row> {
+    let [old, new] = [old, new].map(|lock| {
+        let tools = lock.servers.iter().flat_map(|(server, tools)| {
+            tools
+                .iter()
+                .map(move |(name, tool)| (tool_name(server, name), tool))
+        });
+        tools.collect::<BTreeMap<_, _>>()
+    });
+    let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
+    let rows = names.into_iter().filter_map(|name| {
+        let (tool, status) = match (old.get(name), new.get(name)) {
+            (Some(old), Some(new)) => (new, if old == new { "unchanged" } else { "changed" }),
+            (None, new) => (new?, "new"),
+            (old, None) => (old?, "removed"),
+        };
+        Some(Row {
+            tool: name.clone(),
+            effect: tool.effect.into(),
+            status,
+        })
+    });
+    rows.collect()
+}
+
+fn print(rows: &[Row], console: &mut Console) -> Result<(), Failure> {
+    if console.is_json() {
+        return console.document(&json!({ "tools": rows }));
+    }
+    let mut table = tables::table(["TOOL", "EFFECT", "STATUS"]);
+    for row in rows {
+        table.add_row([row.tool.as_str(), row.effect.as_str(), row.status]);
+    }
+    console.line(tables::rows(&table))?;
+    console.line(format!(
+        "\nReview `{LOCK}`: models read its descriptions, and a `read` tool runs without approval."
+    ))
+}
+
+fn finish(problems: &[String]) -> Result<u8, Failure> {
+    if problems.is_empty() {
+        return Ok(0);
+    }
+    Err(UserError::new(&codes::BUNDLE_INVALID, problems.join("; ")).into())
+}

@@ -1,0 +1,99 @@
+//! MCP servers whose tools a bundle uses, and the port that calls them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::ports::program::Program;
+use crate::ports::tool::{OwnTool, ToolContext, WriteOutcome};
+
+/// The prefix of the arguments that hold a person's answers to a server's questions. An agent cannot set them.
+pub const ANSWER_PREFIX: &str = "_answer_";
+
+/// The commands that download a package and run it. `anthill bundle install` does the download.
+pub const PACKAGE_RUNNERS: [&str; 2] = ["npx", "uvx"];
+
+/// An entry of `.mcp.json`. Its texts may contain `${NAME}` and `${NAME:-DEFAULT}`, which are expanded when it is started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct McpServer {
+    /// Its name in the file.
+    pub name: String,
+    /// How it is reached.
+    pub transport: McpTransport,
+    /// Maximum duration of a call, in seconds.
+    pub seconds_max: u32,
+    /// Maximum time without a result or a report of progress, in seconds.
+    pub silence_seconds_max: u32,
+}
+
+/// How an MCP server is reached.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum McpTransport {
+    /// A program in the sandbox.
+    Stdio {
+        /// The command and its permissions.
+        program: Program,
+        /// Its environment variables.
+        env: BTreeMap<String, String>,
+    },
+    /// Streamable HTTP.
+    Http {
+        /// The endpoint.
+        url: String,
+        /// Headers of every request.
+        headers: BTreeMap<String, String>,
+    },
+}
+
+impl McpServer {
+    /// Returns the texts in which variables are expanded.
+    pub fn templates(&self) -> impl Iterator<Item = &String> {
+        let (first, named) = match &self.transport {
+            McpTransport::Stdio { program, env } => (program.argv.as_slice(), env),
+            McpTransport::Http { url, headers } => (std::slice::from_ref(url), headers),
+        };
+        first.iter().chain(named.values())
+    }
+}
+
+/// A tool of an MCP server.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct McpCall {
+    /// The server.
+    pub server: Arc<McpServer>,
+    /// The tool's name on the server.
+    pub tool: String,
+}
+
+/// A tool as its server lists it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedTool {
+    /// Its description.
+    pub description: String,
+    /// JSON Schema of its arguments.
+    pub arguments: Arc<Value>,
+    /// Whether the server claims that it only reads.
+    pub is_read_only: bool,
+}
+
+/// Calls tools of MCP servers.
+pub trait McpClient: Send + Sync {
+    /// Sends one call and never repeats it, unless the tool differs from `locked`. Dropping the future cancels the call.
+    fn call<'a>(
+        &'a self,
+        context: &'a ToolContext,
+        locked: &'a OwnTool,
+        call: &'a McpCall,
+        arguments: &'a Value,
+    ) -> BoxFuture<'a, WriteOutcome>;
+}
+
+/// Returns whether arguments contain an answer to a question.
+pub fn has_answers(arguments: &Value) -> bool {
+    let mut names = arguments.as_object().into_iter().flat_map(|fields| fields.keys());
+    names.any(|name| name.starts_with(ANSWER_PREFIX))
+}

@@ -1,0 +1,170 @@
+//! One call of a tool: its rounds of questions, its cancellation, and its result as text.
+//!
+//! A question ends the call without an effect. The person's answer comes back as an argument whose name is derived from the
+//! question, so it answers no other. The call then starts over, which gives the server's state for the question a second time.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpCall};
+use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
+use rmcp::model::{
+    CallToolRequest, CallToolRequestParams, CancelledNotificationParam, ClientRequest, ErrorCode, RequestId,
+};
+use rmcp::service::PeerRequestOptions;
+use rmcp::{Peer, RoleClient, ServiceError};
+use serde_json::{Value, json};
+
+use super::connection::Connection;
+
+/// Most times that a server may ask for input in one call.
+const ROUNDS_MAX: usize = 10;
+
+/// Most characters of a server's message in a question, so that the instructions for the answer are never cut off.
+const MESSAGE_CHARS_MAX: usize = 800;
+
+/// Cancels a request when it is dropped before the response.
+struct Cancellation(Option<(Peer<RoleClient>, RequestId)>);
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        if let Some((peer, id)) = self.0.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let cancelled =
+                CancelledNotificationParam::new(Some(id), Some("the call was cancelled".to_owned()));
+            runtime.spawn(async move { peer.notify_cancelled(cancelled).await });
+        }
+    }
+}
+
+/// Calls a tool with its `declared` arguments. `answers` also has those that a person has added.
+pub(super) async fn call(
+    connection: &Connection,
+    call: &McpCall,
+    declared: &Value,
+    answers: &Value,
+) -> WriteOutcome {
+    let reporter = &connection.reporter;
+    let mut params = CallToolRequestParams::new(call.tool.clone());
+    params.arguments = declared.as_object().cloned();
+    for _ in 0..ROUNDS_MAX {
+        let result = match request(connection, params.clone()).await {
+            Ok(result) => result,
+            Err(error) => return failed(connection, &error),
+        };
+        match result["resultType"].as_str() {
+            Some("input_required") => {}
+            Some("task") => {
+                return WriteOutcome::Unknown(reporter.failure("started a task, which is not supported"));
+            }
+            _ if result["isError"] == true => {
+                return WriteOutcome::NoEffect(reporter.redact(&text_of(&result)));
+            }
+            _ => return WriteOutcome::Done(reporter.redact(&text_of(&result))),
+        }
+        let mut responses = BTreeMap::new();
+        for (id, request) in result["inputRequests"].as_object().into_iter().flatten() {
+            let asked = &request["params"];
+            if request["method"] != "elicitation/create" || !asked["requestedSchema"].is_object() {
+                return WriteOutcome::NoEffect(
+                    reporter.failure("needs a kind of input that is not supported"),
+                );
+            }
+            let name = answer_name(asked);
+            let Some(answer) = answers.get(&name) else {
+                let message = reporter.redact(asked["message"].as_str().unwrap_or_default());
+                return WriteOutcome::Asks(reporter.redact(&question(
+                    &call.server.name,
+                    &message,
+                    asked,
+                    &name,
+                )));
+            };
+            responses.insert(id.clone(), json!({ "action": "accept", "content": answer }));
+        }
+        params.input_responses = Some(responses).filter(|responses| !responses.is_empty());
+        params.request_state = result["requestState"].as_str().map(str::to_owned);
+    }
+    WriteOutcome::NoEffect(reporter.failure(&format!("still asked for input after {ROUNDS_MAX} rounds")))
+}
+
+/// Sends one request. Each report of progress renews its time.
+async fn request(connection: &Connection, params: CallToolRequestParams) -> Result<Value, ServiceError> {
+    let request = ClientRequest::CallToolRequest(CallToolRequest::new(params));
+    let options = PeerRequestOptions::with_timeout(connection.silence_max).reset_timeout_on_progress();
+    let handle = connection
+        .peer()
+        .send_request_with_option(request, options)
+        .await?;
+    let mut cancellation = Cancellation(Some((connection.peer().clone(), handle.id.clone())));
+    let response = handle.await_response().await;
+    cancellation.0 = None;
+    serde_json::to_value(response?).map_err(|_| ServiceError::UnexpectedResponse)
+}
+
+fn failed(connection: &Connection, error: &ServiceError) -> WriteOutcome {
+    let reporter = &connection.reporter;
+    let rejections = [
+        ErrorCode::INVALID_PARAMS,
+        ErrorCode::INVALID_REQUEST,
+        ErrorCode::METHOD_NOT_FOUND,
+    ];
+    connection.doubt();
+    match error {
+        ServiceError::McpError(error) if rejections.contains(&error.code) => {
+            WriteOutcome::NoEffect(reporter.failure(&format!("rejected the call: {}", error.message)))
+        }
+        ServiceError::Timeout { timeout } => WriteOutcome::Unknown(reporter.failure(&format!(
+            "sent neither a result nor progress for {} s, which is its `silence_seconds_max`",
+            timeout.as_secs()
+        ))),
+        error => WriteOutcome::Unknown(reporter.error("failed during the call", error)),
+    }
+}
+
+fn answer_name(asked: &Value) -> String {
+    let question = canonical_json(&json!([asked["message"], asked["requestedSchema"]]));
+    let digest = Digest::of(question.as_bytes()).to_string();
+    format!("{ANSWER_PREFIX}{}", &digest[digest.len() - 16..])
+}
+
+fn question(server: &str, message: &str, asked: &Value, name: &str) -> String {
+    let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+    format!(
+        "the MCP server `{server}` asks: {message} (to answer, approve with `--set {name}=JSON`, an object with these fields: {})",
+        asked["requestedSchema"]["properties"]
+    )
+}
+
+/// Returns the text of a result. Other content is only named, because tool results are text.
+fn text_of(result: &Value) -> String {
+    let blocks = result["content"].as_array().into_iter().flatten().map(|block| {
+        let text = block["text"]
+            .as_str()
+            .or_else(|| block["resource"]["text"].as_str());
+        let (kind, uri) = (block["type"].as_str().unwrap_or("content"), block["uri"].as_str());
+        match (text, uri) {
+            (Some(text), _) => text.to_owned(),
+            (None, Some(uri)) => format!("[{kind}: {uri}]"),
+            (None, None) => format!("[{kind} omitted]"),
+        }
+    });
+    let text = blocks.collect::<Vec<_>>().join("\n");
+    match &result["structuredContent"] {
+        structured if text.is_empty() && !structured.is_null() => structured.to_string(),
+        _ => text,
+    }
+}
+
+/// Returns the text of any outcome.
+pub(super) fn describe(outcome: WriteOutcome) -> String {
+    match outcome {
+        WriteOutcome::Blocked(failure) => failure.detail,
+        WriteOutcome::Done(text)
+        | WriteOutcome::NoEffect(text)
+        | WriteOutcome::NotSent(text)
+        | WriteOutcome::Unknown(text)
+        | WriteOutcome::Asks(text) => text,
+    }
+}

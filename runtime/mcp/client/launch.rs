@@ -1,0 +1,181 @@
+//! Turns the definition of a server into a process or an endpoint, with its variables expanded.
+
+use std::collections::{BTreeMap, HashMap};
+
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::mcp::{McpServer, McpTransport};
+use anthill_contracts::ports::program::{Process, ProgramFiles};
+use anthill_contracts::ports::tool::WriteOutcome;
+use anthill_contracts::secret::SecretRef;
+use anthill_text::redact::{Redactor, is_secret};
+use anthill_text::{page_url, variables};
+use reqwest::Url;
+use reqwest::header::{HeaderName, HeaderValue};
+use rmcp::transport::streamable_http_client::StreamableHttpClientTransportConfig;
+
+use super::{Package, Ports};
+
+/// Most requests in flight to one HTTP server.
+const REQUESTS_MAX: usize = 256;
+
+/// A server that is ready for the handshake.
+pub(super) enum Launched {
+    Process(Box<dyn Process>),
+    Endpoint(reqwest::Client, Box<StreamableHttpClientTransportConfig>),
+}
+
+/// Expands variables, and remembers their values as secrets.
+struct Expander<'a> {
+    ports: &'a Ports,
+    server: &'a McpServer,
+    secrets: Vec<(String, String)>,
+}
+
+impl<'a> Expander<'a> {
+    const fn new(ports: &'a Ports, server: &'a McpServer) -> Self {
+        Self {
+            ports,
+            server,
+            secrets: Vec::new(),
+        }
+    }
+
+    fn text(&mut self, template: &str) -> Result<String, WriteOutcome> {
+        let expanded = variables::expand(template, |name, default| {
+            match (
+                self.ports.vault.value(&SecretRef::Variable(name.to_owned())),
+                default,
+            ) {
+                (Ok(value), _) => {
+                    // An agent has to name the paths that it is shown.
+                    if !value.starts_with('/') || is_secret(name, &value) {
+                        self.secrets.push((name.to_owned(), value.clone()));
+                    }
+                    Ok(value)
+                }
+                (Err(_), Some(default)) => Ok(default.to_owned()),
+                (Err(_), None) => Err(format!("needs the environment variable `{name}`: set it")),
+            }
+        });
+        expanded.map_err(|problem| blocked(self.server, ReasonCode::SecretMissing, &problem))
+    }
+
+    fn list(&mut self, templates: &[String]) -> Result<Vec<String>, WriteOutcome> {
+        templates.iter().map(|template| self.text(template)).collect()
+    }
+
+    fn map(&mut self, templates: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, WriteOutcome> {
+        let mut values = Vec::new();
+        for (name, template) in templates {
+            let value = self.text(template)?;
+            if is_secret(name, &value) {
+                // `Bearer TOKEN` may come back without its first word.
+                let last = value.rsplit(' ').next().unwrap_or_default();
+                self.secrets.push((name.clone(), last.to_owned()));
+            }
+            values.push((name.clone(), value));
+        }
+        Ok(values)
+    }
+
+    fn package(&self, argv: &[String]) -> Result<Option<Package>, WriteOutcome> {
+        let package = Package::of(argv, &self.ports.packages);
+        package.map_err(|problem| blocked(self.server, ReasonCode::ProgramFailed, &problem))
+    }
+}
+
+/// Returns the package that a server's command would download.
+pub(super) fn package(ports: &Ports, server: &McpServer) -> Result<Option<Package>, WriteOutcome> {
+    let McpTransport::Stdio { program, .. } = &server.transport else {
+        return Ok(None);
+    };
+    let mut expander = Expander::new(ports, server);
+    // Secrets among the server's own arguments need not be set for an installation.
+    let argv = program
+        .argv
+        .iter()
+        .map(|word| expander.text(word).unwrap_or_else(|_| word.clone()));
+    let argv: Vec<String> = argv.collect();
+    expander.package(&argv)
+}
+
+/// Starts a stdio server, or prepares the requests to an HTTP server. Blocks on the disk.
+pub(super) fn launch(
+    ports: &Ports,
+    server: &McpServer,
+    files: &ProgramFiles,
+) -> Result<(Launched, Redactor), WriteOutcome> {
+    let mut expander = Expander::new(ports, server);
+    let unusable = |problem: String| blocked(server, ReasonCode::ProgramFailed, &problem);
+    let launched = match &server.transport {
+        McpTransport::Stdio { program, env } => {
+            let mut program = program.clone();
+            program.argv = expander.list(&program.argv)?;
+            if let Some(package) = expander.package(&program.argv)? {
+                program.argv = package.command().map_err(unusable)?;
+                program.may.read.push(package.folder);
+            }
+            let variables = expander
+                .map(env)?
+                .into_iter()
+                .map(|(name, value)| (name.into(), value));
+            let started = ports.programs.start(&program, files, &variables.collect());
+            Launched::Process(started.map_err(WriteOutcome::Blocked)?)
+        }
+        McpTransport::Http { url, headers } => {
+            let url = endpoint(&expander.text(url)?).map_err(unusable)?;
+            let mut sent = HashMap::new();
+            for (name, value) in expander.map(headers)? {
+                let header = HeaderName::try_from(&name)
+                    .ok()
+                    .zip(HeaderValue::try_from(value).ok());
+                let invalid = || {
+                    unusable(format!(
+                        "has an invalid header `{name}`: expected one line of text"
+                    ))
+                };
+                let (name, mut value) = header.ok_or_else(invalid)?;
+                value.set_sensitive(true);
+                sent.insert(name, value);
+            }
+            let config = StreamableHttpClientTransportConfig::with_uri(url.as_str())
+                .custom_headers(sent)
+                .max_concurrent_requests(REQUESTS_MAX)
+                // It would send a call again.
+                .reinit_on_expired_session(false);
+            Launched::Endpoint((ports.http)().map_err(unusable)?, Box::new(config))
+        }
+    };
+    let secrets = expander
+        .secrets
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    Ok((launched, Redactor::new(secrets)))
+}
+
+/// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
+fn endpoint(text: &str) -> Result<Url, String> {
+    let mut url = Url::parse(text).map_err(|error| format!("has an invalid `url`: {error}"))?;
+    if url.scheme() == "http" && url.host_str() == Some("localhost") {
+        let _ = url.set_host(Some("127.0.0.1"));
+    }
+    let (host, port) = (
+        url.host_str().unwrap_or_default(),
+        url.port_or_known_default().unwrap_or_default(),
+    );
+    let refusal = page_url::refusal(&url, &[format!("{host}:{port}")]);
+    refusal.map_or(Ok(url), |refusal| Err(format!("cannot be used: {refusal}")))
+}
+
+/// Returns the outcome for a problem that a person has to fix.
+fn blocked(server: &McpServer, reason: ReasonCode, problem: &str) -> WriteOutcome {
+    WriteOutcome::Blocked(AgentFailure {
+        reason,
+        detail: format!("the MCP server `{}` {problem}", server.name),
+        concerns_job: true,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+//! The forms of variables.
+
+use super::*;
+
+#[test]
+fn variables_are_expanded_once_and_the_rest_stays() {
+    let value = |name: &str, default: Option<&str>| match name {
+        "A" => Ok("${B}".to_owned()),
+        _ => default.map(str::to_owned).ok_or_else(|| name.to_owned()),
+    };
+    let expanded = expand("$A ${A}/${env:A} ${B:-x:-y}${B:-} ${open", value);
+    assert_eq!(expanded.as_deref(), Ok("$A ${B}/${B} x:-y ${open"));
+    assert_eq!(expand("${B}", value), Err("B".to_owned()));
+    assert_eq!(names("${A}${env:B:-c}"), ["A", "B"]);
+}

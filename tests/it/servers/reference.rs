@@ -1,0 +1,113 @@
+//! The protocol's reference servers and its conformance suite.
+
+use anthill_kit::counterparts::environment;
+use anthill_kit::served::Served;
+
+use super::*;
+use crate::external::mcp::node;
+use crate::served::commands::shell;
+
+/// The client scenarios of the current revision that need no OAuth.
+const SCENARIOS: [&str; 7] = [
+    "tools_call",
+    "request-metadata",
+    "sep-2322-client-request-state",
+    "http-standard-headers",
+    "http-custom-headers",
+    "http-invalid-tool-headers",
+    "json-schema-ref-no-deref",
+];
+
+#[test]
+fn a_job_uses_the_four_reference_servers() {
+    let tools = "mcp__everything, mcp__files, mcp__git, mcp__fetch";
+    let Some(((scripts, node), place)) = node().zip(with_caller(tools)) else {
+        return;
+    };
+    let served = Served::start("");
+    place.write("project/notes.md", "Ants follow trails.");
+    shell(&place, "git init -q project").end().ok();
+    let (project, modules) = (place.path("project"), scripts.join("node_modules"));
+    let script = |name| modules.join(format!("@modelcontextprotocol/server-{name}/dist/index.js"));
+    let may = json!({ "may": { "read": [modules], "write": [project] } });
+    let python = |name| environment().join(format!("bin/mcp-server-{name}"));
+    let servers = json!({
+        "everything": { "command": node, "args": [script("everything"), "stdio"], "anthill": may },
+        "files": { "command": node, "args": [script("filesystem"), project], "anthill": may },
+        "git": { "command": python("git"), "args": ["--repository", project], "anthill": may },
+        "fetch": { "command": python("fetch"), "args": ["--allow-private-ips", "--ignore-robots-txt"],
+                   "anthill": { "may": { "network": true } } },
+    });
+    declare(&place, &servers);
+    place.run(["bundle", "lock", "bundle"]).ok();
+    let calls = json!([
+        ["mcp__everything__get-sum", { "a": 2, "b": 3 }],
+        ["mcp__files__read_text_file", { "path": project.join("notes.md") }],
+        ["mcp__files__write_file", { "path": project.join("new.md"), "content": "Trails fade." }],
+        ["mcp__git__git_status", { "repo_path": project }],
+        ["mcp__fetch__fetch", { "url": format!("http://{}/metrics", served.health), "raw": true }],
+    ]);
+    assert_eq!(place.run(run_arguments(&calls)).exit(), Some(3));
+    place.run(["approval", "approve", &approval(&place).0]).ok();
+    for (result, expected) in results(&place)
+        .iter()
+        .zip(["5", "Ants follow", "new.md", "new.md", "anthill_"])
+    {
+        assert!(
+            result.contains(expected) && !result.starts_with("failed"),
+            "{result}"
+        );
+    }
+    assert_eq!(place.read("project/new.md"), "Trails fade.");
+}
+
+#[test]
+fn an_http_server_gets_its_token_from_a_variable() {
+    let Some(place) = with_caller("mcp__hill") else {
+        return;
+    };
+    let served = Served::start("");
+    let (url, headers) = (
+        format!("http://{}/mcp", served.http),
+        json!({ "Authorization": "Bearer ${KEY}" }),
+    );
+    declare(
+        &place,
+        &json!({ "hill": { "type": "http", "url": url, "headers": headers } }),
+    );
+    let place = place.with_variable("KEY", "a-wrong-key");
+    let refused = place.run(["bundle", "lock", "bundle"]).stderr();
+    assert!(
+        refused.contains("credentials") && !refused.contains("a-wrong-key"),
+        "{refused}"
+    );
+    let place = place.with_variable("KEY", &served.admin_key);
+    place.run(["bundle", "lock", "bundle"]).ok();
+    let lock = place.read("bundle/mcp.lock.json");
+    place.write("bundle/mcp.lock.json", lock.replace("irreversible", "read"));
+    assert_has(
+        &call(&place, &json!([["mcp__hill__recall", { "task": "Count ants." }]]))[0],
+        &["receipt"],
+    );
+}
+
+#[test]
+fn the_client_scenarios_without_oauth_pass() {
+    let Some((scripts, node)) = node() else { return };
+    for scenario in SCENARIOS {
+        let Some(place) = with_caller("\"*\", mcp__s") else {
+            return;
+        };
+        place.write("client.py", include_str!("conformance.py"));
+        let suite = format!(
+            "'{}' '{}/node_modules/.bin/conformance'",
+            node.display(),
+            scripts.display()
+        );
+        let client = format!("{PYTHON} client.py {}", env!("CARGO_BIN_EXE_anthill"));
+        let command = format!(
+            "{suite} client --command '{client}' --scenario {scenario} --spec-version 2026-07-28 --timeout 170000"
+        );
+        shell(&place, &command).end().ok();
+    }
+}
