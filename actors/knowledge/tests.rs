@@ -570,6 +570,82 @@ async fn a_node_keeps_the_number_that_it_was_given_before_it_began() {
 
 #[tokio::test(start_paused = true)]
 async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
+    check_metrics_with(&base(Vec::new())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_base_has_its_metrics_from_a_survey() {
+    let (mut large, now) = (base(Vec::new()), SystemClock::new().now().0);
+    for number in 0..=4096 {
+        let body = SignalBody::Action {
+            schema: SCHEMA.to_owned(),
+            args: number.to_string(),
+        };
+        let contribution = Contribution {
+            scope: "other".parse().expect("a scope"),
+            proposal: Proposal {
+                polarity: Polarity::Do,
+                body,
+                trigger: Trigger::default(),
+                parents: Vec::new(),
+                source: "test".to_owned(),
+            },
+            tenant: 2,
+            share: Visibility::Tenant,
+            born_in: None,
+            bundle: BundleClass::default(),
+        };
+        large.contribute(&contribution, now).expect("it is valid");
+    }
+    assert!(large.is_large());
+    check_metrics_with(&large).await;
+}
+
+#[tokio::test]
+async fn an_unreported_receipt_expires() {
+    use anthill_contracts::knowledge::external::{RecallQuery, ReceiptCall, ReceiptRequest, ReceiptResult};
+
+    for (life_ms, has_expired) in [(3_600_000, false), (1, true)] {
+        let mut arguments = KnowledgeArguments::new(
+            Arc::new(MemoryKnowledge::default()),
+            Arc::new(SystemClock::new()),
+            42,
+        );
+        arguments.params.receipt_life_ms = life_ms;
+        let handle = KnowledgeHandle::unbound(&arguments);
+        let _running = handle.spawn(arguments).await.expect("it starts");
+        let scope = "work".parse().expect("a scope");
+        let recall = anthill_signals::base::ExternalRecall::new(
+            RecallQuery::default(),
+            scope,
+            TenantId::default(),
+            "key",
+            1,
+        );
+        let receipt = handle
+            .recall_external(recall, false)
+            .await
+            .expect("a receipt")
+            .receipt;
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let request = ReceiptRequest::Outcome {
+            score_milli: 1000,
+            class: EvidenceClass::Test,
+            cost_micro: None,
+        };
+        let call = ReceiptCall {
+            receipt,
+            tenant: None,
+            caller: "key".to_owned(),
+            request,
+        };
+        let result = handle.use_receipt(call).await.expect("a result");
+        assert_eq!(matches!(result, ReceiptResult::NotFound), has_expired);
+    }
+}
+
+/// Checks the metrics of a node that has the facts of this base, and a vote.
+async fn check_metrics_with(base: &KnowledgeBase) {
     let (recorded, store) = (Recorded::begin(), Arc::new(MemoryKnowledge::default()));
     let voted = Fact::ScopeCell {
         origin: Origin { tenant: 1, node: 1 },
@@ -581,10 +657,18 @@ async fn a_look_at_everything_tells_how_often_conditions_have_changed() {
             ..ScopeCell::default()
         },
     };
-    let (key, value) = codec::row(&voted);
-    let value = Some(value);
+    let rows = base
+        .facts()
+        .into_iter()
+        .chain([voted])
+        .map(|fact| codec::row(&fact));
     let batch = KnowledgeBatch {
-        facts: vec![FactRow { key, value }],
+        facts: rows
+            .map(|(key, value)| FactRow {
+                key,
+                value: Some(value),
+            })
+            .collect(),
         ..KnowledgeBatch::default()
     };
     store.commit(batch).await.expect("it is kept");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anthill_contracts::ports::clock::Clock;
 use anthill_otp::mailbox::Mail;
-use anthill_signals::base::Findings;
+use anthill_signals::base::{Findings, Stats};
 use tokio::task::spawn_blocking;
 
 use super::{KnowledgeMessage, KnowledgeState, metrics};
@@ -27,12 +27,12 @@ pub(super) struct Schedule {
     survey: u64,
 }
 
-/// A survey's findings, and how long it and the metrics took. A survey that panicked has found nothing.
+/// A survey's findings, and the figures for the metrics, each with the time that it took. A survey that panicked has found nothing.
 #[derive(Default)]
 pub(super) struct Surveyed {
     findings: Option<Findings>,
     took: Duration,
-    stats_took: Option<Duration>,
+    stats: Option<(Stats, Duration)>,
 }
 
 impl Schedule {
@@ -91,11 +91,11 @@ impl KnowledgeState {
         let (clock, myself) = (Arc::clone(&self.arguments.clock), self.myself.clone());
         let run = move || {
             let (findings, took) = timed(&*clock, || survey.run());
-            let stats = || timed(&*clock, || metrics::knowledge_stats(&survey.node_stats())).1;
+            let stats = || timed(&*clock, || survey.node_stats());
             Surveyed {
                 findings: Some(findings),
                 took,
-                stats_took: with_stats.then(stats),
+                stats: with_stats.then(stats),
             }
         };
         self.tasks.spawn(async move {
@@ -107,7 +107,8 @@ impl KnowledgeState {
 
     pub(super) fn on_surveyed(&mut self, surveyed: Surveyed) {
         self.schedule.survey = self.schedule.after(surveyed.took, SURVEY_SHARE);
-        if let Some(took) = surveyed.stats_took {
+        if let Some((stats, took)) = surveyed.stats {
+            metrics::knowledge_stats(&stats);
             self.schedule.stats = self.schedule.after(took, STATS_SHARE);
         }
         if let Some(mut findings) = surveyed.findings {

@@ -121,6 +121,8 @@ pub struct Reading {
     pub installed: BTreeSet<String>,
     /// The enabled servers of its `.mcp.json`.
     pub servers: Vec<Arc<McpServer>>,
+    /// The names of all its servers, including the disabled ones.
+    pub server_names: BTreeSet<String>,
     /// What is wrong, by file and line.
     pub flaws: Vec<Flaw>,
     /// Errors that only `bundle check` reports: the bundle still loads, because it may run on a machine without a sandbox.
@@ -170,6 +172,7 @@ pub fn read(files: &Files, known: &Known) -> Reading {
     reader.skills();
     reader.roles();
     reader.plans();
+    reader.skill_scripts();
     reader.prior();
     reader.policy();
     reader.manifest();

@@ -15,7 +15,7 @@ use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_qu
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, Speech};
-use anthill_contracts::ports::tool::{OwnTools, ToolSpec, json_bytes};
+use anthill_contracts::ports::tool::{OwnTools, ToolRun, ToolSpec, json_bytes};
 use minijinja::value::Serde;
 use minijinja::{Environment, Value};
 use serde_json::json;
@@ -428,7 +428,10 @@ fn calling(tool: &ToolSpec) -> RoleSpec {
 
 /// Returns the tools that the wildcard does not grant.
 pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
-    let writes = bundle.tools.iter().filter(|(_, tool)| tool.effect.writes());
+    let writes = bundle
+        .tools
+        .iter()
+        .filter(|(_, tool)| tool.effect.writes() || matches!(tool.run, ToolRun::SkillScript(_)));
     let code = CODE_TOOLS
         .into_iter()
         .filter(|name| !bundle.tools.contains_key(*name));

@@ -365,6 +365,9 @@ pub enum BenchCommand {
         mut_arg("same_scope", |same| same.help("Put all signals and recalls in one scope, instead of 200"))
     )]
     Recall(DaemonBenchArguments),
+    /// Measure a daemon's CPU time for a call to a running MCP server, against a call of a built-in tool
+    #[command(mut_arg("signals", |signals| signals.hide(true)), mut_arg("same_scope", |same| same.hide(true)))]
+    Mcp(DaemonBenchArguments),
     /// Measure a daemon over HTTP against an in-process node: jobs, watchers and startup time
     Serve(ServeBenchArguments),
     /// Measure a daemon's cost of writes, of 100 policy rules, and of tasks that wait for approval

@@ -141,7 +141,12 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         return Err(UserError::new(&codes::SPEC_MISSING, message));
     }
     let (Some(goal), Some(_)) = (&flags.goal, &flags.model) else {
-        let message = "an agent file needs `--goal TEXT` and `--model PROVIDER/NAME`";
+        let missing = if flags.goal.is_none() {
+            "--goal TEXT"
+        } else {
+            "--model PROVIDER/NAME"
+        };
+        let message = format!("an agent file needs `{missing}`");
         return Err(UserError::new(&codes::USAGE, message));
     };
     let name = name_after(&path.with_extension(""));

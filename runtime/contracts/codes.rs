@@ -102,6 +102,8 @@ codes! {
     CERTIFICATE_INVALID = "AH0130", 2, "invalid TLS certificate or key", "fix the reported problem with the files in `serve.tls`";
     /// A certificate has ended.
     CERTIFICATE_ENDED = "AH0131", 2, "the TLS certificate has expired", "renew it; a running daemon loads the new one within a minute";
+    /// An MCP server cannot be installed, started or listed.
+    MCP_SERVER_FAILED = "AH0132", 2, "an MCP server cannot be used", "fix the reported problem, or set `disabled` for the server in `.mcp.json`";
     /// The data directory is in use.
     DATA_IN_USE = "AH0201", 4, "the data directory is in use", "wait, stop the other process, or use another `--data-dir`";
     /// The data directory cannot be written.

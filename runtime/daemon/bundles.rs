@@ -252,8 +252,15 @@ pub fn read(path: &Path) -> Result<Reading, UserError> {
 
 /// Reads the MCP servers of a folder and its lock file, which may be missing. Other problems of the bundle do not matter.
 pub fn read_servers(path: &Path) -> Result<(Reading, Lock), UserError> {
+    if !path.join(SERVERS).is_file() {
+        let message = format!(
+            "`{}` has no `{SERVERS}`: name the directory that has it",
+            path.display()
+        );
+        return Err(UserError::new(&codes::USAGE, message));
+    }
     let mut files = files_of(path)?;
-    files.insert(SERVERS.to_owned(), files::servers_file(path)?);
+    files.insert(SERVERS.to_owned(), files::file_in(path, SERVERS)?);
     let lock = files
         .entry(LOCK.to_owned())
         .or_insert_with(|| br#"{"servers": {}}"#.into());

@@ -78,7 +78,12 @@ pub fn filter_of(config: &TelemetryConfig, usual: &str) -> Result<EnvFilter, Use
     let silent = "html5ever=off".parse().expect("it is a directive");
     // The pool warns of each broken connection; the store logs an outage once.
     let quiet = "deadpool.postgres=error".parse().expect("it is a directive");
-    Ok(filter.add_directive(silent).add_directive(quiet))
+    // Its errors quote the URLs of MCP servers, which may contain secrets; the client reports them redacted.
+    let discreet = "rmcp=off".parse().expect("it is a directive");
+    Ok(filter
+        .add_directive(silent)
+        .add_directive(quiet)
+        .add_directive(discreet))
 }
 
 /// Installs the recorder, and begins to serve metrics and health on a thread of their own. It succeeds at most once

@@ -17,8 +17,9 @@ use anthill_contracts::secret::Vault;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use self::connection::Connection;
+use self::connection::{Connection, fingerprint};
 
 mod calls;
 mod connection;
@@ -72,16 +73,8 @@ impl Client {
         server: &McpServer,
         files: &Arc<ProgramFiles>,
     ) -> Result<BTreeMap<String, ListedTool>, String> {
-        let listing = async {
-            Connection::open(&self.ports, server, files)
-                .await?
-                .tools(true)
-                .await
-        };
-        match listing.await {
-            Ok(tools) => Ok(BTreeMap::clone(&tools)),
-            Err(outcome) => Err(calls::describe(outcome)),
-        }
+        let listing = async { Connection::open(&self.ports, server, files).await?.list().await };
+        listing.await.map_err(calls::describe)
     }
 
     /// Returns the package that a server needs, if its command is `npx` or `uvx`.
@@ -117,7 +110,14 @@ impl Client {
         slot.1 += 1;
         let mut found = None;
         if let Some(known) = slot.0.clone() {
-            found = known.tools(is_write).await.ok().map(|tools| (known, tools));
+            match known.tools(is_write).await {
+                Ok(tools) => found = Some((known, tools)),
+                // A server that is busy with other calls is not replaced.
+                Err(outcome) if Arc::strong_count(&known) > 2 && !known.peer().is_transport_closed() => {
+                    return Err(outcome);
+                }
+                Err(_) => {}
+            }
         }
         let (connection, tools) = if let Some(found) = found {
             found
@@ -130,9 +130,10 @@ impl Client {
         };
         let change = match tools.get(&call.tool) {
             None => "is gone",
-            Some(tool) if tool.description != locked.description => "has another description",
-            Some(tool) if tool.arguments != locked.arguments => "has other arguments",
-            Some(_) => return Ok(connection),
+            Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
+                return Ok(connection);
+            }
+            Some(_) => "has changed",
         };
         Err(WriteOutcome::NoEffect(format!(
             "the tool `{}` of the MCP server `{}` {change} since it was locked: run `anthill bundle lock`, review the change, \
@@ -151,13 +152,33 @@ impl McpClient for Client {
         arguments: &'a Value,
     ) -> BoxFuture<'a, WriteOutcome> {
         Box::pin(async move {
-            let slot = self.slot(context, &call.server);
-            match self.checked(&slot, context, locked, call).await {
-                Ok(connection) => {
-                    calls::call(&connection, call, &locked.declared(arguments), arguments).await
-                }
-                Err(outcome) => outcome,
-            }
+            let McpServer {
+                name, seconds_max, ..
+            } = &*call.server;
+            let (slot, limit) = (
+                self.slot(context, &call.server),
+                Duration::from_secs((*seconds_max).into()),
+            );
+            let late = |what| {
+                format!(
+                    "tool_timeout: the MCP server `{name}` {what} within {seconds_max} s, which is its `seconds_max`"
+                )
+            };
+            let checked = timeout(limit, self.checked(&slot, context, locked, call)).await;
+            let connection =
+                match checked.unwrap_or_else(|_| Err(WriteOutcome::NotSent(late("was not ready")))) {
+                    Ok(connection) => connection,
+                    Err(outcome) => {
+                        // Otherwise only the agent would learn of it.
+                        tracing::warn!(
+                            problem = calls::describe(outcome.clone()),
+                            "cannot call an MCP tool"
+                        );
+                        return outcome;
+                    }
+                };
+            let called = timeout(limit, calls::call(&connection, locked, call, arguments)).await;
+            called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond")))
         })
     }
 }

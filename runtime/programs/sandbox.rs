@@ -262,6 +262,7 @@ impl Sandbox {
         (may, places): (&Permits, &Places<'_>),
         start: impl FnOnce(Spawner) -> io::Result<(T, Then)> + Send + 'static,
     ) -> io::Result<T> {
+        self.check_writable(&may.write)?;
         let grants = self.grants(may, places);
         let launcher = self.narrowing_launcher(may, places, &grants);
         let rules = self.files(may, places, &grants);
@@ -304,6 +305,24 @@ impl Sandbox {
         }
         let lost = "the launcher thread failed to start or panicked";
         answered.recv().unwrap_or_else(|_| Err(io::Error::other(lost)))
+    }
+
+    /// Checks that each place is a directory apart from the hidden one, because a rule covers everything below its place.
+    fn check_writable(&self, places: &[PathBuf]) -> io::Result<()> {
+        for place in places {
+            let problem = match fs::canonicalize(place).ok().filter(|real| real.is_dir()) {
+                None => "is not a directory: create it",
+                Some(real) if real.starts_with(&self.hidden) || self.hidden.starts_with(&real) => {
+                    "overlaps the data directory: choose another one with `--data-dir`, or name a subdirectory"
+                }
+                Some(_) => continue,
+            };
+            return Err(io::Error::other(format!(
+                "`{}` in `may.write` {problem}",
+                place.display()
+            )));
+        }
+        Ok(())
     }
 
     /// Collects what the program may read because of its permits, its runtime and its place.
@@ -387,10 +406,10 @@ impl Sandbox {
             opened(places.bundle, reading(places.bundle)),
             opened(places.scratch, AccessFs::from_all(WANTED) & !devices),
         ];
-        let written = outermost(may.write.iter().cloned()).into_iter();
-        let written = written.flat_map(|place| around(place, &self.hidden));
-        let written = written.filter(|path| path.is_dir());
-        let written = written.filter_map(|path| opened(&path, AccessFs::from_all(WANTED) & !devices));
+        let written = may
+            .write
+            .iter()
+            .filter_map(|path| opened(path, AccessFs::from_all(WANTED) & !devices));
         for (path, reach) in read.chain(listed).chain(written).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;
         }

@@ -22,11 +22,17 @@ pub(super) fn apply(
     if !spec.draft && !rules.is_draft(&spec.tenant) {
         return Ok(spec);
     }
-    let is_unsafe =
-        |(name, program): &(&str, &Program)| program.may.network.is_open() && !rules.is_safe_in_draft(name);
-    if let Some((name, _)) = programs(bundle).find(is_unsafe) {
+    let is_unsafe = |(name, program): &(&str, &Program)| {
+        (program.may.network.is_open() || !program.may.write.is_empty()) && !rules.is_safe_in_draft(name)
+    };
+    if let Some((name, program)) = programs(bundle).find(is_unsafe) {
+        let reach = if program.may.network.is_open() {
+            "an open network"
+        } else {
+            "`may.write`"
+        };
         let message = format!(
-            "the job is a draft, but `{}/{name}` runs a program with an open network",
+            "the job is a draft, but `{}/{name}` runs a program with {reach}",
             bundle.name
         );
         return Err(UserError::new(&codes::DRAFT_UNSAFE, message));

@@ -209,6 +209,18 @@ fn a_daemon_with_signals_is_measured_beside_an_empty_one() {
 }
 
 #[test]
+fn calls_to_an_mcp_server_are_measured_beside_built_in_ones() {
+    let figures = workplace()
+        .run("bench mcp --n 5 --repetitions 1 --json".split(' '))
+        .json();
+    check_counts(&figures, &[("n", 5)]);
+    check_ratio(
+        &figures,
+        ["ratio_to_built_in", "cpu_ms_per_call", "built_in_cpu_ms_per_call"],
+    );
+}
+
+#[test]
 fn recalls_and_outcomes_are_measured_beside_an_empty_daemon() {
     let command = "bench recall --signals 40 --same-scope --n 30 --repetitions 1 --json";
     let figures = workplace().run(command.split(' ')).json();

@@ -74,6 +74,7 @@ fn results(place: &Workplace) -> Vec<String> {
 /// Runs a job that makes these calls, and returns their results.
 #[track_caller]
 pub(crate) fn call(place: &Workplace, calls: &Value) -> Vec<String> {
+    let _ = std::fs::remove_dir_all(place.path("anthill-out"));
     place.run(run_arguments(calls)).ok();
     results(place)
 }

@@ -74,10 +74,36 @@ fn a_tenant_can_push_skills_without_scripts() {
     let shown = place.run(["bundle", "show", "dates", "--json"]).json();
     assert_has(&shown["roles"]["agent"]["tools"].to_string(), &["read_skill"]);
     place.write("bundle/skills/dates/scripts/show.sh", "date");
+    for front in ["", "tools: \"*\"", "tools: Skill\ndisallowedTools: Bash"] {
+        place.write(
+            "bundle/roles/agent.md",
+            format!("---\ndescription: Works.\n{front}\n---\nWork.\n"),
+        );
+        place.run(["bundle", "push", "bundle"]).ok();
+    }
+    place.write(
+        "bundle/roles/agent.md",
+        "---\ndescription: Works.\ntools: Skill\n---\nWork.\n",
+    );
     assert_has(
         &place.run(["bundle", "push", "bundle"]).stderr(),
         &["skills", "it runs a program"],
     );
+}
+
+#[test]
+fn files_that_a_skill_must_not_have_are_left_out() {
+    let Some(place) = with_caller("Skill") else { return };
+    place.write("bundle/.claude/skills/dates/SKILL.md", SKILL);
+    place.write("bundle/.claude/skills/dates/large.txt", "x".repeat(2 << 20));
+    place.write("bundle/.git/config", "a token");
+    let link = "cd bundle && ln -s .claude/skills skills && ln -s ../../../.git skills/dates/git";
+    crate::served::commands::shell(&place, link).end().ok();
+    let shown = place.run(["bundle", "show", "bundle", "--json"]).json();
+    let files = shown["tools"]["read_skill"]["run"]["skill_text"]
+        .as_object()
+        .expect("the files");
+    assert_eq!(files.keys().collect::<Vec<_>>(), ["dates/SKILL.md"]);
 }
 
 #[test]

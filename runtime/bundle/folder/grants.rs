@@ -9,6 +9,7 @@ use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
 use super::lock::tool_name;
+use super::skills::READ_SKILL;
 use super::{Reader, TOOLS, names};
 use crate::front_matter::{Names, RoleFile, Tools};
 use crate::roles::{CODE_TOOLS, named_only};
@@ -156,7 +157,7 @@ impl Reader<'_> {
         let mut granted = BTreeSet::new();
         if has_defaults && file.is_agent_file() {
             granted.extend(self.built_in(&READING));
-            granted.extend(self.group(SKILL));
+            granted.extend(self.group(SKILL).into_iter().filter(|tool| tool == READ_SKILL));
         }
         // `search` and `*` cover more for an assistant than they do here.
         let is_ours = |name: &String| name == EVERY_TOOL || catalog.contains(name);
@@ -188,12 +189,18 @@ impl Reader<'_> {
 
     /// Reports unknown tools: as errors in a role with an `anthill` key, and as one warning in an agent file.
     fn unknown_tools(&mut self, file: &RoleFile<'_>, unknown: &[String], catalog: &BTreeSet<String>) {
-        let is_of_server = unknown.iter().any(|tool| tool.starts_with("mcp__"));
-        let relock = is_of_server
-            .then_some("list its server in `.mcp.json` and run `anthill bundle lock`, or remove it");
+        let advice = unknown.iter().find_map(|tool| match tool {
+            _ if tool.starts_with("mcp__") => {
+                Some("run `anthill bundle lock` in the directory of its server's `.mcp.json`")
+            }
+            _ if tool.eq_ignore_ascii_case(SKILL) => {
+                Some("add `skills/NAME/SKILL.md` beside `bundle.toml`, or remove it")
+            }
+            _ => None,
+        });
         let (line, remedy) = (
             file.line_of("tools"),
-            relock.unwrap_or("use a known tool, or remove it"),
+            advice.unwrap_or("use a known tool, or remove it"),
         );
         let known: Vec<&str> = catalog.iter().map(String::as_str).collect();
         let single = |tool: &String| format!("unknown tool `{tool}`{}", hint(tool, &known));
@@ -208,7 +215,7 @@ impl Reader<'_> {
                 self.warn(
                     line,
                     message,
-                    relock.unwrap_or("make sure that the role can work without them"),
+                    advice.unwrap_or("make sure that the role can work without them"),
                 );
             }
         }
@@ -315,6 +322,11 @@ impl Reader<'_> {
             .into_iter()
             .filter(|tool| matches(&tool.to_lowercase()))
             .chain(self.group(name))
+            .chain(
+                self.group(SKILL)
+                    .into_iter()
+                    .filter(|tool| pattern == "bash" && tool != READ_SKILL),
+            )
             .chain(aliased)
             .collect()
     }

@@ -54,6 +54,7 @@ struct Settings {
     may: Permits,
     seconds_max: u32,
     silence_seconds_max: u32,
+    errors_have_no_effect: bool,
 }
 
 impl Default for Settings {
@@ -62,6 +63,7 @@ impl Default for Settings {
             may: Permits::default(),
             seconds_max: 600,
             silence_seconds_max: 60,
+            errors_have_no_effect: false,
         }
     }
 }
@@ -78,7 +80,11 @@ impl Reader<'_> {
             }
             return;
         };
-        for (name, entry) in file.servers.into_iter().filter(|(_, entry)| !entry.disabled) {
+        for (name, entry) in file.servers {
+            self.reading.server_names.insert(name.clone());
+            if entry.disabled {
+                continue;
+            }
             SERVERS.clone_into(&mut self.file);
             let quoted = format!("\"{name}\"");
             let line = text
@@ -113,15 +119,16 @@ impl Reader<'_> {
             may,
             seconds_max,
             silence_seconds_max,
+            errors_have_no_effect,
         } = entry.anthill;
-        if !entry.others.is_empty() {
-            let keys = entry.others.into_keys().collect::<Vec<_>>().join("`, `");
-            let remedy = "set limits under `anthill`, and approvals in `policy.toml`";
-            self.warn(
-                line,
-                format!("`{keys}` of the server `{name}` is ignored"),
-                remedy,
-            );
+        for key in entry.others.keys() {
+            let remedy = match written::nearest(key, ["args", "command", "env", "headers", "url"]) {
+                Some(meant) => format!("write `{meant}`, if you mean that"),
+                None => {
+                    "set permissions and limits under `anthill`, and approvals in `policy.toml`".to_owned()
+                }
+            };
+            self.warn(line, format!("`{key}` of the server `{name}` is ignored"), remedy);
         }
         let env: BTreeMap<_, _> = entry
             .env
@@ -176,6 +183,7 @@ impl Reader<'_> {
             transport,
             seconds_max,
             silence_seconds_max,
+            errors_have_no_effect,
         })
     }
 

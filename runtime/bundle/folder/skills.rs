@@ -8,7 +8,8 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
-use anthill_contracts::job::bundle::TEXT;
+use anthill_contracts::job::bundle::{TEXT, role_of_tool};
+use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolRun};
 use anthill_contracts::text_file;
@@ -21,7 +22,8 @@ use crate::front_matter;
 pub const SKILLS: &str = "skills";
 
 /// The tools that read a skill and run its scripts.
-const SKILL_TOOLS: [&str; 2] = ["read_skill", "run_skill_script"];
+const SKILL_TOOLS: [&str; 2] = [READ_SKILL, "run_skill_script"];
+pub(super) const READ_SKILL: &str = "read_skill";
 
 /// The limits of the specification, in characters.
 const NAME_MAX: usize = 64;
@@ -33,7 +35,7 @@ impl Reader<'_> {
                         read it. The skills:"
             .to_owned();
         let (mut names, mut with_scripts) = (Vec::new(), Vec::new());
-        let (mut texts, mut programs) = (BTreeMap::new(), self.reading.files.files.clone());
+        let mut texts = BTreeMap::new();
         let folders = self.files.keys().filter_map(|path| {
             let name = path
                 .strip_prefix(SKILLS)?
@@ -60,7 +62,6 @@ impl Reader<'_> {
                     .ok()
                     .filter(|text| !text.contains('\0'));
                 texts.extend(text.map(|text| (format!("{name}/{path}"), text.replace("\r\n", "\n"))));
-                programs.extend(has_scripts.then(|| (format!("{prefix}{path}"), Blob::new(bytes.clone()))));
             }
         }
         let [read, run] = SKILL_TOOLS;
@@ -87,10 +88,52 @@ impl Reader<'_> {
                 run,
                 OwnTool::new(description, EffectClass::Read, arguments, shell),
             );
-            let addresses = programs.iter().map(|(path, blob)| (path.clone(), blob.digest()));
-            self.reading.bundle.files = addresses.collect();
-            self.reading.files = ProgramFiles::new(programs);
         }
+    }
+
+    /// Adds the files of the skills that have scripts, if a role or a plan names the tool that runs them. Otherwise it removes the
+    /// tool, so that the bundle counts as one without programs.
+    pub(super) fn skill_scripts(&mut self) {
+        let ([_, name], bundle) = (SKILL_TOOLS, &mut self.reading.bundle);
+        let Some(tool) = bundle
+            .tools
+            .get(name)
+            .filter(|tool| matches!(tool.run, ToolRun::SkillScript(_)))
+        else {
+            return;
+        };
+        let listed = bundle
+            .roles
+            .values()
+            .filter(|role| !role.is_of_tool())
+            .flat_map(|role| &role.tools);
+        let called = bundle
+            .plans
+            .values()
+            .flat_map(Plan::iter)
+            .filter_map(|node| node.tool.as_ref());
+        if !listed.chain(called).any(|tool| tool == name) {
+            bundle.tools.remove(name);
+            bundle.roles.remove(&role_of_tool(name));
+            return;
+        }
+        let mut programs = self.reading.files.files.clone();
+        let skills = tool.arguments["properties"]["name"]["enum"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        for prefix in skills
+            .filter_map(Value::as_str)
+            .map(|skill| format!("{SKILLS}/{skill}/"))
+        {
+            let files = self.files.iter().filter(|(path, _)| path.starts_with(&prefix));
+            programs.extend(files.map(|(path, bytes)| (path.clone(), Blob::new(bytes.clone()))));
+        }
+        bundle.files = programs
+            .iter()
+            .map(|(path, blob)| (path.clone(), blob.digest()))
+            .collect();
+        self.reading.files = ProgramFiles::new(programs);
     }
 
     /// Adds a tool, unless the bundle has its own of that name.

@@ -25,8 +25,10 @@ use super::child::{Daemon, end_of, submit};
 use super::process::{CpuTimes, resident_bytes_of};
 use super::{BenchOptions, Spread, demand_success, lay_out, parse};
 
+mod mcp;
 mod recall;
 
+pub use mcp::mcp;
 pub use recall::recall;
 
 /// The scope of the jobs' tasks.
@@ -98,7 +100,7 @@ pub async fn daemon(options: &DaemonOptions) -> Result<DaemonCost, UserError> {
     let contributing_ms = elapsed_ms(learned.contribute(options)).await?;
     let mut turns = Vec::new();
     for repetition in 0..=repetitions {
-        let jobs = repetition * n..(repetition + 1) * n;
+        let jobs = (repetition * n..(repetition + 1) * n).map(goal);
         let [with, without] = [learned.cpu_ms(jobs.clone()).await?, empty.cpu_ms(jobs).await?];
         let knowledge = &learned.colony.knowledge;
         let query = parse(json!({ "scope": SCOPE, "text": goal(repetition) }))?;
@@ -173,11 +175,10 @@ impl Subject {
     }
 
     /// Runs jobs one after the other, and returns the daemon's CPU time per job.
-    async fn cpu_ms(&self, jobs: std::ops::Range<usize>) -> Result<f64, UserError> {
-        let (count, before) = (jobs.len(), CpuTimes::beside(&self.daemon.process()));
-        for number in jobs {
-            let spec =
-                json!({ "name": "bench", "goal": goal(number), "bundle": "bench", "model": "loopback/m" });
+    async fn cpu_ms(&self, goals: impl ExactSizeIterator<Item = String>) -> Result<f64, UserError> {
+        let (count, before) = (goals.len(), CpuTimes::beside(&self.daemon.process()));
+        for goal in goals {
+            let spec = json!({ "name": "bench", "goal": goal, "bundle": "bench", "model": "loopback/m" });
             let job_id = submit(&self.colony, parse(spec)?).await?;
             demand_success(end_of(&self.colony, job_id).await?)?;
         }

@@ -59,14 +59,9 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             let options = options(arguments, TASKS_AT_ONCE);
             show(&measured(bench::programs(&options))?, console)
         }
-        BenchCommand::Daemon(arguments) => show(
-            &measured(until_signal(bench::daemon(&daemon_options(arguments)?)))?,
-            console,
-        ),
-        BenchCommand::Recall(arguments) => show(
-            &measured(until_signal(bench::recall(&daemon_options(arguments)?)))?,
-            console,
-        ),
+        BenchCommand::Daemon(arguments) => on_daemon(bench::daemon(&daemon_options(arguments)?), console),
+        BenchCommand::Recall(arguments) => on_daemon(bench::recall(&daemon_options(arguments)?), console),
+        BenchCommand::Mcp(arguments) => on_daemon(bench::mcp(&daemon_options(arguments)?), console),
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
                 common: options(&arguments.common, TASKS_AT_ONCE),
@@ -105,6 +100,14 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             show(&figures, console)
         }
     }
+}
+
+/// Runs a bench that starts daemons, and prints its figures.
+fn on_daemon(
+    work: impl Future<Output = Result<impl Serialize, UserError>>,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    show(&measured(until_signal(work))?, console)
 }
 
 async fn effects(arguments: &EffectsBenchArguments) -> Result<impl Serialize + use<>, UserError> {

@@ -27,6 +27,9 @@ pub struct McpServer {
     pub seconds_max: u32,
     /// Maximum time without a result or a report of progress, in seconds.
     pub silence_seconds_max: u32,
+    /// Whether a write that the server answers with an error is known to have changed nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub errors_have_no_effect: bool,
 }
 
 /// How an MCP server is reached.
@@ -82,7 +85,8 @@ pub struct ListedTool {
 
 /// Calls tools of MCP servers.
 pub trait McpClient: Send + Sync {
-    /// Sends one call and never repeats it, unless the tool differs from `locked`. Dropping the future cancels the call.
+    /// Sends one call, unless the tool differs from `locked`. Reaching the server and the call itself may each take the server's
+    /// `seconds_max`. Dropping the future cancels the call.
     fn call<'a>(
         &'a self,
         context: &'a ToolContext,

@@ -54,7 +54,7 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
         name.filter(|_| path.is_file() && path.extension().is_some_and(|ending| ending == "md"))
     {
         let bytes = read_file(path).map_err(|error| invalid(path, &error))?;
-        return Ok(Files::from([(name, bytes)]));
+        return with_project_servers(path, Files::from([(name, bytes)]));
     }
     let root = path.canonicalize().ok().filter(|root| root.is_dir());
     let mut listing = Listing {
@@ -65,6 +65,8 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
     };
     let layout = listing.list()?;
     listing.found.retain(|name, _| layout.contains(name));
+    let is_of_skill = |name: &String, _: &mut _| Path::new(name).starts_with(SKILLS);
+    let skills = listing.found.extract_if(.., is_of_skill).collect();
     if listing.found.len() > FILES_MAX {
         return Err(invalid(
             path,
@@ -75,12 +77,46 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
         let bytes = read_file(&file?).map_err(|error| invalid(&path.join(&name), &error))?;
         Ok((name, bytes))
     });
+    let mut files: Files = files.collect::<Result<_, UserError>>()?;
+    files.extend(skill_files(path, skills));
+    with_project_servers(path, files)
+}
+
+/// Reads the files of skills. One that cannot be read is left out, because the bundle's roles may not need it.
+fn skill_files(path: &Path, found: Vec<(String, Result<PathBuf, UserError>)>) -> Files {
+    if found.len() > FILES_MAX {
+        tracing::warn!(bundle = %path.display(), "the skills are ignored: they have more than {FILES_MAX} files");
+        return Files::new();
+    }
+    let files = found.into_iter().filter_map(|(name, file)| {
+        let bytes =
+            file.and_then(|file| read_file(&file).map_err(|error| invalid(&path.join(&name), &error)));
+        let bytes = bytes
+            .inspect_err(|error| tracing::warn!(problem = error.message, "a file of a skill is ignored"));
+        Some((name, bytes.ok()?))
+    });
     files.collect()
 }
 
-/// Returns the `.mcp.json` of a directory.
-pub(super) fn servers_file(path: &Path) -> Result<Vec<u8>, UserError> {
-    let path = path.join(SERVERS);
+/// Adds the locked MCP servers of the project whose agents are at this path, such as `PROJECT/.claude/agents/reviewer.md`.
+fn with_project_servers(path: &Path, mut files: Files) -> Result<Files, UserError> {
+    let path = std::path::absolute(path).unwrap_or_default();
+    let agents = path
+        .ancestors()
+        .find(|folder| AGENT_FOLDERS.iter().any(|name| folder.ends_with(name)));
+    let project = agents.and_then(|agents| agents.ancestors().nth(2));
+    if let Some(project) = project.filter(|project| project.join(LOCK).is_file() && !files.contains_key(LOCK))
+    {
+        for name in [LOCK, SERVERS] {
+            files.insert(name.to_owned(), file_in(project, name)?);
+        }
+    }
+    Ok(files)
+}
+
+/// Reads one file of a directory.
+pub(super) fn file_in(path: &Path, name: &str) -> Result<Vec<u8>, UserError> {
+    let path = path.join(name);
     read_file(&path).map_err(|error| invalid(&path, &error))
 }
 
@@ -98,15 +134,8 @@ impl Listing<'_> {
         if manifest.is_file() {
             self.found.insert(MANIFEST.to_owned(), Ok(manifest));
         }
-        for name in [POLICY, LOCK, ROLES, TOOLS] {
+        for name in [POLICY, LOCK, SERVERS, ROLES, TOOLS] {
             self.add(name, Scope::Files)?;
-        }
-        // It is hidden, which no other file of a bundle may be.
-        let servers = self.root.join(SERVERS);
-        if servers.symlink_metadata().is_ok_and(|file| file.is_file()) {
-            self.found.insert(SERVERS.to_owned(), Ok(servers));
-        } else {
-            self.add(SERVERS, Scope::Files)?;
         }
         // Docker creates a directory for a missing mount. That must not pass for a bundle without rules.
         if fs::metadata(self.root.join(POLICY)).is_ok_and(|policy| !policy.is_file()) {
@@ -221,10 +250,17 @@ impl Listing<'_> {
             .map_err(|_| not_followed("out of the bundle's directory"))?;
         // Kubernetes keeps the files of a volume in a directory whose name starts with two dots.
         let mut parts = inside.iter().map(|part| part.to_string_lossy());
-        let is_hidden = parts.any(|part| part.starts_with('.') && !part.starts_with(".."));
+        let is_servers = |part: &str| name == SERVERS && part == SERVERS;
+        let is_hidden =
+            parts.any(|part| part.starts_with('.') && !part.starts_with("..") && !is_servers(&part));
         let is_markdown = target.extension().is_some_and(|ending| ending == "md");
-        let may_hold_agents = !Path::new(name).starts_with(PROGRAMS) && (is_markdown || target.is_dir());
-        if is_hidden && !may_hold_agents {
+        // Every file of a program or a skill is read, and of agents only the Markdown.
+        let may_be_hidden = match name.split('/').next() {
+            Some(PROGRAMS | SERVERS) => false,
+            Some(SKILLS) => inside.iter().nth(1).is_some_and(|folder| folder == SKILLS),
+            _ => is_markdown || target.is_dir(),
+        };
+        if is_hidden && !may_be_hidden {
             return Err(not_followed("to hidden files"));
         }
         Ok(target)

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpCall};
-use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
+use anthill_contracts::ports::tool::{OwnTool, WriteOutcome, canonical_json};
 use rmcp::model::{
     CallToolRequest, CallToolRequestParams, CancelledNotificationParam, ClientRequest, ErrorCode, RequestId,
 };
@@ -38,16 +38,16 @@ impl Drop for Cancellation {
     }
 }
 
-/// Calls a tool with its `declared` arguments. `answers` also has those that a person has added.
+/// Calls a tool. Its arguments include the answers that a person has added.
 pub(super) async fn call(
     connection: &Connection,
+    locked: &OwnTool,
     call: &McpCall,
-    declared: &Value,
-    answers: &Value,
+    arguments: &Value,
 ) -> WriteOutcome {
     let reporter = &connection.reporter;
     let mut params = CallToolRequestParams::new(call.tool.clone());
-    params.arguments = declared.as_object().cloned();
+    params.arguments = locked.declared(arguments).as_object().cloned();
     for _ in 0..ROUNDS_MAX {
         let result = match request(connection, params.clone()).await {
             Ok(result) => result,
@@ -59,7 +59,16 @@ pub(super) async fn call(
                 return WriteOutcome::Unknown(reporter.failure("started a task, which is not supported"));
             }
             _ if result["isError"] == true => {
-                return WriteOutcome::NoEffect(reporter.redact(&text_of(&result)));
+                // The protocol does not say that a write which failed has changed nothing.
+                let (text, is_harmless) = (
+                    reporter.redact(&text_of(&result)),
+                    call.server.errors_have_no_effect,
+                );
+                return if is_harmless || !locked.effect.writes() {
+                    WriteOutcome::NoEffect(text)
+                } else {
+                    WriteOutcome::Unknown(format!("the server reported an error: {text}"))
+                };
             }
             _ => return WriteOutcome::Done(reporter.redact(&text_of(&result))),
         }
@@ -72,7 +81,7 @@ pub(super) async fn call(
                 );
             }
             let name = answer_name(asked);
-            let Some(answer) = answers.get(&name) else {
+            let Some(answer) = arguments.get(&name) else {
                 let message = reporter.redact(asked["message"].as_str().unwrap_or_default());
                 return WriteOutcome::Asks(reporter.redact(&question(
                     &call.server.name,

@@ -2,28 +2,33 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use anthill_contracts::digest::Digest;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpServer};
 use anthill_contracts::ports::program::ProgramFiles;
-use anthill_contracts::ports::tool::WriteOutcome;
-use anthill_text::redact::Redactor;
+use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
+use anthill_text::redact::{Redactor, is_secret};
+use rmcp::ServiceError;
+use rmcp::model::PaginatedRequestParams;
 use rmcp::model::{
     ClientCapabilities, ClientConfig, Implementation, ProgressNotificationParam, ProtocolVersion,
 };
+use rmcp::service::ClientInitializeError;
 use rmcp::service::{
     ClientCacheConfig, ClientLifecycleMode, ClientServiceExt as _, NotificationContext, RunningService,
 };
 use rmcp::transport::StreamableHttpClientTransport;
+use rmcp::transport::streamable_http_client::StreamableHttpError;
 use rmcp::{ClientHandler, Peer, RoleClient};
 use serde_json::{Value, json};
 
 use super::Ports;
-use super::launch::{Launched, launch};
+use super::launch::{Launched, blocked, launch};
 use super::pipes::{Pipes, Symptom};
 
 /// Maximum time for the handshake, which includes ten seconds for an older server that ignores the current one.
@@ -32,17 +37,25 @@ const HANDSHAKE_MAX: Duration = Duration::from_mins(1);
 /// How long a list of tools is trusted for reads. The current revision does not announce changes unasked.
 const LIST_AGE_MAX: Duration = Duration::from_mins(1);
 
-/// Most pages of a list of tools.
+/// Most pages and bytes of a list of tools.
 const PAGES_MAX: usize = 100;
+const LIST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The tools of a server, by name.
-pub(super) type Tools = Arc<BTreeMap<String, ListedTool>>;
+/// The [`fingerprint`] of each tool of a server, by name.
+pub(super) type Tools = Arc<BTreeMap<String, Digest>>;
+
+/// Returns a digest of what a model is told about a tool.
+pub(super) fn fingerprint(description: &str, arguments: &Value) -> Digest {
+    Digest::of_parts([description.as_bytes(), canonical_json(arguments).as_bytes()])
+}
 
 /// An open connection. Dropping it ends a stdio server.
 pub(super) struct Connection {
     service: RunningService<RoleClient, Handler>,
     pub(super) reporter: Reporter,
     pub(super) silence_max: Duration,
+    /// Removes only credentials. A list of tools must not depend on the other variables, which differ between machines.
+    credentials: Redactor,
     clock: SystemClock,
     /// The latest list, and when it was requested.
     tools: Mutex<Option<(Duration, Tools)>>,
@@ -72,7 +85,7 @@ impl Reporter {
     }
 
     /// Describes an error of the protocol or the transport.
-    pub(super) fn error(&self, what: &str, error: &dyn Error) -> String {
+    pub(super) fn error(&self, what: &str, error: &(dyn Error + 'static)) -> String {
         if self
             .symptom
             .get()
@@ -80,24 +93,7 @@ impl Reporter {
         {
             return self.failure(what);
         }
-        // The outer errors of a transport consist of type names.
-        let chain: Vec<String> = std::iter::successors(Some(error), |error| (*error).source())
-            .map(ToString::to_string)
-            .collect();
-        let mut text = what.to_owned();
-        for cause in chain.iter().filter(|cause| !cause.contains("rmcp::")) {
-            if !text.contains(cause.as_str()) {
-                let _ = write!(text, ": {cause}");
-            }
-        }
-        if text == what {
-            let _ = write!(
-                text,
-                ": {}",
-                chain[0].rsplit("] error: ").next().unwrap_or_default()
-            );
-        }
-        self.failure(&text)
+        self.failure(&format!("{what}: {}", cause(error)))
     }
 }
 
@@ -141,13 +137,16 @@ impl Connection {
     ) -> Result<Self, WriteOutcome> {
         let given = (ports.clone(), server.clone(), Arc::clone(files));
         let launching = tokio::task::spawn_blocking(move || launch(&given.0, &given.1, &given.2));
-        let (launched, redactor) = launching
+        let (launched, secrets) = launching
             .await
             .map_err(|error| WriteOutcome::NotSent(error.to_string()))??;
+        let secrets = secrets
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         let reporter = Reporter {
             name: server.name.clone(),
             symptom: Symptom::default(),
-            redactor: Arc::new(redactor),
+            redactor: Arc::new(Redactor::new(secrets.clone())),
         };
         let handler = Handler {
             reporter: reporter.clone(),
@@ -172,8 +171,10 @@ impl Connection {
         };
         let service = match tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake)).await {
             Ok(Ok(service)) => Ok(service),
-            Ok(Err(error)) if error.is_authorization_required() => Err(reporter
-                .failure("rejected the credentials: set a valid token in `headers`; OAuth is not supported")),
+            Ok(Err(error)) if error.is_authorization_required() || cause(&error).contains("HTTP 401") => {
+                let problem = "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`; OAuth is not supported";
+                return Err(blocked(server, ReasonCode::SecretMissing, problem));
+            }
             Ok(Err(error)) => Err(reporter.error("is unavailable", &error)),
             Err(_) => Err(reporter.failure(&format!("did not start within {} s", HANDSHAKE_MAX.as_secs()))),
         };
@@ -185,6 +186,7 @@ impl Connection {
             service,
             reporter,
             silence_max: Duration::from_secs(server.silence_seconds_max.into()),
+            credentials: Redactor::new(secrets.filter(|(name, value)| is_secret(name, value))),
             clock: SystemClock::new(),
             tools: Mutex::default(),
         })
@@ -217,25 +219,64 @@ impl Connection {
         if let Some((_, tools)) = lock().as_ref().filter(|(at, _)| now < *at + LIST_AGE_MAX) {
             return Ok(Arc::clone(tools));
         }
-        let listing = tokio::time::timeout(
-            self.silence_max,
-            self.service.list_all_tools_with_max_pages(PAGES_MAX),
-        );
-        let listed = match listing.await {
-            Ok(Ok(listed)) => Ok(listed.items),
-            Ok(Err(error)) => Err(self.reporter.error("did not list its tools", &error)),
-            Err(_) => Err(self.reporter.failure("did not list its tools in time")),
-        };
-        let tools = listed.map_err(WriteOutcome::NotSent)?.into_iter().map(|tool| {
-            let listed = ListedTool {
-                description: self.reporter.redact(&tool.description.unwrap_or_default()),
-                arguments: Arc::new(Value::Object(Arc::unwrap_or_clone(tool.input_schema))),
-                is_read_only: tool.annotations.and_then(|hints| hints.read_only_hint) == Some(true),
-            };
-            (tool.name.into_owned(), listed)
-        });
+        let listed = self.list().await?.into_iter();
+        let tools = listed.map(|(name, tool)| (name, fingerprint(&tool.description, &tool.arguments)));
         let tools = Arc::new(tools.collect());
         *lock() = Some((now, Arc::clone(&tools)));
         Ok(tools)
+    }
+
+    /// Asks the server for its tools.
+    pub(super) async fn list(&self) -> Result<BTreeMap<String, ListedTool>, WriteOutcome> {
+        let failed = |what| WriteOutcome::NotSent(self.reporter.failure(what));
+        let (mut tools, mut cursor, mut bytes) = (BTreeMap::new(), None, 0);
+        for _ in 0..PAGES_MAX {
+            let params = cursor.map(|cursor| PaginatedRequestParams::default().with_cursor(Some(cursor)));
+            let page = tokio::time::timeout(self.silence_max, self.service.list_tools(params)).await;
+            let page = page.map_err(|_| failed("did not list its tools in time"))?;
+            let page = page.map_err(|error| {
+                WriteOutcome::NotSent(self.reporter.error("did not list its tools", &error))
+            })?;
+            for tool in page.tools {
+                let schema = serde_json::to_string(&tool.input_schema).unwrap_or_default();
+                let description = tool.description.unwrap_or_default();
+                bytes += tool.name.len() + description.len() + schema.len();
+                let listed = ListedTool {
+                    description: self.credentials.text(&description).into_owned(),
+                    arguments: Arc::new(
+                        serde_json::from_str(&self.credentials.text(&schema)).unwrap_or_default(),
+                    ),
+                    is_read_only: tool.annotations.and_then(|hints| hints.read_only_hint) == Some(true),
+                };
+                tools.insert(tool.name.into_owned(), listed);
+            }
+            cursor = page.next_cursor;
+            match cursor {
+                _ if bytes > LIST_BYTES_MAX => break,
+                None => return Ok(tools),
+                Some(_) => {}
+            }
+        }
+        Err(failed("lists too many tools"))
+    }
+}
+
+/// Returns the cause of an error. Those of rmcp's transports hide theirs behind the names of types.
+fn cause(error: &(dyn Error + 'static)) -> String {
+    if let Some(ClientInitializeError::LegacyFallbackFailed { fallback, .. }) = error.downcast_ref() {
+        return cause(&**fallback);
+    }
+    if let Some(ClientInitializeError::TransportError { error, .. }) = error.downcast_ref() {
+        return cause(&*error.error);
+    }
+    if let Some(ServiceError::TransportSend(error)) = error.downcast_ref() {
+        return cause(&*error.error);
+    }
+    match error.downcast_ref::<StreamableHttpError<reqwest::Error>>() {
+        Some(StreamableHttpError::Client(error)) => {
+            let chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
+            chain.last().map(ToString::to_string).unwrap_or_default()
+        }
+        _ => error.to_string(),
     }
 }

@@ -8,7 +8,7 @@ use anthill_contracts::ports::mcp::{McpServer, McpTransport};
 use anthill_contracts::ports::program::{Process, ProgramFiles};
 use anthill_contracts::ports::tool::WriteOutcome;
 use anthill_contracts::secret::SecretRef;
-use anthill_text::redact::{Redactor, is_secret};
+use anthill_text::redact::is_secret;
 use anthill_text::{page_url, variables};
 use reqwest::Url;
 use reqwest::header::{HeaderName, HeaderValue};
@@ -18,6 +18,9 @@ use super::{Package, Ports};
 
 /// Most requests in flight to one HTTP server.
 const REQUESTS_MAX: usize = 256;
+
+/// Maximum size of one response of an HTTP server.
+const RESPONSE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A server that is ready for the handshake.
 pub(super) enum Launched {
@@ -100,12 +103,12 @@ pub(super) fn package(ports: &Ports, server: &McpServer) -> Result<Option<Packag
     expander.package(&argv)
 }
 
-/// Starts a stdio server, or prepares the requests to an HTTP server. Blocks on the disk.
+/// Starts a stdio server, or prepares the requests to an HTTP server. Also returns its secrets. Blocks on the disk.
 pub(super) fn launch(
     ports: &Ports,
     server: &McpServer,
     files: &ProgramFiles,
-) -> Result<(Launched, Redactor), WriteOutcome> {
+) -> Result<(Launched, Vec<(String, String)>), WriteOutcome> {
     let mut expander = Expander::new(ports, server);
     let unusable = |problem: String| blocked(server, ReasonCode::ProgramFailed, &problem);
     let launched = match &server.transport {
@@ -121,7 +124,13 @@ pub(super) fn launch(
                 .into_iter()
                 .map(|(name, value)| (name.into(), value));
             let started = ports.programs.start(&program, files, &variables.collect());
-            Launched::Process(started.map_err(WriteOutcome::Blocked)?)
+            Launched::Process(started.map_err(|failure| {
+                let problem = format!(
+                    "failed: {}. A change to `.mcp.json` applies only to new jobs",
+                    failure.detail
+                );
+                blocked(server, failure.reason, &problem)
+            })?)
         }
         McpTransport::Http { url, headers } => {
             let url = endpoint(&expander.text(url)?).map_err(unusable)?;
@@ -142,16 +151,14 @@ pub(super) fn launch(
             let config = StreamableHttpClientTransportConfig::with_uri(url.as_str())
                 .custom_headers(sent)
                 .max_concurrent_requests(REQUESTS_MAX)
+                .max_json_response_size(RESPONSE_BYTES_MAX)
+                .max_sse_event_size(RESPONSE_BYTES_MAX)
                 // It would send a call again.
                 .reinit_on_expired_session(false);
             Launched::Endpoint((ports.http)().map_err(unusable)?, Box::new(config))
         }
     };
-    let secrets = expander
-        .secrets
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()));
-    Ok((launched, Redactor::new(secrets)))
+    Ok((launched, expander.secrets))
 }
 
 /// Checks a URL by the rules of HTTP tools. `localhost` counts as the loopback address written out.
@@ -169,7 +176,7 @@ fn endpoint(text: &str) -> Result<Url, String> {
 }
 
 /// Returns the outcome for a problem that a person has to fix.
-fn blocked(server: &McpServer, reason: ReasonCode, problem: &str) -> WriteOutcome {
+pub(super) fn blocked(server: &McpServer, reason: ReasonCode, problem: &str) -> WriteOutcome {
     WriteOutcome::Blocked(AgentFailure {
         reason,
         detail: format!("the MCP server `{}` {problem}", server.name),

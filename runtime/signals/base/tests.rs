@@ -11,6 +11,7 @@ use anthill_contracts::knowledge::signal::{
 };
 use anthill_contracts::ports::clock::Timestamp;
 
+use super::upkeep::TENANTS_PER_TICK;
 use super::*;
 use crate::facts::codec::{self, PARENTS_MAX};
 use crate::facts::dedup::signal_id;

@@ -20,7 +20,7 @@ use crate::facts::fact::{Fact, ScopeId};
 use crate::facts::replica::{Delta, Fading};
 
 /// Most tenants of one tick or survey. The others have their turn with the next ones.
-const TENANTS_PER_TICK: usize = 8;
+pub(super) const TENANTS_PER_TICK: usize = 8;
 
 /// Most signals and cells of evidence with which a tick takes only some milliseconds.
 const SMALL_MAX: usize = 4096;

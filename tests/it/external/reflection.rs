@@ -65,6 +65,37 @@ fn a_failure_and_a_later_success_become_lessons_within_the_limits() {
         "{limited}"
     );
     assert_eq!(model.calls().len(), 2);
+
+    served
+        .place
+        .run(["knowledge", "revoke", "--source", "reflection"])
+        .ok();
+    let states: Vec<Value> = signals(&served, "dates")
+        .iter()
+        .map(|row| row["state"].clone())
+        .collect();
+    assert_eq!(states, ["quarantined"; 2]);
+}
+
+#[test]
+fn an_operator_can_replace_the_prompts() {
+    let model = ModelServer::start(|call| call.says("Day first."));
+    let place = crate::cli::workplace();
+    let shipped = concat!(env!("CARGO_MANIFEST_DIR"), "/runtime/daemon/shipped/lessons");
+    let copy = format!("cp -R '{shipped}' own && echo 'Write in haiku.' >> own/roles/reflect.md");
+    crate::served::commands::shell(&place, &copy).end().ok();
+    let provider = model.config(Protocol::Openai, "");
+    let config = format!(
+        "[serve.bundles]\nanthill-lessons = \"own\"\n[knowledge.reflection]\nmodel = \"fake/m\"\n{provider}"
+    );
+    let served = Served::start_in(place, &config);
+    let checker = Client::checker(&served);
+    checker.ok(
+        "outcome",
+        &json!({ "receipt": checker.receipt(), "score": 0, "why": "wrong order" }),
+    );
+    wait_for_lesson(&served, "reflection", "Day first.");
+    assert!(model.calls()[0].body().to_string().contains("Write in haiku."));
 }
 
 #[test]

@@ -7,5 +7,8 @@ results = []
 for name, args in json.loads(json.loads(sys.stdin.readline())["task"]["goal"]):
     print(json.dumps({"tool": {"name": name, "args": args}}), flush=True)
     result = json.loads(sys.stdin.readline())["result"]
-    results.append(("" if result["ok"] else "unknown: " if result.get("unknown") else "failed: ") + result["text"])
+    results.append(
+        ("" if result["ok"] else "unknown: " if result.get("unknown") else "failed: ")
+        + result["text"]
+    )
 print(json.dumps({"finish": results}))

@@ -12,7 +12,12 @@ EXAMPLES = {"string": "text", "number": 2, "integer": 2, "boolean": True}
 
 
 def anthill(*arguments):
-    return subprocess.run([PROGRAM, *arguments], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True).stdout
+    return subprocess.run(
+        [PROGRAM, *arguments],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        text=True,
+    ).stdout
 
 
 def example(schema, names):
@@ -20,14 +25,26 @@ def example(schema, names):
     return {name: EXAMPLES.get(fields[name].get("type"), {}) for name in names}
 
 
-pathlib.Path("bundle/.mcp.json").write_text(json.dumps({"mcpServers": {"s": {"type": "http", "url": URL}}}))
+pathlib.Path("bundle/.mcp.json").write_text(
+    json.dumps({"mcpServers": {"s": {"type": "http", "url": URL}}})
+)
 anthill("bundle", "lock", "bundle")
 tools = json.loads(pathlib.Path("bundle/mcp.lock.json").read_text())["servers"]["s"]
+if not json.loads(anthill("bundle", "show", "bundle", "--json")).get("tools"):
+    sys.exit()
+role = pathlib.Path("bundle/roles/caller.md")
+role.write_text(role.read_text().replace('"*"', "mcp__s"))
 given = json.loads(os.environ.get("MCP_CONFORMANCE_CONTEXT", "{}")).get("toolCalls")
 schemas = {name: tool["arguments"] for name, tool in tools.items()}
-usual = [{"name": name, "arguments": example(of, of.get("required", []))} for name, of in schemas.items()]
+usual = [
+    {"name": name, "arguments": example(of, of.get("required", []))}
+    for name, of in schemas.items()
+]
 calls = [
-    [f"mcp__s__{call['name']}", {name: value for name, value in call["arguments"].items() if value is not None}]
+    [
+        f"mcp__s__{call['name']}",
+        {name: value for name, value in call["arguments"].items() if value is not None},
+    ]
     for call in given or usual
 ]
 anthill("run", "job.toml", "--goal", json.dumps(calls))

@@ -45,6 +45,37 @@ fn a_write_needs_approval_and_is_in_doubt_when_its_answer_is_lost() {
 }
 
 #[test]
+fn a_write_that_fails_is_in_doubt_unless_errors_have_no_effect() {
+    for (is_harmless, exit, state) in [(false, 3, "in_doubt"), (true, 0, "failed")] {
+        let Some(place) = locked(|entry| entry["anthill"]["errors_have_no_effect"] = is_harmless.into())
+        else {
+            return;
+        };
+        place.run(run_arguments(&doing("sendMail", &["/no/such/file"])));
+        assert_eq!(
+            place.run(["approval", "approve", &approval(&place).0]).exit(),
+            Some(exit)
+        );
+        assert_has(
+            &place.run(["effect", "list", "--state", state]).ok(),
+            &["mcp__s__sendMail"],
+        );
+    }
+}
+
+#[test]
+fn a_write_to_a_server_that_never_starts_is_not_in_doubt() {
+    let Some(place) = locked(|_| ()) else { return };
+    declare(
+        &place,
+        &json!({ "s": { "command": "sleep", "args": ["600"], "anthill": { "seconds_max": 1 } } }),
+    );
+    place.run(run_arguments(&doing("sendMail", &["hello"])));
+    place.run(["approval", "approve", &approval(&place).0]).ok();
+    assert_has(&results(&place)[0], &["failed: ", "was not ready"]);
+}
+
+#[test]
 fn a_write_in_flight_at_a_crash_is_never_resent() {
     let Some(place) = locked(|_| ()) else { return };
     place.run(run_arguments(&doing("sendMail", &["hang"])));
@@ -76,7 +107,7 @@ fn a_question_parks_the_task_until_a_person_answers() {
         let name = &shown[shown.find("_answer_").expect(&shown)..][..24];
         place
             .run(["approval", "approve", &id, "--set", &format!("{name}=red")])
-            .refused(2, "AH0001");
+            .refused(2, "AH0114");
         place
             .run([
                 "approval",
@@ -100,7 +131,7 @@ fn a_changed_tool_is_refused_until_it_is_locked_again() {
     let calls = doing("look", &["hello"]);
     assert_has(
         &call(&place, &calls)[0],
-        &["failed: ", "another description", "anthill bundle lock"],
+        &["failed: ", "has changed", "anthill bundle lock"],
     );
     assert_eq!(place.read("state/log"), "");
     assert_has(&place.run(["bundle", "lock", "bundle"]).ok(), &["changed"]);

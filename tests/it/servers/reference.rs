@@ -95,7 +95,7 @@ fn an_http_server_gets_its_token_from_a_variable() {
 fn the_client_scenarios_without_oauth_pass() {
     let Some((scripts, node)) = node() else { return };
     for scenario in SCENARIOS {
-        let Some(place) = with_caller("\"*\", mcp__s") else {
+        let Some(place) = with_caller("\"*\"") else {
             return;
         };
         place.write("client.py", include_str!("conformance.py"));

@@ -12,7 +12,10 @@ QUESTION = {
     "params": {
         "mode": "form",
         "message": "Which colour?",
-        "requestedSchema": {"type": "object", "properties": {"colour": {"type": "string"}}},
+        "requestedSchema": {
+            "type": "object",
+            "properties": {"colour": {"type": "string"}},
+        },
     },
 }
 
@@ -24,9 +27,18 @@ def send(**message):
 def tools():
     changed = FOLDER / "description"
     description = changed.read_text() if changed.exists() else "Does as told."
-    schema = {"type": "object", "properties": {"do": {"type": "string"}}, "additionalProperties": False}
+    schema = {
+        "type": "object",
+        "properties": {"do": {"type": "string"}},
+        "additionalProperties": False,
+    }
     return [
-        {"name": "look", "description": description, "inputSchema": schema, "annotations": {"readOnlyHint": True}},
+        {
+            "name": "look",
+            "description": description,
+            "inputSchema": schema,
+            "annotations": {"readOnlyHint": True},
+        },
         {"name": "sendMail", "description": description, "inputSchema": schema},
     ]
 
@@ -45,16 +57,27 @@ def call(params):
     for step in range(8 if do == "progress" else 0):
         time.sleep(0.5)
         token = params["_meta"]["progressToken"]
-        send(method="notifications/progress", params={"progressToken": token, "progress": step})
+        send(
+            method="notifications/progress",
+            params={"progressToken": token, "progress": step},
+        )
     if do == "ask":
         if params.get("requestState") != "asked":
-            return {"resultType": "input_required", "inputRequests": {"q": QUESTION}, "requestState": "asked"}
+            return {
+                "resultType": "input_required",
+                "inputRequests": {"q": QUESTION},
+                "requestState": "asked",
+            }
         do = params["inputResponses"]["q"]["content"]["colour"]
     if do.startswith("/"):
         try:
             pathlib.Path(do).write_text("written")
         except OSError as error:
-            return {"resultType": "complete", "content": [{"type": "text", "text": error.strerror}], "isError": True}
+            return {
+                "resultType": "complete",
+                "content": [{"type": "text", "text": error.strerror}],
+                "isError": True,
+            }
     text = {"pid": str(os.getpid()), "token": os.environ.get("TOKEN", "")}.get(do, do)
     return {"resultType": "complete", "content": [{"type": "text", "text": text}]}
 
@@ -65,7 +88,11 @@ for line in sys.stdin:
     method, result = request["method"], None
     listed = {"resultType": "complete", "ttlMs": 600000, "cacheScope": "private"}
     if method == "server/discover":
-        result = {**listed, "supportedVersions": ["2026-07-28"], "capabilities": {"tools": {}}}
+        result = {
+            **listed,
+            "supportedVersions": ["2026-07-28"],
+            "capabilities": {"tools": {}},
+        }
     elif method == "tools/list":
         result = {**listed, "tools": tools()}
     elif method == "tools/call":

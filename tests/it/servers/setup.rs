@@ -21,6 +21,12 @@ fn hints_only_propose_the_effect() {
     place.write("bundle/mcp.lock.json", swapped);
     place.run(["bundle", "lock", "bundle"]).ok();
     assert_eq!(effects(&place), ["irreversible", "read"]);
+    let file = place.read("bundle/.mcp.json");
+    for text in [file.replace("\"command\"", "\"disabled\":true,\"command\""), file] {
+        place.write("bundle/.mcp.json", text);
+        place.run(["bundle", "lock", "bundle"]).ok();
+    }
+    assert_eq!(effects(&place), ["irreversible", "read"]);
     place.write("state/description", "Does more.");
     place.run(["bundle", "lock", "bundle"]).ok();
     assert_eq!(effects(&place), ["irreversible", "irreversible"]);
@@ -89,14 +95,21 @@ fn roles_name_one_tool_or_a_whole_server() {
 fn policy_and_drafts_apply() {
     let Some(place) = locked(|_| ()) else { return };
     let calls = doing("sendMail", &["hello"]);
-    place
-        .run(
+    let draft = || {
+        place.run(
             run_arguments(&calls)
                 .iter()
                 .map(String::as_str)
                 .chain(["--draft"]),
         )
-        .ok();
+    };
+    assert_has(&draft().refused(2, "AH0125"), &["may.write"]);
+    place.write(
+        "bundle/.mcp.json",
+        place.read("bundle/.mcp.json").replace("\"write\"", "\"read\""),
+    );
+    draft().ok();
+    assert_eq!(results(&place), [r#"{"draft":true}"#]);
     place.write(
         "bundle/policy.toml",
         "[[rules]]\nname = \"no-mail\"\ntools = [\"mcp__s__sendMail\"]\ndecision = \"deny\"\n",
@@ -130,6 +143,44 @@ fn a_server_writes_only_where_it_may_and_its_secrets_stay_hidden() {
         .with_variable("UNSET", "set-by-now")
         .run(["job", "resume", "calls"])
         .ok();
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn lock_explains_paths_that_a_server_cannot_use() {
+    let Some(place) = locked(|_| ()) else { return };
+    for (writable, problem) in [
+        ("", "overlaps the data directory"),
+        ("absent", "is not a directory"),
+    ] {
+        let mut entry = moody(&place);
+        entry["anthill"]["may"]["write"][0] = json!(place.path(writable));
+        entry["args"][1] = "roles".into();
+        declare(&place, &json!({ "s": entry }));
+        assert_has(
+            &place.run(["bundle", "lock", "bundle"]).stderr(),
+            &["AH0132", problem, "the sandbox hides `roles`"],
+        );
+    }
+}
+
+#[test]
+fn an_agent_file_has_the_servers_of_its_project_also_in_a_config_map() {
+    let Some(place) = locked(|_| ()) else { return };
+    place.write(
+        "bundle/.claude/agents/agent.md",
+        "---\ndescription: Works.\ntools: mcp__s__look\n---\nWork.\n",
+    );
+    let mount = "cd bundle && mkdir ..data && mv .mcp.json ..data && ln -s ..data/.mcp.json .";
+    crate::served::commands::shell(&place, mount).end().ok();
+    for path in [
+        "bundle",
+        "bundle/.claude/agents",
+        "bundle/.claude/agents/agent.md",
+    ] {
+        let shown = place.run(["bundle", "show", path, "--json"]).json();
+        assert_eq!(shown["tools"]["mcp__s__look"]["effect"], "read", "{path}");
+    }
 }
 
 #[test]

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use anthill_bundle::folder::PROGRAMS;
 use anthill_bundle::folder::lock::{LOCK, Lock, LockedTool, tool_name};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::mcp::{McpServer, McpTransport, PACKAGE_RUNNERS};
 use anthill_contracts::ports::tool::EffectClass;
 use serde::Serialize;
 use serde_json::json;
@@ -62,24 +64,27 @@ pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result
     let data_dir = common.begin(None)?.config.data.dir;
     let client = boot::mcp_client(Arc::new(bundles::host(&data_dir)), &data_dir);
     let (files, mut new, mut problems) = (Arc::new(reading.files), Lock::default(), Vec::new());
+    // A disabled server keeps the effects that a person has chosen.
+    let named = old
+        .servers
+        .iter()
+        .filter(|(name, _)| reading.server_names.contains(*name));
+    new.servers
+        .extend(named.map(|(name, tools)| (name.clone(), tools.clone())));
     blocking::block_on(async {
         for server in &reading.servers {
             let earlier = old.servers.get(&server.name);
-            let tools = match client.list(server, &files).await {
+            warn_about_paths(dir, server);
+            match client.list(server, &files).await {
                 Ok(listed) => {
                     let tools = listed.into_iter().map(|(name, tool)| {
                         let locked = LockedTool::of(tool, earlier.and_then(|tools| tools.get(&name)));
                         (name, locked)
                     });
-                    Some(tools.collect())
+                    new.servers.insert(server.name.clone(), tools.collect());
                 }
-                Err(problem) => {
-                    problems.push(problem);
-                    earlier.cloned()
-                }
-            };
-            new.servers
-                .extend(tools.map(|tools| (server.name.clone(), tools)));
+                Err(problem) => problems.push(problem),
+            }
         }
         Ok(())
     })?;
@@ -93,6 +98,34 @@ pub(super) fn lock(common: &Common, dir: &Path, console: &mut Console) -> Result
         print(&compare(&old, &new), console)?;
     }
     finish(&problems)
+}
+
+/// Warns about arguments that name files which the sandbox hides from a server.
+fn warn_about_paths(dir: &Path, server: &McpServer) {
+    let McpTransport::Stdio { program, .. } = &server.transport else {
+        return;
+    };
+    // The first operand of a package runner is its package.
+    let skipped = 1 + usize::from(PACKAGE_RUNNERS.contains(&program.argv[0].as_str()));
+    let operands = program
+        .argv
+        .iter()
+        .filter(|word| !word.starts_with('-') && !word.is_empty())
+        .skip(skipped);
+    for word in operands.filter(|word| dir.join(word).exists()) {
+        let path = Path::new(word.trim_start_matches("./"));
+        let mut granted = program.may.read.iter().chain(&program.may.write);
+        if !path.starts_with(PROGRAMS)
+            && !path.starts_with("/usr")
+            && !granted.any(|place| path.starts_with(place))
+        {
+            notices::notice(&words::name(&format!(
+                "warning: the sandbox hides `{word}` from the server `{}` (remedy: write its absolute path, and list it in \
+                 `anthill.may.read` or `anthill.may.write`)",
+                server.name
+            )));
+        }
+    }
 }
 
 fn compare(old: &Lock, new: &Lock) -> Vec<Row> {
@@ -138,5 +171,5 @@ fn finish(problems: &[String]) -> Result<u8, Failure> {
     if problems.is_empty() {
         return Ok(0);
     }
-    Err(UserError::new(&codes::BUNDLE_INVALID, problems.join("; ")).into())
+    Err(UserError::new(&codes::MCP_SERVER_FAILED, problems.join("; ")).into())
 }

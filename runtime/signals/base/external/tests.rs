@@ -1,7 +1,8 @@
 //! Options, curation, and what a lying key costs.
 
+use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RunReport;
-
+use anthill_contracts::knowledge::signal::SignalState;
 use anthill_kit::extent::extent;
 
 use super::*;

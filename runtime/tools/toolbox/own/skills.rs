@@ -12,8 +12,9 @@ use super::programs;
 /// The file with a skill's instructions.
 const INSTRUCTIONS: &str = "SKILL.md";
 
-/// Runs a command in the directory that is its first argument, because skills name their files relative to it.
-const IN_DIRECTORY: &str = r#"cd "$0" && exec "$@""#;
+/// Runs a command in the directory that is its first argument, because skills name their files relative to it. Validators
+/// report on either stream, so both are kept.
+const IN_DIRECTORY: &str = r#"cd "$0" && exec "$@" 2>&1"#;
 
 /// Maximum size of a script's arguments. A command that cannot be started would pause the whole job.
 const ARGUMENTS_BYTES_MAX: usize = 16 * 1024;

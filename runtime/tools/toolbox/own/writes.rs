@@ -78,15 +78,11 @@ impl Write<'_> {
                 body.retain(|name, _| page_url::placeholders(&http.url).all(|used| used != name));
                 self.runner.pages.send(&self.request(http).await?, body).await
             }
-            ToolRun::Mcp(call) => {
-                let calling = self.runner.call_server(self.context, self.tool, call, args);
-                match self.limited(call.server.seconds_max, calling).await {
-                    Ok(WriteOutcome::Done(text)) => WriteOutcome::Done(shortened(&text)),
-                    Ok(WriteOutcome::Blocked(failure)) => return Err(ToolOutput::not_begun(failure)),
-                    Ok(outcome) => outcome,
-                    Err(timeout) => WriteOutcome::Unknown(timeout.text),
-                }
-            }
+            ToolRun::Mcp(call) => match self.runner.call_server(self.context, self.tool, call, args).await {
+                WriteOutcome::Done(text) => WriteOutcome::Done(shortened(&text)),
+                WriteOutcome::Blocked(failure) => return Err(ToolOutput::not_begun(failure)),
+                outcome => outcome,
+            },
             ToolRun::SkillText(_) | ToolRun::SkillScript(_) => {
                 return Err(ToolOutput::failure("it does not write"));
             }
