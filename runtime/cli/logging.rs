@@ -10,8 +10,8 @@ use anthill_daemon::telemetry::{Log, filter_of};
 use indicatif::MultiProgress;
 use tracing_subscriber::fmt::format::FmtSpan;
 
-/// What any other command logs by default: it tells its own trouble in one line.
-const COMMAND_LOG: &str = "off";
+/// What any other command logs by default: it reports its own errors in one line, so only warnings that nothing else shows.
+const COMMAND_LOG: &str = "off,anthill_notice=warn";
 
 /// Begins to log; `bars` is where a terminal's bars are drawn.
 pub(crate) fn start(config: &TelemetryConfig, bars: &MultiProgress) -> Result<Log, UserError> {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpClient, McpServer};
+use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpServer};
 use anthill_contracts::ports::program::{ProgramFiles, Programs};
-use anthill_contracts::ports::tool::{OwnTool, ToolContext, WriteOutcome};
+use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolContext, WriteOutcome};
 use anthill_contracts::secret::Vault;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -170,7 +170,7 @@ impl McpClient for Client {
                     Ok(connection) => connection,
                     Err(outcome) => {
                         // Otherwise only the agent would learn of it.
-                        tracing::warn!(
+                        tracing::warn!(target: "anthill_notice",
                             problem = calls::describe(outcome.clone()),
                             "cannot call an MCP tool"
                         );

@@ -68,13 +68,18 @@ fn run_arguments(calls: &Value) -> [String; 4] {
 
 /// Returns the results of the last job's calls.
 fn results(place: &Workplace) -> Vec<String> {
-    serde_json::from_str(&place.read("anthill-out/calls/calls.json")).expect("a list of texts")
+    let folders = std::fs::read_dir(place.path("anthill-out")).expect("a job has ended");
+    let last = folders
+        .flatten()
+        .map(|folder| folder.path())
+        .max()
+        .expect("its directory");
+    serde_json::from_str(&place.read(last.join("calls.json"))).expect("a list of texts")
 }
 
 /// Runs a job that makes these calls, and returns their results.
 #[track_caller]
 pub(crate) fn call(place: &Workplace, calls: &Value) -> Vec<String> {
-    let _ = std::fs::remove_dir_all(place.path("anthill-out"));
     place.run(run_arguments(calls)).ok();
     results(place)
 }

@@ -1,14 +1,12 @@
-//! MCP servers whose tools a bundle uses, and the port that calls them.
+//! MCP servers whose tools a bundle uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::ports::program::Program;
-use crate::ports::tool::{OwnTool, ToolContext, WriteOutcome};
 
 /// The prefix of the arguments that hold a person's answers to a server's questions. An agent cannot set them.
 pub const ANSWER_PREFIX: &str = "_answer_";
@@ -81,19 +79,6 @@ pub struct ListedTool {
     pub arguments: Arc<Value>,
     /// Whether the server claims that it only reads.
     pub is_read_only: bool,
-}
-
-/// Calls tools of MCP servers.
-pub trait McpClient: Send + Sync {
-    /// Sends one call, unless the tool differs from `locked`. Reaching the server and the call itself may each take the server's
-    /// `seconds_max`. Dropping the future cancels the call.
-    fn call<'a>(
-        &'a self,
-        context: &'a ToolContext,
-        locked: &'a OwnTool,
-        call: &'a McpCall,
-        arguments: &'a Value,
-    ) -> BoxFuture<'a, WriteOutcome>;
 }
 
 /// Returns whether arguments contain an answer to a question.

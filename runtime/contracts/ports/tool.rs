@@ -456,6 +456,19 @@ pub trait Toolbox: Send + Sync {
     }
 }
 
+/// Calls tools of MCP servers.
+pub trait McpClient: Send + Sync {
+    /// Sends one call, unless the tool differs from `locked`. Reaching the server and the call itself may each take the server's
+    /// `seconds_max`. Dropping the future cancels the call.
+    fn call<'a>(
+        &'a self,
+        context: &'a ToolContext,
+        locked: &'a OwnTool,
+        call: &'a McpCall,
+        arguments: &'a Value,
+    ) -> BoxFuture<'a, WriteOutcome>;
+}
+
 /// How many bytes a value has as JSON without white space.
 pub fn json_bytes(value: &Value) -> usize {
     struct Counter(usize);

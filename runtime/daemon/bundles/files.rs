@@ -85,14 +85,14 @@ pub(super) fn files_of(path: &Path) -> Result<Files, UserError> {
 /// Reads the files of skills. One that cannot be read is left out, because the bundle's roles may not need it.
 fn skill_files(path: &Path, found: Vec<(String, Result<PathBuf, UserError>)>) -> Files {
     if found.len() > FILES_MAX {
-        tracing::warn!(bundle = %path.display(), "the skills are ignored: they have more than {FILES_MAX} files");
+        tracing::warn!(target: "anthill_notice", bundle = %path.display(), "the skills are ignored: they have more than {FILES_MAX} files");
         return Files::new();
     }
     let files = found.into_iter().filter_map(|(name, file)| {
         let bytes =
             file.and_then(|file| read_file(&file).map_err(|error| invalid(&path.join(&name), &error)));
         let bytes = bytes
-            .inspect_err(|error| tracing::warn!(problem = error.message, "a file of a skill is ignored"));
+            .inspect_err(|error| tracing::warn!(target: "anthill_notice", problem = error.message, "a file of a skill is ignored"));
         Some((name, bytes.ok()?))
     });
     files.collect()

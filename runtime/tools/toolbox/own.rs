@@ -11,9 +11,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::ports::mcp::{McpCall, McpClient};
+use anthill_contracts::ports::mcp::McpCall;
 use anthill_contracts::ports::program::{Programs, Variables};
-use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
+use anthill_contracts::ports::tool::{
+    McpClient, OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome,
+};
 use anthill_contracts::secret::Vault;
 use jsonschema::Validator;
 use serde_json::Value;

@@ -14,6 +14,7 @@ EXAMPLES = {"string": "text", "number": 2, "integer": 2, "boolean": True}
 def anthill(*arguments):
     return subprocess.run(
         [PROGRAM, *arguments],
+        check=False,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         text=True,

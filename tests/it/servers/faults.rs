@@ -71,7 +71,9 @@ fn a_write_to_a_server_that_never_starts_is_not_in_doubt() {
         &json!({ "s": { "command": "sleep", "args": ["600"], "anthill": { "seconds_max": 1 } } }),
     );
     place.run(run_arguments(&doing("sendMail", &["hello"])));
-    place.run(["approval", "approve", &approval(&place).0]).ok();
+    let approved = place.run(["approval", "approve", &approval(&place).0]);
+    approved.ok();
+    assert_has(&approved.stderr(), &["cannot call an MCP tool"]);
     assert_has(&results(&place)[0], &["failed: ", "was not ready"]);
 }
 
