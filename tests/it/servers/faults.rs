@@ -6,22 +6,35 @@ use anthill_kit::wait::wait_for;
 use super::*;
 
 #[test]
-fn a_server_stays_up_and_its_faults_fail_only_their_own_calls() {
-    let Some(place) = locked(|entry| entry["anthill"]["silence_seconds_max"] = 3.into()) else {
+fn progress_keeps_a_call_alive_and_a_hung_one_is_cancelled() {
+    let Some(place) = locked(|entry| entry["anthill"]["silence_seconds_max"] = 6.into()) else {
         return;
     };
-    let deeds = ["pid", "progress", "hang", "pid", "die", "pid", "flood", "pid"];
-    let results = call(&place, &doing("look", &deeds));
-    let [first, slow, hung, same, died, second, flooded, third] = &results[..] else {
-        panic!("{results:?}");
-    };
-    assert_eq!((slow.as_str(), same), ("progress", first));
-    assert_has(hung, &["unknown: ", "`s`", "silence_seconds_max", "thinking..."]);
-    assert_has(died, &["unknown: ", "exit code 1", "the disk is on fire"]);
-    assert_has(flooded, &["unknown: ", "killed for printing more than"]);
-    let processes = [first, second, third].map(|pid| pid.parse::<u32>().expect(pid));
-    assert!(processes[0] != processes[1] && processes[1] != processes[2]);
-    assert_has(&place.read("state/log"), &["look hang\ncancelled\n"]);
+    let results = call(&place, &doing("look", &["pid", "progress", "hang", "pid"]));
+    assert_eq!((results[1].as_str(), &results[3]), ("progress", &results[0]));
+    assert_has(
+        &results[2],
+        &["unknown: ", "`s`", "silence_seconds_max", "thinking..."],
+    );
+    assert_has(
+        &place.read("state/log"),
+        &[
+            "look hang
+",
+            "cancelled
+",
+        ],
+    );
+}
+
+#[test]
+fn a_server_that_dies_or_floods_fails_only_that_call() {
+    let Some(place) = locked(|_| ()) else { return };
+    let results = call(&place, &doing("look", &["pid", "die", "pid", "flood", "pid"]));
+    assert_has(&results[1], &["unknown: ", "exit code 1", "the disk is on fire"]);
+    assert_has(&results[3], &["unknown: ", "killed for printing more than"]);
+    let [first, second, third] = [0, 2, 4].map(|call| results[call].parse::<u32>().expect("a process ID"));
+    assert!(first != second && second != third);
 }
 
 #[test]

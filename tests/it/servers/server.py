@@ -54,7 +54,7 @@ def call(params):
         return None
     while do == "flood":
         sys.stdout.write("x" * 65536)
-    for step in range(8 if do == "progress" else 0):
+    for step in range(15 if do == "progress" else 0):
         time.sleep(0.5)
         token = params["_meta"]["progressToken"]
         send(
