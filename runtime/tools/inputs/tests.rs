@@ -350,9 +350,21 @@ fn an_unreadable_file_is_named() {
     ));
 }
 
+/// A filter that matches no test, and marks the process that runs only one.
+const ALONE: &str = "alone-in-its-process";
+
 /// 20 MB, read by eight readers at once.
 #[test]
 fn a_large_file_is_listed_and_read_in_bounded_memory() {
+    // Other tests would add to the memory of this process, so the test runs again in one of its own.
+    if !std::env::args().any(|argument| argument == ALONE) {
+        let name = "inputs::tests::a_large_file_is_listed_and_read_in_bounded_memory";
+        let mut alone = std::process::Command::new(std::env::current_exe().expect("its own program"));
+        let output = alone.args(["--exact", name, ALONE]).output().expect("it starts");
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(report.contains("ok. 1 passed"), "{report}");
+        return;
+    }
     let mib = extent(3, 20);
     let paragraph = format!(
         "## Part\n\n{}\n\n```\ncode\n```\n\n",
