@@ -16,6 +16,7 @@ use anthill_contracts::knowledge::signal::{Proposal, WORKER};
 use anthill_contracts::ports::tool::WriteOutcome;
 
 use crate::dispatch::{CallIntent, CallOrder};
+use crate::workspace::MergedCopy;
 
 pub use anthill_contracts::fault::AgentFailure;
 
@@ -98,6 +99,8 @@ pub enum AgentEvent {
         step: Box<StepRecord>,
         /// The bodies that the record names.
         bodies: Vec<Blob>,
+        /// Its changes to the task's copy of the workspace. One frame holds both, so a resumed agent finds the files it knows.
+        edit: Option<Box<Blob>>,
         /// The step that it wants to take next, so that one frame holds both.
         next: Option<Reservation>,
     },
@@ -117,6 +120,13 @@ pub enum AgentEvent {
     },
     /// It has accepted a proposal to the artifact of another task, merged with the newest version, and is done.
     Merged(Box<Merged>),
+    /// It has reviewed work together with its task's copy of the workspace, merged with the newest state, and is done.
+    Rebased {
+        /// The merged copy.
+        copy: MergedCopy,
+        /// The verdict: [`Self::Reviewed`] or [`Self::Merged`].
+        verdict: Box<Self>,
+    },
     /// It proposes a plan, and is done.
     Planned {
         /// The plan, or why there is none.
@@ -173,6 +183,7 @@ impl AgentEvent {
             Self::Posted { .. }
             | Self::Reviewed { .. }
             | Self::Merged(_)
+            | Self::Rebased { .. }
             | Self::Planned { .. }
             | Self::Finished
             | Self::Stopped

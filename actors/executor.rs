@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::labels;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::guards::{CallObserver, Guards, Ruling};
@@ -218,6 +219,11 @@ impl ExecutorState {
     ) -> impl Future<Output = ()> + Send + use<> {
         let own = context.own.tools.get(&call.tool);
         let seconds = own.map(|tool| Duration::from_secs(u64::from(tool.seconds_max())));
+        let copy = context
+            .workspace
+            .as_ref()
+            .filter(|_| TOOLS.contains(&call.tool.as_str()));
+        let seconds = seconds.or_else(|| Some(copy?.time_max()));
         // A name that a model makes up takes no place there: its agent refuses the call.
         let label = labels::TOOLS.of_tenant(&context.setting.tenant, &call.tool);
         let turns = &self.arguments.turns;
@@ -227,7 +233,12 @@ impl ExecutorState {
             None => (&turns.tools, self.arguments.call_time_max),
         };
         let (toolbox, places) = (Arc::clone(&self.arguments.toolbox), Arc::clone(places));
-        let (guards, kept) = (self.arguments.guards.clone(), self.kept.clone());
+        // In a workspace, a call that has failed may succeed after any edit.
+        let is_guarded = own.is_some() || context.workspace.is_none();
+        let (guards, kept) = (
+            self.arguments.guards.clone().filter(|_| is_guarded),
+            self.kept.clone(),
+        );
         async move {
             let (reply, _permit) = answer_to;
             let judged = guards.map(|desk| desk.judge(&context, &call));

@@ -22,3 +22,4 @@ pub mod step_loop;
 #[cfg(test)]
 mod testing;
 pub mod worker;
+pub mod workspace;

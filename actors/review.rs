@@ -15,13 +15,15 @@ use anthill_contracts::job::artifact::{ArtifactVersion, Review, Violation};
 use anthill_contracts::job::bundle::CheckSpec;
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::DocumentSlice;
-use anthill_contracts::job::plan::{Item, PlanNode};
+use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
 use anthill_contracts::job::protocol::{BeginTask, CheckInput};
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::native::{NativeError, Verdict, WorkView};
+use anthill_contracts::ports::workspace::Workspace;
 use futures::future::BoxFuture;
 use proposal::Proposal;
 
@@ -32,6 +34,7 @@ use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, Past, Prepared, 
 use crate::step_loop::Asks as _;
 use crate::worker::program::{begin_task, input};
 use crate::worker::{Covered, TaskInputs, missing, on_sources, view};
+use crate::workspace::Merge;
 use crate::{answer, metrics};
 
 mod program;
@@ -61,6 +64,8 @@ pub struct CriticTask {
     pub made_of: (Option<Arc<Item>>, Vec<Digest>),
     /// What the job's tasks have covered, where the work is not about one document.
     pub covered: Covered,
+    /// Its task's copy of the job's workspace, if there is one.
+    pub copy: TaskCopy,
     /// Whether a model is asked once the checks have passed.
     pub wants_opinion: bool,
     /// What it is shown of what others have learned.
@@ -76,6 +81,8 @@ pub struct CriticBehavior {
     asked: OnceLock<(Arc<ReadyRole>, Option<u32>)>,
     /// What comes of a proposal; filled by [`Behavior::prepare`].
     proposal: OnceLock<Proposal>,
+    /// What comes of the task's copy of the workspace; filled by [`Behavior::prepare`].
+    merge: OnceLock<Merge>,
 }
 
 /// What is under review.
@@ -123,6 +130,11 @@ impl Behavior for CriticBehavior {
                     })));
                 }
             };
+            let node = &self.task.node;
+            if self.merge.get().is_some() && !node.review && node.kind != NodeKind::Check {
+                // It was started only for the merge.
+                return Ok(Prepared::Done(self.reviewed(Verdict::default())));
+            }
             let body = work.body.clone();
             let verdict = match self.check(ports, &author, work).await {
                 Ok(verdict) => verdict,
@@ -152,7 +164,7 @@ impl Behavior for CriticBehavior {
             let _ = self.asked.set((role, verdict.score_milli));
             let prompts = order.prompts()?;
             // Where another version came first, the opinion on the earlier merge says nothing of this one.
-            let past = if self.proposal.get().is_some() {
+            let past = if self.proposal.get().is_some() || self.merge.get().is_some() {
                 self.task.past.since(&prompts.question(&[]))?
             } else {
                 self.task.past.clone()
@@ -160,6 +172,10 @@ impl Behavior for CriticBehavior {
             let replay = replay((self, ports), &past, prompts).await?;
             Ok(Prepared::Ask { replay })
         })
+    }
+
+    fn workspace(&self) -> Option<Arc<dyn Workspace>> {
+        self.merge.get()?.files.clone().ok()
     }
 
     fn compose<'a>(&'a self, _: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
@@ -188,11 +204,18 @@ impl CriticBehavior {
             task,
             asked: OnceLock::new(),
             proposal: OnceLock::new(),
+            merge: OnceLock::new(),
         }
     }
 
     /// Reads what is to be reviewed. Of a proposal that is what comes of it, or why nothing does.
     async fn find(&self, ports: &AgentPorts) -> Result<Result<WorkView, Violation>, AgentFailure> {
+        if let Some(workspace) = &ports.workspace {
+            let merge = workspace.merge(&self.task.copy).await?;
+            if let Err(conflict) = &self.merge.get_or_init(|| merge).files {
+                return Ok(Err(conflict.clone()));
+            }
+        }
         let subject = &self.task.subject;
         let (body, contract) = match &subject.work {
             Work::Reused(body, contract) => (blob(ports, *body).await?, contract.clone()),
@@ -254,7 +277,7 @@ impl CriticBehavior {
                 }
                 CheckSpec::Program(program) => {
                     let input = self.check_input(ports, author, &work).await?;
-                    let found = program::check(ports, author, (program, &input)).await?;
+                    let found = program::check(ports, author, (program, &input), self.workspace()).await?;
                     has_passed |= found.accepted();
                     found
                 }
@@ -322,13 +345,20 @@ impl CriticBehavior {
             merged_with: proposal.map(|proposal| proposal.merged_with),
         };
         let merged = proposal.and_then(|proposal| proposal.outcome.as_ref().ok());
-        match merged.filter(|_| review.accepted()) {
+        let verdict = match merged.filter(|_| review.accepted()) {
             None => AgentEvent::Reviewed { review },
             Some((version, body)) => AgentEvent::Merged(Box::new(Merged {
                 review,
                 version: Arc::clone(version),
                 body: body.clone(),
             })),
+        };
+        match self.merge.get() {
+            None => verdict,
+            Some(merge) => AgentEvent::Rebased {
+                copy: merge.copy.clone(),
+                verdict: Box::new(verdict),
+            },
         }
     }
 }

@@ -23,6 +23,7 @@ use anthill_contracts::ports::program::{Process, Programs};
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::{Setting, ToolCall, ToolOutput, ToolSpec};
+use anthill_contracts::ports::workspace::Workspace;
 use anthill_otp::mailbox::{MailError, Mailbox, MailboxBounds};
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, SpawnErr};
@@ -37,6 +38,7 @@ use crate::gate::{Gate, Origin};
 use crate::program_loop::Answered;
 use crate::prompts::Prompts;
 use crate::step_loop::Replay;
+use crate::workspace::JobWorkspace;
 
 mod asking;
 mod calling;
@@ -75,6 +77,8 @@ pub struct AgentPorts {
     pub clock: Arc<dyn Clock>,
     /// What the job may read.
     pub sources: SourcesRef,
+    /// The job's workspace, if it has one.
+    pub workspace: Option<Arc<JobWorkspace>>,
     /// Hears the pieces of answers, for live views; must not block.
     pub live: Arc<dyn Fn(TaskId, ModelDelta) + Send + Sync>,
 }
@@ -144,6 +148,11 @@ pub trait Behavior: Send + Sync {
             let failure = AgentFailure::defect("this agent does not accept output from a program");
             Ok(AgentEvent::Failed { failure })
         })
+    }
+
+    /// Returns the copy of the workspace that its tools work on, once it is prepared.
+    fn workspace(&self) -> Option<Arc<dyn Workspace>> {
+        None
     }
 
     /// Hears how a tool call of its agent ended, in this attempt or an earlier one.

@@ -19,12 +19,14 @@ use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::{Proposal, Receipt};
 use anthill_contracts::ports::native::{AnswerError, Answered, Composition, NativeError, TaskView};
 use anthill_contracts::ports::program::Speech;
 use anthill_contracts::ports::sources::{Listing, Sources};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::ports::workspace::Workspace;
 use anthill_contracts::trace::TraceParent;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -85,6 +87,8 @@ pub struct WorkerTask {
     pub receipt: Option<Receipt>,
     /// The change that it proposes, where its role does that; nothing where there is no such artifact.
     pub change: Option<Change>,
+    /// Its copy of the job's workspace, if there is one.
+    pub copy: TaskCopy,
     /// Its span, which its program is told.
     pub span: TraceParent,
 }
@@ -114,6 +118,8 @@ pub struct WorkerBehavior {
     task: WorkerTask,
     /// What it has gathered; filled by [`Behavior::prepare`].
     gathered: OnceLock<Gathered>,
+    /// Its files, in a job with a workspace; filled by [`Behavior::prepare`].
+    workspace: OnceLock<Arc<dyn Workspace>>,
     /// Documents of which its tools have shown it something.
     opened: Mutex<BTreeSet<String>>,
 }
@@ -146,6 +152,9 @@ impl Covered {
     pub async fn load(&self, ports: &AgentPorts) -> Result<Coverage, AgentFailure> {
         let mut listing: Listing = if let Some(digest) = self.listing {
             load(ports, digest).await?
+        } else if ports.workspace.is_some() {
+            // Its agents work on the copy, so the inputs are not parsed for them.
+            Listing::default()
         } else {
             let listing = on_sources(ports, |sources| {
                 sources.list().map_err(|error| AgentFailure::from(&error))
@@ -179,6 +188,9 @@ impl Behavior for WorkerBehavior {
             let role = ports.role(name)?;
             if role.spec.proposes && self.task.change.is_none() {
                 return Err(without_target(&role));
+            }
+            if let Some(workspace) = &ports.workspace {
+                let _ = self.workspace.set(workspace.open(&self.task.copy).await?);
             }
             let view = self.view(ports, &role).await?;
             let target = view.target.clone();
@@ -276,6 +288,10 @@ impl Behavior for WorkerBehavior {
         })
     }
 
+    fn workspace(&self) -> Option<Arc<dyn Workspace>> {
+        self.workspace.get().cloned()
+    }
+
     fn observe(&self, call: &ToolCall, output: &ToolOutput) {
         if !output.ok {
             return;
@@ -317,6 +333,7 @@ impl WorkerBehavior {
         Self {
             task,
             gathered: OnceLock::new(),
+            workspace: OnceLock::new(),
             opened: Mutex::default(),
         }
     }

@@ -61,6 +61,7 @@ mod parked;
 mod resuming;
 mod runs;
 mod verdicts;
+mod workspace;
 
 /// How long a start or stop of a part of the tree may take.
 const COMMAND_TIME_MAX: Duration = Duration::from_mins(2);
@@ -225,6 +226,7 @@ impl Node {
                 programs: Arc::clone(&arguments.bundles.programs),
                 bundles: Bundles::new(&arguments.bundles, Arc::clone(&tools))?,
                 tools,
+                toolbox: Arc::clone(&arguments.toolbox),
             },
         };
         info!(node_id = %arguments.node_id, "node started");
@@ -277,11 +279,16 @@ impl Node {
         planner::validate_spec(&spec, &bundle.roles)?;
         self.check_models(&spec, &bundle.roles)?;
         let sources = self.open(&spec, Listing::Demanded).await?;
+        let (spec, copy) = workspace::copy(spec, &sources).await?;
         self.knowledge.learn_prior(&spec, bundle.roles.bundle()).await?;
         let tenant = spec.tenant.clone();
         let run = self.run(job_id, tenant, |arguments| LeadArguments {
             spec: Some(Arc::clone(&spec)),
-            bundle: spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.bodies()),
+            bundle: [
+                spec.bundle.as_ref().map_or_else(Vec::new, |_| bundle.bodies()),
+                copy,
+            ]
+            .concat(),
             sources: Arc::clone(&sources),
             ..arguments
         });
@@ -549,7 +556,7 @@ impl Node {
         let (open, spec) = (Arc::clone(&self.arguments.open_sources), Arc::clone(spec));
         let opening = tokio::task::spawn_blocking(move || {
             let sources = open(&spec)?;
-            if listing == Listing::Demanded {
+            if listing == Listing::Demanded && spec.workspace.is_none() {
                 demand_documents(&spec, &*sources)?;
             }
             Ok::<_, SourceError>(sources)

@@ -47,6 +47,7 @@ impl Toolbox for Tools {
                 is_unknown: false,
                 hindrance: None,
                 question: None,
+                edit: None,
                 note: None,
             }
         })
@@ -89,6 +90,7 @@ fn context(seq: u32) -> ToolContext {
         task_id,
         call_id,
         sources: Arc::new(NoSources),
+        workspace: None,
         setting: Arc::default(),
         own: Arc::default(),
         needs_whole: false,

@@ -228,6 +228,11 @@ fn inputs(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     if spec.inputs.is_empty() && reads {
         return Err(refused("inputs is empty: specify a directory or file to read"));
     }
+    if spec.workspace.is_some() && spec.inputs.len() != 1 {
+        return Err(refused(
+            "a workspace needs exactly one input: the directory to copy",
+        ));
+    }
     if spec.inputs.len() > INPUTS_MAX {
         let count = spec.inputs.len();
         return Err(refused(format!(

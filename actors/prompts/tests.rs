@@ -203,6 +203,7 @@ fn result(id: &str, text: &str) -> Turn {
             is_unknown: false,
             hindrance: None,
             question: None,
+            edit: None,
             note: None,
         }),
     }

@@ -13,6 +13,7 @@ use anthill_contracts::job::protocol::{CheckInput, CheckOutput, Objection};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::Verdict;
 use anthill_contracts::ports::program::{Exit, GOAL_VARIABLE, Heard, Process, Program, Speech, Told};
+use anthill_contracts::ports::workspace::Workspace;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
@@ -33,8 +34,9 @@ pub(super) async fn check(
     ports: &AgentPorts,
     author: &ReadyRole,
     (program, input): (&Program, &CheckInput),
+    workspace: Option<Arc<dyn Workspace>>,
 ) -> Result<Verdict, AgentFailure> {
-    let (exit, said) = tried(|| Box::pin(run(ports, author, (program, input)))).await?;
+    let (exit, said) = tried(|| Box::pin(run(ports, author, (program, input), workspace.clone()))).await?;
     verdict(&exit, &said).map_err(|detail| failed((author, program), &detail))
 }
 
@@ -65,6 +67,7 @@ async fn run(
     ports: &AgentPorts,
     author: &ReadyRole,
     (program, input): (&Program, &CheckInput),
+    workspace: Option<Arc<dyn Workspace>>,
 ) -> Result<(Exit, Vec<u8>), AgentFailure> {
     let failed = |detail: String| failed((author, program), &detail);
     let bytes = match (&input.work, program.speaks) {
@@ -77,7 +80,10 @@ async fn run(
         program.clone(),
         vec![(GOAL_VARIABLE.into(), input.task.goal.clone())],
     );
-    let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
+    let process = tokio::task::spawn_blocking(move || match workspace {
+        Some(workspace) => workspace.start(&starting, &files, &variables),
+        None => programs.start(&starting, &files, &variables),
+    });
     let mut process = process.await.map_err(|error| failed(error.to_string()))??;
     let limit = Duration::from_secs(u64::from(program.seconds_max));
     let ended = tokio::time::timeout(limit, listen(&mut *process, bytes)).await;

@@ -107,6 +107,7 @@ impl AgentState {
             task_id: arguments.key.task_id,
             call_id,
             sources: Arc::clone(&arguments.ports.sources),
+            workspace: arguments.craft.workspace(),
             setting: Arc::clone(&arguments.setting),
             own: Arc::clone(arguments.ports.roles.own_tools()),
             needs_whole: matches!(self.stage, Stage::Running(_)),

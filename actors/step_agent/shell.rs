@@ -413,9 +413,9 @@ impl AgentState {
                 (kind, json_blob(&**call)?, json_blob(&**output)?, cost)
             }
         };
-        let details = match outcome {
-            Outcome::Replied(request, reply) => details_of(request, reply),
-            Outcome::Returned(..) => None,
+        let (details, edit) = match outcome {
+            Outcome::Replied(request, reply) => (details_of(request, reply), None),
+            Outcome::Returned(.., output) => (None, output.edit.clone()),
         };
         let step = StepRecord {
             step_id,
@@ -431,6 +431,7 @@ impl AgentState {
         self.say(AgentEvent::StepTaken {
             step: Box::new(step),
             bodies: vec![request, answer],
+            edit,
             next,
         })
     }

@@ -43,6 +43,11 @@ impl Searches {
         };
     }
 
+    /// Ends a row of searches: an agent that edits and runs code has reason to read a file again.
+    pub(super) const fn interrupt(&mut self) {
+        self.barren = 0;
+    }
+
     /// Whether the agent has to be told to answer.
     pub(super) const fn are_over(&self) -> bool {
         self.barren >= BARREN_SEARCHES_MAX && !self.is_told

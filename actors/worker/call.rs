@@ -12,7 +12,7 @@ use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::{ArgumentSource, PlanNode};
 use anthill_contracts::job::protocol::{Answer, Call, Failure, Word};
-use anthill_contracts::job::state::UNDOING;
+use anthill_contracts::job::state::{APPLYING, UNDOING};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
@@ -45,6 +45,10 @@ pub(super) async fn start(
     let tool = ports.tools.iter().find(|tool| tool.name == name);
     let tool = tool.ok_or_else(|| missing(role, Some(name)))?;
     let mut made = values(ports, &task.made).await?;
+    if let Some(Value::String(patch)) = made.get("patch").filter(|_| task.node.id == APPLYING) {
+        // An approver is shown a list with one element on each line.
+        made.insert("patch".to_owned(), patch.split('\n').collect());
+    }
     if task.spec.draft {
         fill_in_drafts(&task.node, &mut made);
     }
@@ -59,6 +63,7 @@ pub(super) async fn start(
     past.retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
     let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
         Some(undone) => format!("it undoes the call with the arguments {undone}"),
+        None if task.node.id == APPLYING => "the job asks for its patch to be applied".to_owned(),
         None => format!("the plan calls it in node `{}`", task.node.id),
     };
     let call = Call {

@@ -1,7 +1,7 @@
 //! Reads a bundle from the files of a folder, and says what is wrong with each.
 //!
 //! ```text
-//! bundle.toml               name, version, description, usual plan
+//! bundle.toml               name, version, description, usual plan, settings of `bash`
 //! roles/reviewer.md         front matter and instructions
 //! contracts/review.json     JSON Schema of an answer or an output
 //! plans/default.toml        a plan that a job can ask for by name
@@ -22,9 +22,10 @@ use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::{Bundle, UsualPlan};
+use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::mcp::McpServer;
 use anthill_contracts::ports::native::NativeNames;
-use anthill_contracts::ports::program::ProgramFiles;
+use anthill_contracts::ports::program::{Permits, Program, ProgramFiles};
 use anthill_contracts::text_file;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -152,6 +153,23 @@ pub struct Manifest {
     /// The default plans, for jobs that do not specify one.
     #[serde(default)]
     pub usual_plan: Option<UsualPlan>,
+    /// Settings of the commands that agents run in a workspace.
+    #[serde(default)]
+    pub bash: Option<BashSettings>,
+}
+
+/// Settings of the tool `bash`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BashSettings {
+    /// Environment variables passed through from the runtime. Agents can read them.
+    #[serde(default)]
+    pub env: Vec<String>,
+    /// Maximum run time that a command can ask for, in seconds. Default: 600.
+    pub seconds_max: Option<u32>,
+    /// Permissions and resource limits.
+    #[serde(default)]
+    pub may: Permits,
 }
 
 /// Reads a bundle.
@@ -274,6 +292,23 @@ impl<'a> Reader<'a> {
                 manifest.name
             );
             self.flaw(line, message, "choose another name");
+        }
+        if let Some(BashSettings {
+            env,
+            seconds_max,
+            may,
+        }) = manifest.bash
+        {
+            let usual = Program::new(vec![BASH.to_owned()]);
+            let seconds_max = seconds_max.unwrap_or(usual.seconds_max);
+            let program = Program {
+                env,
+                seconds_max,
+                may,
+                ..usual
+            };
+            self.program(line_of(&text, BASH), &program);
+            self.reading.bundle.bash = Some(program);
         }
         // Where each role has an inferred plan of its own, a job chooses one.
         let needs_default = manifest.usual_plan.is_some() || !self.reading.lines.is_empty();

@@ -13,6 +13,7 @@ use anthill_contracts::job::bundle::{
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, Speech};
 use anthill_contracts::ports::tool::{OwnTools, ToolRun, ToolSpec, json_bytes};
@@ -34,7 +35,7 @@ pub const OPINION: &str = "opinion";
 
 /// The built-in tools for source code. Bundles written before them must not change: the wildcard does not grant them, plans do
 /// not call them, and a bundle's own tool may have the same name.
-pub const CODE_TOOLS: [&str; 2] = ["glob", "grep"];
+pub const CODE_TOOLS: [&str; 6] = ["glob", "grep", TOOLS[0], TOOLS[1], TOOLS[2], TOOLS[3]];
 
 /// Failed to make a bundle ready.
 #[derive(Debug, Clone, PartialEq, Eq)]

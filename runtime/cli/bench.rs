@@ -53,7 +53,7 @@ mod watched;
 
 pub use agents::agents;
 pub use chain::chain;
-pub use daemon::{DaemonOptions, daemon, mcp, recall};
+pub use daemon::{DaemonOptions, daemon, mcp, recall, workspace};
 pub use effects::effects;
 pub use fanout::fanout;
 pub use gossip::gossip;

@@ -368,6 +368,10 @@ pub enum BenchCommand {
     /// Measure a daemon's CPU time for a call to a running MCP server, against a call of a built-in tool
     #[command(mut_arg("signals", |signals| signals.hide(true)), mut_arg("same_scope", |same| same.hide(true)))]
     Mcp(DaemonBenchArguments),
+    /// Measure a daemon's time to open a workspace and to run a command in it, against `cp -R`
+    #[command(mut_arg("signals", |signals| signals.hide(true)), mut_arg("same_scope", |same| same.hide(true)))]
+    #[command(mut_arg("n", |n| n.default_value("10000").help("Files in the workspace")))]
+    Workspace(DaemonBenchArguments),
     /// Measure a daemon over HTTP against an in-process node: jobs, watchers and startup time
     Serve(ServeBenchArguments),
     /// Measure a daemon's cost of writes, of 100 policy rules, and of tasks that wait for approval
@@ -520,6 +524,12 @@ pub struct RunArguments {
     /// Record and list the job's writes without executing them
     #[arg(long)]
     pub draft: bool,
+    /// Let agents edit files and run commands in a private copy of the input directory, and write their changes as a patch
+    #[arg(long)]
+    pub workspace: bool,
+    /// Like --workspace, and ask for approval to apply the patch to the input directory
+    #[arg(long)]
+    pub apply: bool,
     /// What the end is given and shown.
     #[command(flatten)]
     pub ending: RunOptions,

@@ -223,7 +223,11 @@ impl Workplace {
         let mut inputs = Vec::new();
         if !spec.inputs.is_empty() {
             let sent = own_output::left_out(data_dir, spec.inputs)?;
-            let upload = uploads.take(intake::pack(sent)).await?;
+            let archive = match spec.workspace {
+                Some(_) => intake::pack_workspace(sent),
+                None => intake::pack(sent),
+            };
+            let upload = uploads.take(archive).await?;
             inputs.push(InputSpec {
                 path: upload.path.into(),
                 include: Vec::new(),

@@ -13,6 +13,7 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Dimension, Limits, Millis, Usd};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::text_file::without_mark;
 use serde_json::json;
 
@@ -29,7 +30,12 @@ pub struct JobFlags {
     pub model: Option<ModelName>,
     /// Limits that replace the file's, each in its dimension.
     pub budget: Vec<BudgetFlag>,
+    /// A workspace, for a job whose file may have none.
+    pub workspace: Option<WorkspaceSpec>,
 }
+
+/// The step limit of an agent file's task in a workspace. Every read, edit and command takes two steps.
+const WORKSPACE_STEPS_MAX: u32 = 200;
 
 /// The documents that a plan is checked for before anybody has counted them.
 const DOCUMENTS: usize = 2;
@@ -154,6 +160,9 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let mut spec: JobSpec =
         serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
+    if flags.workspace.is_some() {
+        spec.work.steps_per_task_max = WORKSPACE_STEPS_MAX;
+    }
     ready(spec, (Path::new(""), "the command line"), flags)
 }
 
@@ -198,6 +207,9 @@ pub fn ready(
         spec.model = model;
         spec.routing.models.clear();
         spec.routing.job_model_only = true;
+    }
+    if let Some(asked) = flags.workspace {
+        spec.workspace.get_or_insert_default().apply |= asked.apply;
     }
     spec.budget = changed(spec.budget, &flags.budget);
     check_limits(&spec.budget)?;

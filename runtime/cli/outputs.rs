@@ -186,7 +186,7 @@ impl Record {
             asked: self.asked(asked),
             goal: spec.goal.clone(),
             inputs: spec.inputs.iter().map(|input| input.path.clone()).collect(),
-            names: results::names(&spec.name, bundle),
+            names: results::names(spec, bundle),
             chosen_for: out.is_none().then(|| spec.name.clone()),
         };
         target.folder = out.unwrap_or_else(|| self.free_folder(&spec.name, &target));
@@ -207,7 +207,7 @@ impl Record {
             asked: self.asked((spec, bundle)),
             goal: String::new(),
             inputs: Vec::new(),
-            names: results::names(&spec.name, bundle),
+            names: results::names(spec, bundle),
             chosen_for: (out.is_none() && begun.is_none()).then(|| spec.name.clone()),
         };
         target.folder = out

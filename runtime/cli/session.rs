@@ -6,6 +6,7 @@
 
 mod approving;
 mod compensating;
+mod patch;
 mod prompt;
 pub(crate) mod watching;
 
@@ -299,6 +300,7 @@ impl<'a> Session<'a> {
         let body = self.place.jobs.body(row.job_id, digest).await?;
         let spec = self.spec(row.job_id).await?;
         let mut files = results::files_of(&row.name, body.bytes())?;
+        files.extend(patch::file(&*self.place.jobs, row, &spec).await?);
         let effects = Effects::read(&*self.place.jobs, row).await?;
         files.push(report::of(
             (row, &effects),
@@ -386,11 +388,13 @@ impl<'a> Session<'a> {
             summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();
         }
         let shown = summary.print(self.console);
+        let applied = patch::check_applied(&*self.place.jobs, row, &*self.spec(row.job_id).await?).await;
         self.place.close().await?;
         if let Some(failure) = export_failure {
             return Err(failure);
         }
         let exit = verdict(row)?;
+        applied?;
         match self.view.lost().map_or(shown, Err) {
             // The job is done; a reader that left early changes nothing about how it ended.
             Ok(()) | Err(Failure::ReaderGone) => Ok(exit),

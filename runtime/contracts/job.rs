@@ -24,3 +24,4 @@ pub mod status;
 pub mod step;
 pub mod task;
 pub mod why;
+pub mod workspace;

@@ -22,3 +22,4 @@ pub mod sources;
 pub mod store;
 pub mod tool;
 pub mod transport;
+pub mod workspace;

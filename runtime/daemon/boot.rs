@@ -21,6 +21,7 @@ use anthill_formats::ChildExtractor;
 use anthill_knowledge::{Archive, node_number};
 use anthill_models::{Embeddings, KeyResolver, Registry};
 use anthill_postgres::{Database, DatabaseUrl, ServerState};
+use anthill_programs::Host;
 use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, KnowledgeDb, NodeDirectory, SqliteStore, StoreOptions, UploadFolder};
 use anthill_supervisors::node::{BundlePorts, Node, NodeArguments, OpenSources};
@@ -220,10 +221,10 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         gate,
     } = ground;
     let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir);
+    let host = Arc::new(crate::bundles::host(&config.data.dir));
     let own_tools = OwnToolPorts {
         programs: Arc::clone(&bundles.programs),
-        // It gives values here, and starts nothing.
-        vault: Arc::new(crate::bundles::host(&config.data.dir)),
+        vault: Arc::<Host>::clone(&host),
         mcp: Some(Arc::new(mcp)),
     };
     NodeArguments {
@@ -239,7 +240,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
         embedder: embeddings.map(|embeddings| embeddings as Arc<dyn Embedder>),
-        toolbox: Arc::new(StandardToolbox::new().with_own(own_tools)),
+        toolbox: Arc::new(StandardToolbox::new().with_own(own_tools).with_workspaces(host)),
         answer_tool: post_artifact_spec(),
         open_sources: {
             let data_dir = config.data.dir.clone();
@@ -277,7 +278,10 @@ pub fn open_sources(spec: &JobSpec, data_dir: &Path) -> Result<SourcesRef, Sourc
     // Before the job is known to go on: a collection under way may have looked for open jobs already.
     UploadFolder::mark(data_dir, inputs.iter().map(|input| input.path.as_path()));
     let sources = open_inputs(&inputs, SourceLimits::of(&spec.work), data_dir)?;
-    Ok(Arc::new(sources.without(own)))
+    Ok(Arc::new(match spec.workspace {
+        Some(_) => sources.without(own).obeying_ignore_files(),
+        None => sources.without(own),
+    }))
 }
 
 /// Opens inputs with text extraction. The texts are held in the data directory if it exists, because the system's temporary

@@ -1,7 +1,7 @@
 //! Names and contents of the files that hold a job's result.
 //!
 //! The result is a file with the job's name: `NAME.json` for an object or a list, `NAME.md` for anything else. A brief is
-//! `brief.md` and `brief.json`. `result.json` records where the result came from.
+//! `brief.md` and `brief.json`. A workspace adds `NAME.patch`. `result.json` records where the result came from.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use anthill_brief::compose::render_markdown;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::spec::JobSpec;
 use serde::de::IgnoredAny;
 
 /// The name of the file.
@@ -25,8 +26,8 @@ pub(crate) const OLDER_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "re
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
 
-/// Most files of one result: two that hold it, and the report.
-pub const FILES_MAX: usize = 3;
+/// Most files of one result: two that hold it, the patch of a workspace, and the report.
+pub const FILES_MAX: usize = 4;
 
 /// A file of a result: its name and what it holds.
 pub type ResultFile = (String, Vec<u8>);
@@ -35,14 +36,21 @@ pub type ResultFile = (String, Vec<u8>);
 const BRIEF: &str = "brief";
 
 /// The names that the files of a job's result may have, by the bundle that works on it.
-pub fn names(job_name: &str, bundle: &Bundle) -> Vec<String> {
+pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
+    let job_name = &spec.name;
     let is_briefs = |name: Option<&str>| name.is_some_and(|name| name.split('/').next() == Some(BRIEF));
     let mut roles = bundle.roles.values();
     let makes_brief = roles.any(|role| role.output == BRIEF || is_briefs(role.compose.as_deref()));
     let briefs = BRIEF_NAMES.iter().filter(|_| makes_brief);
     let others = [true, false].map(|is_data| name(job_name, is_data));
     let names = briefs.copied().chain([REPORT]).map(str::to_owned);
-    names.chain(others).collect()
+    let patch = spec.workspace.iter().map(|_| patch_name(job_name));
+    names.chain(others).chain(patch).collect()
+}
+
+/// Returns the name of the file that holds the patch of a job's workspace.
+pub fn patch_name(job_name: &str) -> String {
+    format!("{job_name}.patch")
 }
 
 /// The name of the file that holds a result which is no brief.

@@ -31,6 +31,11 @@ impl Holds {
         signals: true,
     };
 
+    /// Whether that suffices for commands that a model writes.
+    pub(crate) const fn confines(self) -> bool {
+        self.files && self.network
+    }
+
     /// Refuses a program that is `strict` where it is held to less than everything.
     pub(crate) fn check(self, is_strict: bool) -> io::Result<()> {
         if is_strict && self != Self::EVERYTHING {

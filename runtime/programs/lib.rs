@@ -17,7 +17,9 @@ use std::{fs, io};
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::{AgentFailure, is_out_of_descriptors};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::workspace;
 use anthill_contracts::ports::program::{Network, Process, Program, ProgramFiles, Programs, Variables};
+use anthill_contracts::ports::workspace::{WorkDirectory, WorkspacePrograms};
 use anthill_contracts::secret::{SecretRef, Vault};
 use anthill_text::redact::{Redactor, is_secret};
 use tokio::process::Command;
@@ -208,6 +210,7 @@ impl Host {
             .envs((!reads_git_config).then_some(("GIT_CONFIG_NOSYSTEM", "1")))
             .envs([GIT_SETTINGS])
             .envs(SCRATCH_VARIABLES.map(|name| (name, places.scratch)))
+            .envs(places.workspace.map(|directory| (workspace::VARIABLE, directory)))
             .current_dir(places.bundle)
             .process_group(0)
             .stdin(Stdio::piped())
@@ -225,19 +228,58 @@ impl Programs for Host {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
+        self.launch(program, files, variables, None)
+    }
+}
+
+impl WorkspacePrograms for Host {
+    fn directory(&self) -> Result<WorkDirectory, AgentFailure> {
+        let made = self
+            .folders
+            .lay_out(&ProgramFiles::default())
+            .and_then(|_| self.scratches.make());
+        Ok(Box::new(made.map_err(|error| not_started("a command", &error))?))
+    }
+
+    fn confines(&self, program: &Program) -> bool {
+        self.sandbox()
+            .is_ok_and(|sandbox| sandbox.holds(&program.may).confines())
+    }
+
+    fn start_in(
+        &self,
+        directory: &Path,
+        program: &Program,
+        files: &ProgramFiles,
+        variables: &Variables,
+    ) -> Result<Box<dyn Process>, AgentFailure> {
+        self.launch(program, files, variables, Some(directory))
+    }
+}
+
+fn not_started(what: &str, error: &io::Error) -> AgentFailure {
+    AgentFailure {
+        reason: if is_out_of_descriptors(error) {
+            ReasonCode::DescriptorsExhausted
+        } else {
+            ReasonCode::ProgramFailed
+        },
+        detail: format!("{what} cannot be started: {error}"),
+        // Every other task of the role would meet the same.
+        concerns_job: true,
+    }
+}
+
+impl Host {
+    fn launch(
+        &self,
+        program: &Program,
+        files: &ProgramFiles,
+        variables: &Variables,
+        workspace: Option<&Path>,
+    ) -> Result<Box<dyn Process>, AgentFailure> {
         let name = program.argv.first().map_or("", String::as_str);
-        let refused = |error: io::Error| {
-            AgentFailure {
-                reason: if is_out_of_descriptors(&error) {
-                    ReasonCode::DescriptorsExhausted
-                } else {
-                    ReasonCode::ProgramFailed
-                },
-                detail: format!("`{name}` cannot be started: {error}"),
-                // Every other task of the role would meet the same.
-                concerns_job: true,
-            }
-        };
+        let refused = |error: io::Error| not_started(&format!("`{name}`"), &error);
         let (folder, hold) = self.folders.lay_out(files).map_err(refused)?;
         let given = self.given(program).map_err(|detail| AgentFailure {
             reason: ReasonCode::SecretMissing,
@@ -254,6 +296,7 @@ impl Programs for Host {
         let places = Places {
             bundle: &folder,
             scratch: scratch.path(),
+            workspace,
             executables: &executables,
         };
         let mut command = self.command(program, &path, &places);
@@ -294,6 +337,7 @@ impl Programs for Host {
             advisor,
             folder: hold,
             scratch,
+            workspace: workspace.map(Path::to_owned),
             traces: Traces { mark, insider },
             proxy: proxy.transpose().map_err(refused)?,
         };

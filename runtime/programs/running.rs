@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::process::ExitStatus;
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub(crate) struct Belongings {
     /// Keeps the files of its bundle.
     pub(crate) folder: FolderHold,
     pub(crate) scratch: Scratch,
+    pub(crate) workspace: Option<PathBuf>,
     pub(crate) traces: Traces,
     /// Only for a program with a host list.
     pub(crate) proxy: Option<Proxy>,
@@ -153,13 +155,15 @@ impl Running {
             advisor,
             folder,
             scratch,
+            workspace,
             traces,
             proxy,
         } = belongings;
         let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let id = id.ok_or_else(|| io::Error::other("it has already exited"))?;
         limit(id, may);
-        let excess = warden.watch(id, may, scratch.path(), traces);
+        let written = workspace.into_iter().chain([scratch.path().to_owned()]);
+        let excess = warden.watch(id, may, written.collect(), traces);
         let group = Group {
             id,
             keeper,

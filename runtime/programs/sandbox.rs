@@ -139,6 +139,8 @@ pub(crate) struct Places<'a> {
     pub(crate) bundle: &'a Path,
     /// Where it may write.
     pub(crate) scratch: &'a Path,
+    /// Its copy of a workspace, where it may write too.
+    pub(crate) workspace: Option<&'a Path>,
     /// Its executable, and the interpreter of that.
     pub(crate) executables: &'a [PathBuf],
 }
@@ -377,7 +379,10 @@ impl Sandbox {
         if !grants.reads_own_process || self.landlock == ABI::Unsupported {
             return None;
         }
-        let own = [places.bundle, places.scratch].map(Path::to_owned);
+        let own = [places.bundle, places.scratch]
+            .into_iter()
+            .chain(places.workspace);
+        let own: Vec<PathBuf> = own.map(Path::to_owned).collect();
         let all = [&self.ground_paths[..], &grants.read, &grants.listed, &own].concat();
         Some(Launcher::new(may, self.landlock)?.narrowing(all))
     }
@@ -409,6 +414,8 @@ impl Sandbox {
         let written = may
             .write
             .iter()
+            .map(PathBuf::as_path)
+            .chain(places.workspace)
             .filter_map(|path| opened(path, AccessFs::from_all(WANTED) & !devices));
         for (path, reach) in read.chain(listed).chain(written).chain(own.into_iter().flatten()) {
             rules = rules.add_rule(PathBeneath::new(path, reach))?;

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{fs, io, thread};
@@ -52,7 +52,8 @@ type Life = (i32, u64);
 struct Watched {
     group: Pid,
     may: Permits,
-    scratch: PathBuf,
+    /// The directories whose size counts.
+    written: Vec<PathBuf>,
     excess: Excess,
     traces: Traces,
     /// Its processes at the last look: one that loses its parent after that is still known.
@@ -116,7 +117,7 @@ impl Warden {
         self: &Arc<Self>,
         group: Pid,
         may: &Permits,
-        scratch: &Path,
+        written: Vec<PathBuf>,
         traces: Traces,
     ) -> Excess {
         let excess = Excess::default();
@@ -124,7 +125,7 @@ impl Warden {
         rounds.programs.push(Arc::new(Watched {
             group,
             may: may.clone(),
-            scratch: scratch.to_owned(),
+            written,
             excess: Arc::clone(&excess),
             traces,
             seen: Mutex::default(),
@@ -435,7 +436,7 @@ fn look(program: &Watched, own: &[Process]) {
     };
     let disk = || {
         too_much_in(
-            (&program.scratch, nameless_bytes(own)),
+            (&program.written, nameless_bytes(own)),
             program.may.disk_mib,
             FILES_MAX,
         )
@@ -486,12 +487,12 @@ fn is_hidden(error: &io::Error) -> bool {
     )
 }
 
-/// What of a folder's files is too much, beside some bytes elsewhere: their bytes, or their number.
-fn too_much_in((folder, mut bytes): (&Path, u64), mib_max: u32, files_max: usize) -> Option<String> {
+/// What of some folders' files is too much, beside some bytes elsewhere: their bytes, or their number.
+fn too_much_in((folders, mut bytes): (&[PathBuf], u64), mib_max: u32, files_max: usize) -> Option<String> {
     let hidden = || Some("files in a directory that cannot be measured".to_owned());
     let too_large =
         |bytes| (bytes > u64::from(mib_max) * MIB).then(|| format!("more than {mib_max} MiB in files"));
-    let (mut files, mut open) = (0, vec![folder.to_owned()]);
+    let (mut files, mut open) = (0, folders.to_vec());
     while let Some(folder) = open.pop() {
         let entries = match fs::read_dir(folder) {
             Err(error) if is_hidden(&error) => return hidden(),

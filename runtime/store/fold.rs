@@ -15,7 +15,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::state::{JobState, PLANNING, TaskState, UNDOING};
+use anthill_contracts::job::state::{APPLYING, JobState, PLANNING, TaskState, UNDOING};
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
@@ -273,11 +273,12 @@ impl JobFold {
         }
     }
 
-    /// Returns the node under which a task is listed. Only planning and compensation have tasks without a plan node.
+    /// Returns the node under which a task is listed. Only planning, applying a patch and compensation have tasks without one.
     fn node_name(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.id.clone(),
             None if task_id == TaskId::planning(self.state.job_id) => PLANNING.to_owned(),
+            None if self.state.workspace.is_applying(self.state.job_id, task_id) => APPLYING.to_owned(),
             None => UNDOING.to_owned(),
         }
     }
@@ -316,7 +317,9 @@ impl JobFold {
                 self.held.remove(&step_id);
             }
             JobEvent::StepRecorded { task_id, step } => self.record(task_id, step, at, delta),
-            JobEvent::ArtifactPosted { version, .. } | JobEvent::TextExtracted { version } => {
+            JobEvent::ArtifactPosted { version, .. }
+            | JobEvent::TextExtracted { version }
+            | JobEvent::WorkspaceChanged { version } => {
                 self.post(version, at, delta);
             }
             JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),

@@ -17,6 +17,7 @@ use std::time::Duration;
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::ports::calls::{CallFilter, CallRow, OpenCalls};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
@@ -624,7 +625,7 @@ fn prepare(folder: &BlobFolder, append: &Append) -> Result<PreparedAppend, Store
     let header = FrameHeader::of(append)?;
     let body = encode_events(&append.events)?;
     // The first frame brings the bundle, which many jobs share.
-    let is_shared = append.seq == 1;
+    let is_shared = append.seq == 1 && !append.events.iter().any(JobEvent::brings_workspace);
     let blobs = append
         .blobs
         .iter()

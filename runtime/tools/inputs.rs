@@ -11,10 +11,11 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anthill_contracts::digest::Digest;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::document::{DocumentSlice, Passage, Place, SkipReason, Skipped};
 use anthill_contracts::job::extracted::{Provenance, TextRef};
 use anthill_contracts::job::spec::{InputSpec, WorkSpec};
+use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::extractor::Extractor;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
 use anthill_text::quotation::Quotation;
@@ -26,6 +27,7 @@ use self::render::{Range, Rendering};
 use self::roots::{FILES_MAX, Roots, refusal};
 use self::scan::{Fingerprint, Scan, Segment, Verdict};
 use self::spread::{Page, Spread, Text};
+use crate::workspace::tree::Kind;
 
 pub use self::own::OwnOutput;
 
@@ -42,7 +44,7 @@ pub mod reading;
 mod render;
 mod roots;
 mod scan;
-mod sniff;
+pub(crate) mod sniff;
 mod spread;
 mod window;
 
@@ -129,6 +131,22 @@ impl FolderSources {
     #[must_use]
     pub fn without(mut self, own: OwnOutput) -> Self {
         self.roots.leave_out(own);
+        self
+    }
+
+    /// Returns the paths and contents of the files that a workspace would hold, without its links.
+    pub fn workspace_files(&self, workspace: &WorkspaceSpec) -> Result<Vec<(String, Vec<u8>)>, SourceError> {
+        let files = self.roots.copy(workspace)?.0.into_iter();
+        let files = files.filter(|(_, entry)| entry.kind != Kind::Link);
+        Ok(files
+            .map(|(path, entry)| (path.to_string(), entry.bytes.clone()))
+            .collect())
+    }
+
+    /// Lists only the files that a workspace would hold.
+    #[must_use]
+    pub const fn obeying_ignore_files(mut self) -> Self {
+        self.roots.obeys_ignore_files = true;
         self
     }
 
@@ -361,6 +379,10 @@ impl FolderSources {
 }
 
 impl Sources for FolderSources {
+    fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
+        Ok(self.roots.copy(workspace)?.packs())
+    }
+
     fn list(&self) -> Result<Listing, SourceError> {
         self.list_until(&|_| false)
     }

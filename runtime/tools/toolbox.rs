@@ -7,10 +7,14 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::workspace::TOOLS;
+use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::tool::{
     EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
 };
+use anthill_contracts::ports::workspace::{Called, Workspace, WorkspacePrograms};
 use futures::future::{BoxFuture, FutureExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +37,7 @@ mod output;
 mod own;
 mod search;
 mod views;
+mod workspace;
 
 pub use self::files::READ_BYTES_MAX;
 pub use self::index::INDEX_BYTES_MAX;
@@ -48,6 +53,8 @@ pub struct StandardToolbox {
     views: Arc<Views>,
     /// `None` where no tool of a bundle can be carried out.
     own: Option<OwnToolRunner>,
+    /// `None` where no job can have a workspace.
+    workspaces: Option<Arc<dyn WorkspacePrograms>>,
 }
 
 /// One tool: how it is described, what it takes, and what it does.
@@ -101,6 +108,7 @@ impl StandardToolbox {
             tools,
             views: Arc::new(Views::default()),
             own: None,
+            workspaces: None,
         }
     }
 
@@ -109,6 +117,15 @@ impl StandardToolbox {
     pub fn with_own(self, ports: OwnToolPorts) -> Self {
         Self {
             own: Some(OwnToolRunner::new(ports)),
+            ..self
+        }
+    }
+
+    /// The same toolbox, whose jobs can have workspaces.
+    #[must_use]
+    pub fn with_workspaces(self, programs: Arc<dyn WorkspacePrograms>) -> Self {
+        Self {
+            workspaces: Some(programs),
             ..self
         }
     }
@@ -122,7 +139,8 @@ impl Default for StandardToolbox {
 
 impl Toolbox for StandardToolbox {
     fn specs(&self) -> Vec<ToolSpec> {
-        self.tools.iter().map(|tool| tool.spec.clone()).collect()
+        let reading = self.tools.iter().map(|tool| tool.spec.clone());
+        reading.chain(workspace::specs()).collect()
     }
 
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput> {
@@ -135,13 +153,26 @@ impl Toolbox for StandardToolbox {
                 count("of_bundle", if output.ok { "ok" } else { "refused" });
                 return output;
             }
+            if let Some(copy) = context
+                .workspace
+                .as_ref()
+                .filter(|_| TOOLS.contains(&call.tool.as_str()))
+            {
+                let Called { text, edit } = Arc::clone(copy).call(call.tool.clone(), call.args).await;
+                count(&call.tool, if text.is_ok() { "ok" } else { "refused" });
+                let output = text.map_or_else(ToolOutput::failure, ToolOutput::success);
+                let edit = edit.map(Box::new);
+                return ToolOutput { edit, ..output };
+            }
             let Some(tool) = self.tools.iter().find(|tool| tool.spec.name == call.tool) else {
                 count("unknown", "refused");
                 return ToolOutput::failure(format!("there is no tool `{}`", call.tool));
             };
             let (work, views) = (Arc::clone(tool), Arc::clone(&self.views));
             let ran = tokio::task::spawn_blocking(move || {
-                let view = views.of(&context.sources);
+                // `search` needs parsed documents, so it stays with the job's inputs.
+                let copy = context.workspace.filter(|_| call.tool != Search::NAME);
+                let view = views.of(&copy.map_or(context.sources, |copy| copy.sources()));
                 (work.work)(&view, &work.arguments, &call.args).unwrap_or_else(ToolOutput::failure)
             });
             let output = ran.await.unwrap_or_else(|error| {
@@ -172,6 +203,12 @@ impl Toolbox for StandardToolbox {
             outcome
         }
         .boxed()
+    }
+
+    fn workspace(&self, packs: &[Blob], bash: Option<Program>) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let programs = self.workspaces.clone();
+        let programs = programs.ok_or_else(|| AgentFailure::defect("this node has no workspaces"))?;
+        workspace::open(packs, bash, programs)
     }
 }
 

@@ -84,6 +84,7 @@ mod stalls;
 mod standing;
 mod tasks;
 mod texts;
+mod workspace;
 
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
@@ -106,7 +107,7 @@ pub const FRAMES_AHEAD_MAX: usize = 2;
 #[derive(Debug, Clone)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "five facts that hold or do not, in any mixture"
+    reason = "facts that hold or do not, in any mixture"
 )]
 pub struct Lead<B = NoBugs> {
     record: Record,
@@ -125,6 +126,10 @@ pub struct Lead<B = NoBugs> {
     expiry_timer: Option<Timestamp>,
     /// The current task of a compensation, and the write that it undoes.
     undoing: Option<(TaskId, ToolCallId)>,
+    /// The changes to the workspace that belong to the review being handled.
+    merging: Option<Blob>,
+    /// Whether the patch of the workspace is being made.
+    is_patch_asked: bool,
     /// The job as workers of other models than its own see it.
     routed: BTreeMap<ModelName, Arc<JobSpec>>,
     /// What is under way.
@@ -186,6 +191,8 @@ impl<B: Bugs> Lead<B> {
             after_stops: BTreeMap::new(),
             expiry_timer: None,
             undoing: None,
+            merging: None,
+            is_patch_asked: false,
             routed: BTreeMap::new(),
             phases: Phases::default(),
             deferred: VecDeque::new(),
@@ -379,6 +386,7 @@ impl<B: Bugs> Lead<B> {
                 let blackboard = self.blackboard();
                 self.record.hold(blackboard);
             }
+            LeadInput::PatchMade { merges, patch } => self.on_patch(merges, patch),
             LeadInput::AgentsStopped => self.on_agents_stopped(),
             LeadInput::PartialReady { body } => self.on_partial(cx, body),
         }
@@ -469,6 +477,7 @@ impl<B: Bugs> Lead<B> {
         if self.bugs.planted().forgets_version {
             versions.pop();
         }
+        versions.extend(self.record.job.workspace.versions().cloned());
         LeadStep::OpenBlackboard { versions }
     }
 

@@ -14,6 +14,7 @@ use anthill_actors::gate::{Gate, Origin};
 use anthill_actors::review::CriticBehavior;
 use anthill_actors::step_agent::{AgentArguments, AgentHandle, AgentPorts, Behavior};
 use anthill_actors::worker::{TaskInputs, WorkerBehavior, view};
+use anthill_actors::workspace::JobWorkspace;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
@@ -26,6 +27,7 @@ use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
@@ -34,6 +36,7 @@ use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources, SourcesRef};
 use anthill_contracts::ports::store::{Append, Snapshot, Store, StoreError};
+use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
 use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
 use appender::Appender;
 use futures::future::BoxFuture;
@@ -87,7 +90,8 @@ pub(crate) struct NodePorts {
     pub(crate) gate: Gate,
     pub(crate) policy: Arc<dyn Policy>,
     pub(crate) knowledge: Arc<dyn Knowledge>,
-    pub(crate) tools: Arc<[anthill_contracts::ports::tool::ToolSpec]>,
+    pub(crate) tools: Arc<[ToolSpec]>,
+    pub(crate) toolbox: Arc<dyn Toolbox>,
 }
 
 /// The sources of a job that has none.
@@ -285,7 +289,7 @@ impl LeadShell {
         let roles = bundles
             .of_known(spec.map(|spec| &**spec), &*services.store)
             .await?;
-        let ports = agent_ports(&arguments, &roles)?;
+        let ports = agent_ports(&arguments, spec.map(|spec| &**spec), &roles)?;
         let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
@@ -432,6 +436,7 @@ impl LeadShell {
             }
             LeadStep::StopAgents => self.stop_agents()?,
             LeadStep::Compose(partial) => self.compose(*partial),
+            LeadStep::MakePatch { merges } => self.make_patch(merges),
             LeadStep::End => self.end(),
         }
         Ok(())
@@ -646,9 +651,26 @@ impl LeadShell {
 }
 
 /// Returns what the agents of a job need.
-fn agent_ports(arguments: &LeadArguments, roles: &Arc<Roles>) -> Result<AgentPorts, String> {
+fn agent_ports(
+    arguments: &LeadArguments,
+    spec: Option<&JobSpec>,
+    roles: &Arc<Roles>,
+) -> Result<AgentPorts, String> {
     let (services, job_progress) = (&arguments.services, arguments.job_progress.clone());
+    let workspace = spec.and_then(|spec| spec.workspace.as_ref()).map(|copy| {
+        Arc::new(JobWorkspace::new(
+            arguments.job_id,
+            copy.base.clone(),
+            roles.bundle().bash.clone(),
+            Arc::clone(&services.store),
+            arguments.blackboard.clone(),
+            Arc::clone(&services.ports.toolbox),
+        ))
+    });
+    let is_offered = |tool: &&ToolSpec| workspace.is_some() || !TOOLS.contains(&tool.name.as_str());
+    let tools = services.ports.tools.iter().filter(is_offered).cloned().collect();
     Ok(AgentPorts {
+        workspace,
         roles: Arc::clone(roles),
         natives: Arc::clone(&services.ports.natives),
         programs: Arc::clone(&services.ports.programs),
@@ -659,7 +681,7 @@ fn agent_ports(arguments: &LeadArguments, roles: &Arc<Roles>) -> Result<AgentPor
         gate: services.ports.gate.clone(),
         rules: services.ports.policy.rules(roles.bundle())?,
         blackboard: arguments.blackboard.clone(),
-        tools: roles.tools_beside(&services.ports.tools),
+        tools: roles.tools_beside(&tools),
         sources: Arc::clone(&arguments.sources),
         live: Arc::new(move |task_id, delta| job_progress.live(task_id, delta)),
     })

@@ -18,7 +18,7 @@ use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::ToolSpec;
 use anthill_contracts::{codes, stored};
 
-use super::BundlePorts;
+use super::{BundlePorts, workspace};
 
 /// Reads the bundle of a folder with the files that its programs need; blocks on the disk.
 pub type OpenBundle = Arc<dyn Fn(&Path) -> Result<(Bundle, ProgramFiles), UserError> + Send + Sync>;
@@ -84,6 +84,13 @@ impl Bundles {
                 return Err(UserError::new(&codes::SPEC_VALUE, message));
             }
             None => Arc::clone(&self.usual),
+        };
+        let kept = match workspace::with_apply_tool(&spec, kept.roles.bundle())? {
+            None => kept,
+            Some(bundle) => Arc::new(Kept {
+                body: body_of(&bundle)?,
+                roles: make_ready((bundle, ProgramFiles::clone(kept.roles.files())), &self.tools)?,
+            }),
         };
         let own_plan = spec.plan.as_ref().filter(|_| spec.shape == Shape::Plan);
         if own_plan.is_some_and(|plan| !plan.iter().any(PlanNode::hands_on)) {

@@ -6,6 +6,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Program;
 
@@ -25,7 +26,12 @@ pub(super) fn apply(
     let is_unsafe = |(name, program): &(&str, &Program)| {
         (program.may.network.is_open() || !program.may.write.is_empty()) && !rules.is_safe_in_draft(name)
     };
-    if let Some((name, program)) = programs(bundle).find(is_unsafe) {
+    let bash = bundle
+        .bash
+        .iter()
+        .filter(|_| spec.workspace.is_some())
+        .map(|program| (BASH, program));
+    if let Some((name, program)) = programs(bundle).chain(bash).find(is_unsafe) {
         let reach = if program.may.network.is_open() {
             "an open network"
         } else {

@@ -114,6 +114,19 @@ effects_data() {
     expect 3 anthill run effects.toml --policy shop.toml </dev/null
 }
 
+# Leaves a job whose workspace has been edited and merged, and whose patch is made.
+workspace_data() {
+    printf -- '---\ndescription: Edits.\ntools: Write\n---\nWrite a file.\n' >editor.md
+    cat >editor.toml <<'EOF'
+[[rules]]
+when = { after_tool = false }
+tool_calls = [{ tool = "write_file", args = { path = "new.md", content = "New." } }]
+[[rules]]
+text = "Written."
+EOF
+    expect 0 anthill run editor.md --input "$root/documents" --goal "Add a file." --model scripted/editor.toml --workspace
+}
+
 # Tests of any user publish the same documents here.
 for directory in "$root" "$root/documents"; do
     [ -d "$directory" ] || mkdir -m 777 "$directory"
@@ -164,6 +177,7 @@ if anthill knowledge help recall >/dev/null 2>&1; then
 fi
 anthill knowledge export knowledge.export >/dev/null
 if anthill help effect >/dev/null 2>&1; then effects_data; fi
+if anthill help run | grep -q -e --workspace; then workspace_data; fi
 
 extras=
 if anthill help serve >/dev/null 2>&1; then

@@ -220,6 +220,18 @@ fn calls_to_an_mcp_server_are_measured_beside_built_in_ones() {
     );
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_workspace_is_measured_beside_a_plain_copy() {
+    let figures = workplace()
+        .run("bench workspace --n 30 --repetitions 1 --json".split(' '))
+        .json();
+    check_counts(&figures, &[("n", 30)]);
+    check_ratio(&figures, ["ratio_to_copy", "job_ms", "copy_ms"]);
+    let bytes = figures["version_bytes"].as_u64().expect("a size");
+    assert!((4000..5000).contains(&bytes), "a version holds one file: {bytes}");
+}
+
 #[test]
 fn recalls_and_outcomes_are_measured_beside_an_empty_daemon() {
     let command = "bench recall --signals 40 --same-scope --n 30 --repetitions 1 --json";

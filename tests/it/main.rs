@@ -28,4 +28,6 @@ mod skills;
 mod tidy;
 mod vendors;
 mod watched;
+#[cfg(target_os = "linux")]
+mod workspace;
 mod wrong_input;

@@ -86,7 +86,7 @@ pub(crate) fn call(place: &Workplace, calls: &Value) -> Vec<String> {
 
 /// Returns the ID of the one request for approval, and its message.
 #[track_caller]
-fn approval(place: &Workplace) -> (String, String) {
+pub(crate) fn approval(place: &Workplace) -> (String, String) {
     let listed = place.run(["approval", "list", "--json"]).json();
     let id = listed["approvals"][0]["approval"]["approval_id"]
         .as_str()

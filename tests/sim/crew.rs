@@ -399,16 +399,40 @@ impl Sim {
         match taken.next {
             Next::Step(next_id, action) => {
                 let next = Some(agent.worst_case(next_id, &action, &mut self.dice));
-                self.say(no, AgentEvent::StepTaken { step, bodies, next });
+                self.say(
+                    no,
+                    AgentEvent::StepTaken {
+                        step,
+                        bodies,
+                        edit: None,
+                        next,
+                    },
+                );
             }
             Next::Conclude(answer) => {
                 let next = None;
-                self.say(no, AgentEvent::StepTaken { step, bodies, next });
+                self.say(
+                    no,
+                    AgentEvent::StepTaken {
+                        step,
+                        bodies,
+                        edit: None,
+                        next,
+                    },
+                );
                 self.look_at(no, &answer);
             }
             Next::Stalled(seen) => {
                 let next = None;
-                self.say(no, AgentEvent::StepTaken { step, bodies, next });
+                self.say(
+                    no,
+                    AgentEvent::StepTaken {
+                        step,
+                        bodies,
+                        edit: None,
+                        next,
+                    },
+                );
                 self.stall(no, seen);
             }
         }
@@ -421,7 +445,15 @@ impl Sim {
         };
         let (step, bodies) = agent.record_of(of, outcome, &mut self.dice);
         let (step, next) = (Box::new(step), None);
-        self.say(no, AgentEvent::StepTaken { step, bodies, next });
+        self.say(
+            no,
+            AgentEvent::StepTaken {
+                step,
+                bodies,
+                edit: None,
+                next,
+            },
+        );
     }
 
     pub(crate) fn on_order(&mut self, no: AgentNo, order: &AgentCommand) -> Result<(), Breach> {

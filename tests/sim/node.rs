@@ -480,6 +480,7 @@ impl Sim {
                 let body = Some(Blob::new(b"what there is".to_vec())).filter(|_| !self.dice.one_in(4));
                 self.input_after(no, delay_ms, LeadInput::PartialReady { body });
             }
+            LeadStep::MakePatch { .. } => unreachable!("no simulated job has a workspace"),
             LeadStep::End => return self.on_end(no),
         }
         Ok(())

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
+use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
 
@@ -15,17 +16,32 @@ use crate::front_matter::{Names, RoleFile, Tools};
 use crate::roles::{CODE_TOOLS, named_only};
 use crate::written::{self, hint};
 
-/// The built-in tools that read. An agent file without `tools` gets these.
-const READING: [&str; 5] = ["glob", "grep", "list_files", "read_file", "search"];
+/// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
+const DEFAULTS: [&str; 9] = [
+    "bash",
+    "edit_file",
+    "glob",
+    "grep",
+    "list_files",
+    "read_file",
+    "search",
+    "show_changes",
+    "write_file",
+];
 
 /// The name under which coding assistants list the tools of skills.
 const SKILL: &str = "skill";
 
 /// The built-in tools that return the contents of files.
-const REVEALING: [&str; 3] = ["grep", "read_file", "search"];
+const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
+
+/// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role with `bash`
+/// does not miss them.
+const PARTS_OF_BASH: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
+                             runtests testfailure";
 
 /// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
-const ALIASES: [(&str, &[&str]); 6] = [
+const ALIASES: [(&str, &[&str]); 11] = [
     (
         "read read/* read/readfile search/readfile readfile view notebookread",
         &["read_file"],
@@ -35,7 +51,7 @@ const ALIASES: [(&str, &[&str]); 6] = [
         &["grep", "search"],
     ),
     (
-        "glob file_search search/filesearch filesearch",
+        "glob file_search search/filesearch filesearch findtestfiles",
         &["glob", "list_files"],
     ),
     (
@@ -43,7 +59,25 @@ const ALIASES: [(&str, &[&str]); 6] = [
         &["list_files"],
     ),
     ("search search/*", &["glob", "grep", "list_files", "search"]),
-    ("all", &READING),
+    (
+        "write create createfile create_file edit/createfile edit/createdirectory",
+        &["write_file"],
+    ),
+    (
+        "multiedit patch notebookedit str_replace replace_string_in_file",
+        &["edit_file"],
+    ),
+    (
+        "edit edit/* editfiles edit/editfiles",
+        &["edit_file", "write_file"],
+    ),
+    (
+        "bash shell terminal terminalcommand execute execute/* runcommands runinterminal run_in_terminal execute/runinterminal \
+         runcommands/runinterminal runtasks execute/runtask execute/createandruntask",
+        &["bash"],
+    ),
+    ("changes search/changes git_diff git_status", &["show_changes"]),
+    ("all", &DEFAULTS),
 ];
 
 /// One entry of `disallowedTools`, `permission` or a `tools` map.
@@ -122,7 +156,7 @@ impl Reader<'_> {
                         || of_copilot.is_some_and(|rest| rest == "*" || rest == call.tool)
                 }
                 ToolRun::SkillText(_) | ToolRun::SkillScript(_) => name.eq_ignore_ascii_case(SKILL),
-                ToolRun::Program(_) | ToolRun::Http(_) => false,
+                ToolRun::Program(_) | ToolRun::Http(_) | ToolRun::ApplyPatch(_) => false,
             });
         tools.map(|(name, _)| name.clone()).collect()
     }
@@ -156,7 +190,7 @@ impl Reader<'_> {
         };
         let mut granted = BTreeSet::new();
         if has_defaults && file.is_agent_file() {
-            granted.extend(self.built_in(&READING));
+            granted.extend(self.built_in(&DEFAULTS));
             granted.extend(self.group(SKILL).into_iter().filter(|tool| tool == READ_SKILL));
         }
         // `search` and `*` cover more for an assistant than they do here.
@@ -182,6 +216,14 @@ impl Reader<'_> {
             } else {
                 granted.extend(aliased.into_iter().chain(is_exact.then_some(name)));
             }
+        }
+        if granted.contains(BASH) {
+            unknown.retain(|tool| {
+                let name = tool.rsplit('/').next().unwrap_or(tool);
+                !PARTS_OF_BASH
+                    .split(' ')
+                    .any(|part| part.eq_ignore_ascii_case(name))
+            });
         }
         self.unknown_tools(file, &unknown, &catalog);
         granted
@@ -245,7 +287,10 @@ impl Reader<'_> {
         for entry in file.front.disallowed_tools.iter().flat_map(Names::each) {
             let (name, is_scoped) = unscoped(&entry);
             let catalog = self.catalog();
-            let known = catalog.iter().map(String::as_str).chain(["Read", "Grep", "Glob"]);
+            let known = catalog
+                .iter()
+                .map(String::as_str)
+                .chain(["Read", "Grep", "Glob", "Write", "Edit", "Bash"]);
             let known = known.filter(|known| strsim::damerau_levenshtein(known, &name) <= 1);
             if let Some(meant) =
                 written::nearest(&name, known).filter(|_| self.covered(file, &name).is_empty())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, RoleSpec, Run, TEXT, role_of_tool};
+use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, TEXT};
 use anthill_contracts::ports::program::{Permits, Program};
 use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, ToolRun};
 use anthill_contracts::secret::SecretRef;
@@ -287,16 +287,7 @@ impl Reader<'_> {
 
     /// Adds a tool, and the role in which nodes of a plan call it.
     pub(super) fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
-        let role = RoleSpec {
-            description: tool.description.clone(),
-            run: Run::Tool(name.to_owned()),
-            tools: vec![name.to_owned()],
-            output: output.to_owned(),
-            ..RoleSpec::default()
-        };
-        let bundle = &mut self.reading.bundle;
-        bundle.roles.insert(role_of_tool(name), Arc::new(role));
-        bundle.tools.insert(name.to_owned(), Arc::new(tool));
+        self.reading.bundle.add_tool(name, tool, output);
     }
 
     /// The schema of a contract.

@@ -27,9 +27,11 @@ use super::{BenchOptions, Spread, demand_success, lay_out, parse};
 
 mod mcp;
 mod recall;
+mod workspace;
 
 pub use mcp::mcp;
 pub use recall::recall;
+pub use workspace::workspace;
 
 /// The scope of the jobs' tasks.
 const SCOPE: &str = "work/agent";
@@ -208,6 +210,7 @@ fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
             "listen": "127.0.0.1:0",
             "requests_per_second_max": 1_000_000,
             "bundles": { "bench": "bundle" },
+            "folders": { "project": "project" },
             "tenants": { "bench": { "budget": { "day": { "usd": 10_000.0 } } } },
         },
     });
@@ -220,6 +223,7 @@ fn lay_out_files(options: &DaemonOptions, server: &ChatServer) -> Result<TempDir
         ("bundle/bundle.toml", "name = \"bench\"\n"),
         ("bundle/roles/agent.md", &role),
         (&format!("bundle/tools/{OWN_TOOL}.toml"), tool),
+        ("project/README.md", ""),
         ("bundle/contracts/key.json", r#"{"type": "object"}"#),
     ];
     lay_out(folder.path(), &files)?;

@@ -62,6 +62,9 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
         BenchCommand::Daemon(arguments) => on_daemon(bench::daemon(&daemon_options(arguments)?), console),
         BenchCommand::Recall(arguments) => on_daemon(bench::recall(&daemon_options(arguments)?), console),
         BenchCommand::Mcp(arguments) => on_daemon(bench::mcp(&daemon_options(arguments)?), console),
+        BenchCommand::Workspace(arguments) => {
+            on_daemon(bench::workspace(&daemon_options(arguments)?), console)
+        }
         BenchCommand::Serve(arguments) => {
             let options = ServeOptions {
                 common: options(&arguments.common, TASKS_AT_ONCE),

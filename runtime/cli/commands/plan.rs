@@ -24,6 +24,7 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
         goal: arguments.job.goal,
         model: arguments.job.model,
         budget: arguments.budget,
+        workspace: None,
     };
     let spec = job_file::load_or_make(arguments.job.job.as_deref(), flags)?;
     let forecast = blocking::block_on(Box::pin(forecast_of(&setting, spec)))?;

@@ -5,6 +5,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::workspace::{TOOLS, WorkspaceSpec};
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{InvalidWork, Resumption};
 use anthill_contracts::ports::model::Models as _;
@@ -63,6 +64,8 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
                 model,
             },
         draft,
+        workspace,
+        apply,
         ending,
     } = arguments;
     let has_question_of_file = goal.is_none() && !inputs.is_empty();
@@ -73,6 +76,10 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
         goal,
         model,
         budget: ending.budget,
+        workspace: (workspace || apply).then(|| WorkspaceSpec {
+            apply,
+            ..WorkspaceSpec::default()
+        }),
     };
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
@@ -99,8 +106,20 @@ fn warn_about_agents(spec: &JobSpec) {
     if let Some(BundleRef::Folder(path)) = &spec.bundle
         && let Ok(roles) = bundles::of_job(spec)
     {
-        for warning in bundles::agent_warnings(path, &planner::asking(spec, &roles)) {
+        let asking = planner::asking(spec, &roles);
+        for warning in bundles::agent_warnings(path, &asking) {
             notices::notice(&format!("warning: {warning}"));
+        }
+        let is_withheld =
+            |tool: &String| TOOLS.contains(&tool.as_str()) && !roles.bundle().tools.contains_key(tool);
+        let mut editors = asking
+            .iter()
+            .filter(|role| role.spec.tools.iter().any(is_withheld));
+        if let Some(role) = editors.next().filter(|_| spec.workspace.is_none()) {
+            notices::notice(&format!(
+                "`{}` can edit files and run commands only with `--workspace`",
+                role.name
+            ));
         }
     }
 }

@@ -51,5 +51,5 @@ fn a_folder_below_a_file_is_refused() {
 fn a_result_has_no_more_files_than_are_remembered() {
     let files = files_of_brief(&Brief::default()).expect("a brief is files");
     // The report comes with them.
-    assert_eq!(files.len() + 1, FILES_MAX);
+    assert_eq!(files.len() + 2, FILES_MAX);
 }

@@ -36,6 +36,7 @@ fn flags_go_above_the_file() {
     let flags = JobFlags {
         inputs: vec![folder.path().join("docs")],
         goal: Some("c".to_owned()),
+        workspace: None,
         model: Some("scripted/a".parse().expect("a model")),
         budget: vec![
             "usd=0.25".parse().expect("a limit"),

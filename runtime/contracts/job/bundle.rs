@@ -70,6 +70,9 @@ pub struct Bundle {
     /// The text of its `policy.toml`: rules that tighten the operator's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
+    /// The limits and permissions of the tool `bash`, if they are not the defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bash: Option<Program>,
 }
 
 /// A lesson shipped with a bundle. It is treated as a human contribution and needs evidence like any other.
@@ -121,6 +124,19 @@ impl Bundle {
     pub fn is_part(&self, plan: &str) -> bool {
         let mut nodes = self.plans.values().flat_map(Plan::iter);
         nodes.any(|node| node.plan.as_deref() == Some(plan))
+    }
+
+    /// Adds a tool, with the role in which `tool` nodes call it. `output` is the contract of its result.
+    pub fn add_tool(&mut self, name: &str, tool: OwnTool, output: &str) {
+        let role = RoleSpec {
+            description: tool.description.clone(),
+            run: Run::Tool(name.to_owned()),
+            tools: vec![name.to_owned()],
+            output: output.to_owned(),
+            ..RoleSpec::default()
+        };
+        self.roles.insert(role_of_tool(name), Arc::new(role));
+        self.tools.insert(name.to_owned(), Arc::new(tool));
     }
 
     /// The role with this name.

@@ -26,8 +26,8 @@ use crate::ports::clock::Timestamp;
 
 /// Version of the encoding of events. Raise it when an event, a field or an enum value is added: `tests/compat/` lists those of
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
-/// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text.
-pub const EVENT_FORMAT: u8 = 5;
+/// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text; format 6 adds workspaces.
+pub const EVENT_FORMAT: u8 = 6;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -433,6 +433,18 @@ pub enum JobEvent {
         /// The version; a document that changes while the job is open gets another one.
         version: Arc<ArtifactVersion>,
     },
+    /// A task changed its copy of the workspace, a task's changes were merged, or the patch was made.
+    WorkspaceChanged {
+        /// The version; its owner and name say which of these happened.
+        version: Arc<ArtifactVersion>,
+    },
+    /// A task's copy was reset to a later state of the workspace. The changes that it keeps follow as one version.
+    WorkspaceRebased {
+        /// The task.
+        task_id: TaskId,
+        /// Number of merges that the copy now includes.
+        onto: u32,
+    },
 }
 
 /// A question as a person sees it.
@@ -523,6 +535,8 @@ impl JobEvent {
             Self::TaskResumed { .. } => "task_resumed",
             Self::CompensationStarted { .. } => "compensation_started",
             Self::TextExtracted { .. } => "text_extracted",
+            Self::WorkspaceChanged { .. } => "workspace_changed",
+            Self::WorkspaceRebased { .. } => "workspace_rebased",
         }
     }
 
@@ -535,11 +549,19 @@ impl JobEvent {
         )
     }
 
+    /// Whether the copy of a workspace comes with it. Unlike a bundle, that counts toward its job's size.
+    pub fn brings_workspace(&self) -> bool {
+        matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some())
+    }
+
     /// Addresses of the bodies that it names; each is kept beside the journal. The bundle of a job is named by its spec.
     pub fn bodies(&self) -> Vec<Digest> {
         match self {
             Self::StepRecorded { step, .. } => vec![step.request, step.answer],
-            Self::ArtifactPosted { version, .. } | Self::TextExtracted { version } => vec![version.body],
+            Self::JobSubmitted { spec } => spec.workspace.iter().flat_map(|copy| copy.base.clone()).collect(),
+            Self::ArtifactPosted { version, .. }
+            | Self::TextExtracted { version }
+            | Self::WorkspaceChanged { version } => vec![version.body],
             Self::TaskSucceeded { output, .. } | Self::JobSucceeded { output, .. } => {
                 output.iter().copied().collect()
             }

@@ -15,6 +15,7 @@ use crate::id::{ModelName, TenantId};
 use crate::job::budget::Limits;
 use crate::job::bundle::{BundleRef, RoleSpec};
 use crate::job::plan::Plan;
+use crate::job::workspace::{self, WorkspaceSpec};
 use crate::knowledge::signal::{EvidenceClass, Visibility};
 use crate::ports::model::{Effort, ModelSettings, Temperature, ToolChoice};
 use crate::trace::TraceParent;
@@ -78,8 +79,17 @@ pub struct JobSpec {
     #[schemars(skip)]
     pub trace: Option<TraceParent>,
     /// Whether writes are only recorded, and never executed. A draft asks no approver and uses no knowledge.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    // Always serialized: the journal finds later fields by position.
+    #[serde(default)]
     pub draft: bool,
+    /// A private copy of the only input directory, in which agents may edit files and run commands. The job yields a patch.
+    #[serde(
+        default,
+        deserialize_with = "workspace::deserialize",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "Option<workspace::WorkspaceForm>")]
+    pub workspace: Option<WorkspaceSpec>,
 }
 
 impl JobSpec {

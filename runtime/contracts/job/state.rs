@@ -24,6 +24,7 @@ use crate::job::plan::{Item, Plan, PlanNode};
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
+use crate::job::workspace::PATCH;
 use crate::knowledge::recall::Cut;
 use crate::knowledge::signal::{Arm, Proposal, Receipt, TaskScore};
 use crate::ports::clock::Timestamp;
@@ -38,6 +39,7 @@ pub use reopening::Base;
 pub use scores::Scores;
 pub use tasks::Tasks;
 pub use tiers::RefusedTier;
+pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
 
 mod calls;
 mod claims;
@@ -48,6 +50,7 @@ mod reopening;
 mod scores;
 mod tasks;
 mod tiers;
+mod workspace;
 
 /// The name under which the planning task is listed; no node of a plan may have it.
 pub const PLANNING: &str = "#plan";
@@ -135,6 +138,9 @@ pub struct JobState {
     /// The extracted texts that are stored; empty without history.
     #[serde(default)]
     pub texts: BTreeMap<ArtifactId, StoredText>,
+    /// Its workspace; without history, only the patch.
+    #[serde(default)]
+    pub workspace: WorkspaceState,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -343,6 +349,7 @@ impl JobState {
             calls: EffectLedger::default(),
             compensation: None,
             texts: BTreeMap::new(),
+            workspace: WorkspaceState::default(),
         }
     }
 
@@ -395,6 +402,9 @@ impl JobState {
     /// Takes one event in. Answers with the positions of the tasks that it changed.
     pub fn apply(&mut self, event: &JobEvent) -> Vec<usize> {
         self.calls.begin_event();
+        if self.has_workspace() {
+            self.apply_to_workspace(event);
+        }
         match event {
             JobEvent::JobSubmitted { spec } => {
                 self.scores.begin(spec);
@@ -456,6 +466,32 @@ impl JobState {
             }
         }
         Vec::new()
+    }
+
+    /// Whether the job has a workspace.
+    pub fn has_workspace(&self) -> bool {
+        self.spec.as_ref().is_some_and(|spec| spec.workspace.is_some())
+    }
+
+    fn apply_to_workspace(&mut self, event: &JobEvent) {
+        let workspace = &mut self.workspace;
+        match event {
+            JobEvent::WorkspaceChanged { version } if self.keeps_history || version.name == PATCH => {
+                workspace.record(version);
+            }
+            _ if !self.keeps_history => {}
+            JobEvent::TaskStarted { task_id, .. } => workspace.start(*task_id),
+            JobEvent::WorkspaceRebased { task_id, onto } => workspace.rebase(*task_id, *onto),
+            JobEvent::TaskRetried {
+                task_id,
+                reason: Some(_),
+                ..
+            }
+            | JobEvent::TaskEscalated { task_id, .. }
+            | JobEvent::TaskReopened { task_id, .. }
+            | JobEvent::TaskSucceeded { task_id, .. } => workspace.discard(*task_id),
+            _ => {}
+        }
     }
 
     /// Whether the fold is sound: counts are what the tasks say, and steps have no gap.

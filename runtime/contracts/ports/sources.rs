@@ -9,11 +9,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::codes::{self, Code};
-use crate::digest::Digest;
+use crate::digest::{Blob, Digest};
 use crate::fault::{AgentFailure, UserError};
 use crate::job::document::{DocumentKind, DocumentSlice, Encoding, Passage, Place, SkipReason, Skipped};
 use crate::job::extracted::Provenance;
 use crate::job::task::ReasonCode;
+use crate::job::workspace::WorkspaceSpec;
 
 /// Longest place of quoted words, in bytes: of words with more markup between them, another place is looked for.
 pub const PLACE_BYTES_MAX: u64 = 8 * 1024;
@@ -54,6 +55,14 @@ pub trait Sources: Send + Sync {
     /// quoted), if there is exactly one; else the path as it is given.
     fn resolve(&self, path: &str) -> Result<String, SourceError> {
         Ok(path.to_owned())
+    }
+
+    /// Copies the only input directory for a workspace.
+    fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
+        let _ = workspace;
+        Err(SourceError::Outside {
+            path: "the workspace".to_owned(),
+        })
     }
 }
 

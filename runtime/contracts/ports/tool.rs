@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -11,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::digest::Digest;
+use crate::digest::{Blob, Digest};
 use crate::fault::AgentFailure;
 use crate::id::{JobId, ScopePath, TaskId, TenantId, ToolCallId};
 use crate::job::budget::Millis;
@@ -20,6 +21,7 @@ use crate::job::task::ReasonCode;
 use crate::ports::mcp::{ANSWER_PREFIX, McpCall, McpTransport, has_answers};
 use crate::ports::program::{Program, ProgramFiles};
 use crate::ports::sources::SourcesRef;
+use crate::ports::workspace::Workspace;
 use crate::secret::SecretRef;
 use crate::trace::TraceParent;
 
@@ -211,6 +213,8 @@ pub enum ToolRun {
     SkillText(BTreeMap<String, String>),
     /// Runs a script of a skill. The program has the limits; its command is made for each call.
     SkillScript(Program),
+    /// Applies the patch of the job's workspace to this directory.
+    ApplyPatch(PathBuf),
 }
 
 impl ToolRun {
@@ -222,7 +226,7 @@ impl ToolRun {
                 McpTransport::Stdio { program, .. } => Some(program),
                 McpTransport::Http { .. } => None,
             },
-            Self::Http(_) | Self::SkillText(_) => None,
+            Self::Http(_) | Self::SkillText(_) | Self::ApplyPatch(_) => None,
         }
     }
 }
@@ -281,6 +285,7 @@ impl OwnTool {
             ToolRun::Program(program) | ToolRun::SkillScript(program) => program.seconds_max,
             ToolRun::Mcp(call) => call.server.seconds_max,
             ToolRun::SkillText(_) => 1,
+            ToolRun::ApplyPatch(_) => 600,
             ToolRun::Http(page) => page.seconds_max,
         }
     }
@@ -289,7 +294,7 @@ impl OwnTool {
     pub fn reaches_network(&self) -> bool {
         match self.run.program() {
             Some(program) => !program.may.network.is_off(),
-            None => !matches!(self.run, ToolRun::SkillText(_)),
+            None => matches!(self.run, ToolRun::Http(_) | ToolRun::Mcp(_)),
         }
     }
 
@@ -357,6 +362,9 @@ pub struct ToolOutput {
     /// A question that a person must answer before the call can be made. An output that has this is on no record either.
     #[serde(skip)]
     pub question: Option<String>,
+    /// The changes that the call made to the task's copy of the workspace. They are recorded as a version of their own.
+    #[serde(skip)]
+    pub edit: Option<Box<Blob>>,
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -373,6 +381,7 @@ impl ToolOutput {
             is_unknown: false,
             hindrance: None,
             question: None,
+            edit: None,
             note: None,
         }
     }
@@ -424,6 +433,8 @@ pub struct ToolContext {
     pub call_id: ToolCallId,
     /// What the job may read.
     pub sources: SourcesRef,
+    /// The task's copy of the workspace, if the job has one.
+    pub workspace: Option<Arc<dyn Workspace>>,
     /// What the task is like.
     pub setting: Arc<Setting>,
     /// The tools that its bundle brings.
@@ -453,6 +464,13 @@ pub trait Toolbox: Send + Sync {
         Box::pin(std::future::ready(WriteOutcome::Blocked(AgentFailure::defect(
             unsupported,
         ))))
+    }
+
+    /// Opens the files that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned. Commands get the limits of
+    /// `bash`. Blocks.
+    fn workspace(&self, packs: &[Blob], bash: Option<Program>) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let _ = (packs, bash);
+        Err(AgentFailure::defect("this node has no workspaces"))
     }
 }
 

@@ -168,7 +168,11 @@ fn reserved(bundle: &Bundle) -> Vec<Flaw> {
         message: message.to_owned(),
         remedy: REMEDY.to_owned(),
     };
-    roles.chain(tools).chain(files).map(flaw).collect()
+    let bash = bundle
+        .bash
+        .iter()
+        .map(|_| (MANIFEST.to_owned(), "it has settings for commands"));
+    roles.chain(tools).chain(files).chain(bash).map(flaw).collect()
 }
 
 fn runs_program(role: &RoleSpec) -> bool {
@@ -184,7 +188,7 @@ fn reach_of(run: &ToolRun) -> Option<&'static str> {
         url.is_ok_and(|url| url.domain().is_some())
     };
     match run {
-        ToolRun::Program(_) | ToolRun::SkillScript(_) => Some("it runs a program"),
+        ToolRun::Program(_) | ToolRun::SkillScript(_) | ToolRun::ApplyPatch(_) => Some("it runs a program"),
         ToolRun::Mcp(McpCall { server, .. }) => match &server.transport {
             McpTransport::Stdio { .. } => Some("it runs a program"),
             _ if server.templates().any(|text| !variables::names(text).is_empty()) => {

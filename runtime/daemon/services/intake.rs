@@ -26,6 +26,7 @@ use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::document::{SkipReason, Skipped};
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
+use anthill_contracts::job::workspace::{BASH, WorkspaceSpec};
 use anthill_contracts::knowledge::signal::Visibility;
 use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::{Admission, Answer, Upload, Uploads};
@@ -33,7 +34,7 @@ use anthill_contracts::ports::files::{FileKey, FileKind};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::sources::{Listing, SourceError, Sources};
 use anthill_contracts::ports::store::StoreError;
-use anthill_store::UploadFolder;
+use anthill_store::{BundleFolder, UploadFolder};
 use anthill_tools::inputs::{FolderSources, SourceLimits};
 use futures::StreamExt as _;
 use futures::executor::block_on;
@@ -105,6 +106,7 @@ impl Admission for Intake {
             check_inputs(&spec)?;
             check_share(caller, &spec)?;
         }
+        restrict_workspace(caller, &mut spec)?;
         for input in &mut spec.inputs {
             if !may_stand(caller, &input.path) {
                 input.path = self.input(&input.path, [&spec.tenant, &caller.acting_tenant()])?;
@@ -116,6 +118,7 @@ impl Admission for Intake {
             .map(|named| self.bundle((caller, &spec.tenant), named));
         spec.bundle = bundle.transpose()?;
         self.check_models(caller, &spec, named.as_ref())?;
+        check_commands(&spec)?;
         spec.submitter = Some(caller.name.clone());
         Ok(spec)
     }
@@ -381,6 +384,44 @@ fn check_inputs(spec: &JobSpec) -> Result<(), UserError> {
     Err(UserError::new(&codes::REQUEST_INVALID, message))
 }
 
+/// Keeps a workspace from giving a caller more of a listed directory than its documents: no hidden files, and no write.
+fn restrict_workspace(caller: &Caller, spec: &mut JobSpec) -> Result<(), UserError> {
+    let is_own = spec.inputs.iter().all(|input| may_stand(caller, &input.path));
+    let Some(workspace) = spec.workspace.as_mut().filter(|_| !is_own) else {
+        return Ok(());
+    };
+    workspace.hidden = false;
+    if workspace.apply {
+        let message = "only the daemon's owner can have a patch applied, on the daemon's machine: remove `apply`, and use `git apply`";
+        return Err(UserError::new(&codes::CALLER_REFUSED, message));
+    }
+    Ok(())
+}
+
+/// Refuses a workspace in which a pushed bundle would run commands. Without a workspace its roles are not offered `bash`.
+fn check_commands(spec: &JobSpec) -> Result<(), UserError> {
+    let (Some(_), Some(BundleRef::Folder(path))) = (&spec.workspace, &spec.bundle) else {
+        return Ok(());
+    };
+    if BundleFolder::read(path).is_none() {
+        return Ok(());
+    }
+    let roles = bundles::open(path)?;
+    let mut all = roles
+        .bundle()
+        .roles
+        .iter()
+        .filter(|_| !roles.bundle().tools.contains_key(BASH));
+    let Some((name, _)) = all.find(|(_, role)| role.tools.iter().any(|tool| tool == BASH)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "the role `{name}` has `bash`, which a pushed bundle may not use: give it `disallowedTools: Bash`, or ask the operator \
+         to list the bundle"
+    );
+    Err(UserError::new(&codes::CALLER_REFUSED, message))
+}
+
 /// Refuses lessons of one tenant that the agents of all others would be told: the authors of its documents would speak to
 /// them. A group is joined by those who want to hear it.
 fn check_share(caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
@@ -508,9 +549,38 @@ fn not_kept(error: StoreError) -> UserError {
 /// Packs the documents of these inputs as an archive, under the names that they have in a job on this machine. Where one
 /// cannot be read, the error in the stream holds a [`SourceError`].
 pub fn pack(inputs: Vec<InputSpec>) -> Chunks {
+    packed(move |out| write_archive(&inputs, out))
+}
+
+/// Packs the files of a workspace likewise, including empty and binary ones. An upload holds no hidden files.
+pub fn pack_workspace(inputs: Vec<InputSpec>) -> Chunks {
+    packed(move |out| {
+        let visible = WorkspaceSpec {
+            hidden: false,
+            ..WorkspaceSpec::default()
+        };
+        let sources = FolderSources::open(&inputs, SourceLimits::default());
+        let files = sources.and_then(|sources| sources.workspace_files(&visible));
+        let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, out));
+        for (path, bytes) in files.map_err(io::Error::other)? {
+            archive.append_data(&mut header_of(bytes.len() as u64), path, bytes.as_slice())?;
+        }
+        archive.into_inner()?.flush()
+    })
+}
+
+fn header_of(bytes: u64) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::Regular);
+    header.set_mode(0o600);
+    header.set_size(bytes);
+    header
+}
+
+fn packed(write: impl FnOnce(Outgoing) -> io::Result<()> + Send + 'static) -> Chunks {
     let (sender, mut receiver) = mpsc::channel(CHUNKS_AHEAD);
     // It ends with the archive, or when no reader is left.
-    let packing = tokio::task::spawn_blocking(move || write_archive(&inputs, Outgoing(sender)));
+    let packing = tokio::task::spawn_blocking(move || write(Outgoing(sender)));
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
     let end = stream::once(packing).filter_map(|ended| {
         let ended = ended.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -545,16 +615,16 @@ fn write_archive(inputs: &[InputSpec], out: Outgoing) -> io::Result<()> {
     }
     let mut archive = tar::Builder::new(BufWriter::with_capacity(CHUNK_BYTES, out));
     for (path, bytes) in &files {
-        let mut header = tar::Header::new_gnu();
-        header.set_entry_type(tar::EntryType::Regular);
-        header.set_mode(0o600);
-        header.set_size(*bytes);
         let content = Content {
             sources: &sources,
             path,
             rest: 0..*bytes,
         };
-        archive.append_data(&mut header, path, BufReader::with_capacity(CHUNK_BYTES, content))?;
+        archive.append_data(
+            &mut header_of(*bytes),
+            path,
+            BufReader::with_capacity(CHUNK_BYTES, content),
+        )?;
     }
     archive.into_inner()?.flush()
 }

@@ -40,7 +40,7 @@ impl Prepared {
     /// Returns the bytes that count for its job. The blobs of a first frame are the bundle, which many jobs share.
     fn size(&self) -> usize {
         match self.header.seq {
-            1 => ROW_BYTES + self.body.len(),
+            1 if !self.events.iter().any(JobEvent::brings_workspace) => ROW_BYTES + self.body.len(),
             _ => self.bytes(),
         }
     }

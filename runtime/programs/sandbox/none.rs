@@ -22,6 +22,8 @@ pub(crate) struct Places<'a> {
     pub(crate) bundle: &'a Path,
     /// Where it may write.
     pub(crate) scratch: &'a Path,
+    /// Its copy of a workspace, where it may write too.
+    pub(crate) workspace: Option<&'a Path>,
     /// Its executable, and the interpreter of that.
     pub(crate) executables: &'a [PathBuf],
 }

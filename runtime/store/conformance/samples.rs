@@ -17,8 +17,10 @@ use anthill_contracts::job::plan::{Condition, Item, NodeKind, Plan, PlanNode, Pl
 use anthill_contracts::job::spec::{
     InputSpec, JobSpec, KnowledgeSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec,
 };
+use anthill_contracts::job::state::WorkspaceState;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::workspace;
 use anthill_contracts::knowledge::recall::Cut;
 use anthill_contracts::knowledge::signal::{
     Arm, BundleClass, EvidenceClass, Exposure, Outcome, Polarity, Proposal, Receipt, SelectionReason,
@@ -76,6 +78,7 @@ pub fn spec(tenant: &str) -> JobSpec {
         submitter: None,
         trace: None,
         draft: false,
+        workspace: None,
     }
 }
 
@@ -272,6 +275,14 @@ pub fn events() -> Vec<JobEvent> {
     let text = extracted::next_version(job_id(), "lease.pdf", &body("findings 1"), None);
     events.push(JobEvent::TextExtracted {
         version: Arc::new(text),
+    });
+    let edit = WorkspaceState::default().next_version(reader(0), workspace::EDITS, &body("findings 1"));
+    events.push(JobEvent::WorkspaceChanged {
+        version: Arc::new(edit),
+    });
+    events.push(JobEvent::WorkspaceRebased {
+        task_id: reader(0),
+        onto: 1,
     });
     events
 }

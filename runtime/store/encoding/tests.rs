@@ -71,6 +71,7 @@ fn golden_frames_decode() {
 /// Returns the first format that has this kind of event.
 const fn first_format(event: &JobEvent) -> u8 {
     match event {
+        JobEvent::WorkspaceChanged { .. } | JobEvent::WorkspaceRebased { .. } => 6,
         JobEvent::TextExtracted { .. } => 5,
         JobEvent::CallDecided { .. }
         | JobEvent::ApprovalAnswered { .. }

@@ -104,6 +104,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 5, and listings may have new reasons for skipped files.
 ",
+    "
+    -- Frames may have event format 6, and bundles may have MCP servers, skills and settings of `bash`.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

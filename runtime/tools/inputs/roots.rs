@@ -3,7 +3,7 @@
 //! A path that comes from a model or a journal is checked in three ways: its words (no `..`, no absolute path, no
 //! hidden name, inside the globs), the disk (no part of it is a symbolic link), and that what is opened is what was
 //! checked. Linux does the last two in the call that opens the file; where that call is missing, the disk is looked at
-//! before and after. `.gitignore` files are not obeyed: what a job reads is what its spec says. Hidden
+//! before and after. Without a workspace, `.gitignore` files are not obeyed: what a job reads is what its spec says. Hidden
 //! files and folders are no part of any input, because that is where keys and repositories lie. The only links that count
 //! are those of a [mounted volume](volume).
 
@@ -15,11 +15,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anthill_contracts::fault::is_out_of_descriptors;
 use anthill_contracts::job::document::{SkipReason, Skipped};
 use anthill_contracts::job::spec::InputSpec;
+use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::sources::SourceError;
 use ignore::WalkBuilder;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use rustix::fs::FileType;
 
 use super::own::OwnOutput;
+use crate::workspace::scan::{IGNORE_FILE, Seen, scan};
+use crate::workspace::tree::{Kind, Tree};
 
 mod volume;
 
@@ -31,8 +35,10 @@ const PATH_BYTES_MAX: usize = 4096;
 
 /// The inputs of a job on disk.
 pub(super) struct Roots {
-    roots: Vec<Root>,
+    all: Vec<Root>,
     own: Arc<OwnOutput>,
+    /// Whether the listing leaves out what a workspace does.
+    pub(super) obeys_ignore_files: bool,
 }
 
 /// One input.
@@ -59,8 +65,9 @@ impl Roots {
     /// Finds the inputs and compiles their globs.
     pub(super) fn open(inputs: &[InputSpec]) -> Result<Self, SourceError> {
         let mut roots = Self {
-            roots: inputs.iter().map(Root::open).collect::<Result<_, _>>()?,
+            all: inputs.iter().map(Root::open).collect::<Result<_, _>>()?,
             own: Arc::default(),
+            obeys_ignore_files: false,
         };
         roots.label(&[]);
         Ok(roots)
@@ -68,16 +75,16 @@ impl Roots {
 
     /// Gives each of several inputs a unique label: the given one, or else its name on disk.
     pub(super) fn label(&mut self, labels: &[Option<&str>]) {
-        if self.roots.len() < 2 {
+        if self.all.len() < 2 {
             return;
         }
-        for index in 0..self.roots.len() {
+        for index in 0..self.all.len() {
             let name = labels
                 .get(index)
                 .copied()
                 .flatten()
-                .unwrap_or(&self.roots[index].name);
-            self.roots[index].label = Some(free_label(&self.roots[..index], name));
+                .unwrap_or(&self.all[index].name);
+            self.all[index].label = Some(free_label(&self.all[..index], name));
         }
     }
 
@@ -89,10 +96,45 @@ impl Roots {
     /// Lists the files, unsorted.
     pub(super) fn walk(&self) -> Result<Walked, SourceError> {
         let mut walked = Walked::default();
-        for root in &self.roots {
+        if self.obeys_ignore_files {
+            let visible = WorkspaceSpec {
+                hidden: false,
+                ..WorkspaceSpec::default()
+            };
+            let files = self.copy(&visible)?.0.into_iter();
+            let files = files.filter(|(path, entry)| is_plain(path) && entry.kind != Kind::Link);
+            walked.files.extend(files.map(|(path, _)| path.to_string()));
+            return Ok(walked);
+        }
+        for root in &self.all {
             root.walk(&self.own, &mut walked)?;
         }
         Ok(walked)
+    }
+
+    /// Reads the files of the only input for a workspace.
+    pub(super) fn copy(&self, workspace: &WorkspaceSpec) -> Result<Tree, SourceError> {
+        let [root @ Root { file: None, .. }] = self.all.as_slice() else {
+            let name = self.all.first().map_or("", |root| &root.name);
+            return Err(unreadable(name, "a workspace needs one directory as its input"));
+        };
+        let takes = |path: &str, kind: FileType| {
+            let name = path.rsplit('/').next().unwrap_or(path);
+            let is_selected = match kind {
+                FileType::Directory => !root.filter.exclude.matched(path, true).is_ignore(),
+                _ => root.filter.takes(path),
+            };
+            is_selected
+                && (workspace.hidden || !name.starts_with('.') || name == IGNORE_FILE)
+                && !self.own.holds(&root.base, &root.base.join(path))
+        };
+        let seen = scan(&root.base, &Seen::default(), &takes).map_err(|problem| {
+            unreadable(
+                &root.name,
+                &format!("{problem}; leave files out with `exclude` or `{IGNORE_FILE}`"),
+            )
+        })?;
+        Ok(seen.tree)
     }
 
     /// Opens a file of the inputs, and nothing else.
@@ -117,7 +159,7 @@ impl Roots {
         if path.is_empty() || path.len() > PATH_BYTES_MAX || path.contains('\0') {
             return Err(outside(path));
         }
-        self.roots
+        self.all
             .iter()
             .find_map(|root| root.below(path).map(|below| (root, below)))
             .filter(|(root, below)| root.file.is_some() || (is_plain(below) && root.filter.takes(below)))

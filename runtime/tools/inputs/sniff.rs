@@ -31,7 +31,7 @@ const LETTERS_MIN: usize = 8;
 const DETECTED_BYTES: usize = 1024 * 1024;
 
 /// Decides how these bytes, a whole file, become text.
-pub(super) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
+pub(crate) fn sniff(bytes: &[u8]) -> Result<Encoding, SkipReason> {
     let text = bytes.strip_prefix(mark(Encoding::Utf8)).unwrap_or(bytes);
     if text.iter().all(u8::is_ascii_whitespace) {
         return Err(SkipReason::Empty);

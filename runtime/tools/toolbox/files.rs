@@ -102,7 +102,7 @@ impl Work for ReadFile {
     fn work(self, view: &View) -> Result<ToolOutput, String> {
         let document = view.document(&self.path)?;
         let path = name::shown(&document.path);
-        if self.start >= document.bytes {
+        if self.start >= document.bytes.max(1) {
             return Err(format!(
                 "`{path}` has only {} bytes; `start` must be below",
                 document.bytes
@@ -146,6 +146,7 @@ impl ReadFile {
             is_unknown: false,
             hindrance: None,
             question: None,
+            edit: None,
             note: None,
         }
     }

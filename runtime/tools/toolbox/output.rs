@@ -59,6 +59,7 @@ impl Capped {
             is_unknown: false,
             hindrance: None,
             question: None,
+            edit: None,
             note: None,
         }
     }

@@ -82,6 +82,7 @@ impl OwnToolRunner {
             is_unknown: false,
             hindrance: None,
             question: None,
+            edit: None,
             note: None,
         }
     }
@@ -114,6 +115,7 @@ impl OwnToolRunner {
                     self.pages.read(page, asked, &self.ports.vault).await
                 }
                 ToolRun::Mcp(call) => read_from(self.call_server(context, tool, call, args).await),
+                ToolRun::ApplyPatch(_) => Err(ToolOutput::failure("it only writes")),
                 ToolRun::SkillText(texts) => skills::read(texts, args),
                 ToolRun::SkillScript(shell) => skills::run(&self.ports.programs, shell, context, args).await,
             }

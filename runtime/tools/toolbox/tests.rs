@@ -61,6 +61,7 @@ pub(super) fn context(sources: &SourcesRef) -> ToolContext {
         task_id,
         call_id: ToolCallId::derive(step_id, "tool", "{}"),
         sources: Arc::clone(sources),
+        workspace: None,
         setting: Arc::default(),
         own: Arc::default(),
         needs_whole: false,

@@ -24,8 +24,9 @@ impl<B: Bugs> Lead<B> {
         if self.state == LeadState::Working || reviews {
             self.phases.enter(key.task_id, TaskPhase::Working(key));
             // Its first step waits for a reservation, which is recorded behind everything that it is started with.
-            let reads_nothing =
-                self.standing().builds_on_nothing(key.task_id) && !self.owners.contains_key(&key.task_id);
+            let reads_nothing = self.standing().builds_on_nothing(key.task_id)
+                && !self.owners.contains_key(&key.task_id)
+                && !self.record.job.has_workspace();
             if key.kind == AgentKind::Worker && reads_nothing {
                 self.record.at_once(Held::Start(key));
             } else {
@@ -87,7 +88,10 @@ impl<B: Bugs> Lead<B> {
     }
 
     fn worker_task(&self, key: AgentKey, task: &TaskState, spec: &Arc<JobSpec>) -> Option<WorkerTask> {
-        if let Some((node, made)) = self.undo_node(key.task_id) {
+        if let Some((node, made)) = self
+            .undo_node(key.task_id)
+            .or_else(|| self.apply_node(key.task_id))
+        {
             let task = self.material().worker_task(key, task, spec, &node);
             return Some(WorkerTask { made, ..task });
         }

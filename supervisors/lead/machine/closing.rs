@@ -31,6 +31,9 @@ impl<B: Bugs> Lead<B> {
             self.fail_job(cx, ReasonCode::PlanInvalid, detail);
             return;
         }
+        if self.has_patch_work() {
+            return self.start_patch_work();
+        }
         self.finish(cx);
     }
 
@@ -40,7 +43,10 @@ impl<B: Bugs> Lead<B> {
             let has_failed = self.standing().first_unsound().is_some();
             self.record.job.compensation.is_some() || has_failed && self.compensates_on_failure()
         };
-        self.standing().is_complete() && self.repair != Repair::UnderWay && !compensates()
+        self.standing().is_complete()
+            && self.repair != Repair::UnderWay
+            && !compensates()
+            && !self.has_patch_work()
     }
 
     fn finish(&mut self, cx: Cx) {

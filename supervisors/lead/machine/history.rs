@@ -14,6 +14,7 @@ use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::job::step::{Phase, StepKind};
 use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::workspace::APPLY_TOOL;
 use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
@@ -24,6 +25,7 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn role_of(&self, task_id: TaskId) -> Option<&Arc<ReadyRole>> {
         match self.undone_by(task_id) {
             Some(entry) => self.roles.get(&role_of_tool(&self.undo_of(entry)?.tool)),
+            None if self.is_applying(task_id) => self.roles.get(&role_of_tool(APPLY_TOOL)),
             None => self.roles.get(author_of(&self.record.job, task_id)?),
         }
     }

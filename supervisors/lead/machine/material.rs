@@ -114,6 +114,7 @@ impl<'a> Material<'a> {
                 self.subject(key.task_id, (node, task))?
             },
             round,
+            copy: self.job.workspace.copy(key.task_id).cloned().unwrap_or_default(),
             wants_opinion: spec.review.opinion && !verifies,
             covered: if node.kind == NodeKind::Map {
                 Covered::default()
@@ -164,6 +165,7 @@ impl<'a> Material<'a> {
                 .owners
                 .get(&key.task_id)
                 .and_then(|owner| changes::change(self.job, key.task_id, (*owner)?)),
+            copy: self.job.workspace.copy(key.task_id).cloned().unwrap_or_default(),
             span: JobTrace::new(self.job.job_id, spec.trace.as_ref()).task(key.task_id, task.base().times),
         }
     }

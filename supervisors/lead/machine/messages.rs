@@ -192,6 +192,13 @@ pub enum LeadInput {
     BlackboardEnded,
     /// Every agent has ended after [`LeadStep::StopAgents`].
     AgentsStopped,
+    /// The patch of the workspace was made.
+    PatchMade {
+        /// Number of merges that it includes.
+        merges: u32,
+        /// The patch.
+        patch: Result<Blob, AgentFailure>,
+    },
     /// What there is was put together.
     PartialReady {
         /// The body of the partial result, if there is anything.
@@ -271,6 +278,11 @@ pub enum LeadStep {
     StopWaiting(AgentKey),
     /// Stop every agent and report when they are gone.
     StopAgents,
+    /// Make the patch of the workspace.
+    MakePatch {
+        /// Number of merges to include.
+        merges: u32,
+    },
     /// Put together what there is.
     Compose(Box<PartialResult>),
     /// The job has ended or paused: nothing follows.

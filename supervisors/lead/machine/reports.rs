@@ -10,6 +10,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::workspace::EDITS;
 
 use super::ending::{Closing, LeadState};
 use super::history::forbids_retry;
@@ -36,8 +37,13 @@ impl<B: Bugs> Lead<B> {
             AgentEvent::Calls(intent) => self.on_call(cx, from, &intent),
             AgentEvent::Called(outcome) => self.on_called(cx, from, outcome),
             AgentEvent::Stopped => self.on_stopped(from),
-            AgentEvent::StepTaken { step, bodies, next } => {
-                if self.on_step_taken(from, *step, bodies)
+            AgentEvent::StepTaken {
+                step,
+                bodies,
+                edit,
+                next,
+            } => {
+                if self.on_step_taken(from, *step, bodies, edit)
                     && let Some(wanted) = next
                 {
                     // What the step has given back goes to those who asked before.
@@ -62,6 +68,7 @@ impl<B: Bugs> Lead<B> {
                     self.start_critic(from);
                 }
             }
+            AgentEvent::Rebased { copy, verdict } => self.on_rebased(cx, from, copy, *verdict),
             AgentEvent::Planned { proposal, author } => {
                 self.phases.let_go(from);
                 match proposal {
@@ -81,7 +88,13 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Records a step; false where it is not the next one of its task.
-    fn on_step_taken(&mut self, from: AgentKey, step: StepRecord, bodies: Vec<Blob>) -> bool {
+    fn on_step_taken(
+        &mut self,
+        from: AgentKey,
+        step: StepRecord,
+        bodies: Vec<Blob>,
+        edit: Option<Box<Blob>>,
+    ) -> bool {
         let expected = self
             .record
             .job
@@ -98,6 +111,9 @@ impl<B: Bugs> Lead<B> {
             task_id: from.task_id,
             step,
         });
+        if let Some(edit) = edit {
+            self.record_files(from.task_id, EDITS, *edit);
+        }
         self.record
             .hold(LeadStep::Tell(from, AgentCommand::Durable(step_id)));
         true
@@ -130,7 +146,7 @@ impl<B: Bugs> Lead<B> {
             .record
             .job
             .node_of(task_id)
-            .is_some_and(|(_, node)| node.review)
+            .is_some_and(|(_, node)| node.review || self.has_edits(task_id))
         {
             self.start_critic(AgentKey {
                 kind: AgentKind::Critic,
@@ -173,6 +189,7 @@ impl<B: Bugs> Lead<B> {
         // A model continues its conversation to fix its work; a program runs again.
         let starts_over = self.role_of(task_id).is_some_and(|role| !role.is_model());
         if accepted {
+            self.merge_files();
             self.succeed(task_id, changes::accepted(&self.record.job, task_id));
         } else if round >= rounds_max || starts_over && forbids_retry(&self.record.job, task_id) {
             if !self.hand_on(task_id, ReasonCode::CriticRejected, &summary) {

@@ -38,7 +38,8 @@ impl<'a> Standing<'a> {
     /// Whether this task's work may be taken from an earlier job: it asks a model, and a critic stands behind it.
     pub(super) fn wants_memo(&self, task_id: TaskId) -> bool {
         let reviewed = self.job.node_of(task_id).is_some_and(|(_, node)| node.review);
-        reviewed && self.job.has_agent(task_id)
+        // Reused work would not change a workspace.
+        reviewed && self.job.has_agent(task_id) && !self.job.has_workspace()
     }
 
     /// Which agent an attempt begins with.

@@ -1,9 +1,11 @@
-//! Lists a job's inputs and loads their extracted texts, on the blocking pool.
+//! Lists a job's inputs, loads their extracted texts and makes the patch of their copy, on the blocking pool.
 
 use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
-use anthill_contracts::ports::sources::{Listing, Sources};
+use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::spec::Shape;
+use anthill_contracts::ports::sources::{Listing, Sources, SourcesRef};
 
 use super::{LeadShell, happened};
 use crate::lead::machine::{LeadInput, Listed, ListedText};
@@ -15,10 +17,18 @@ impl LeadShell {
             let listed = Listed::of(&Listing::default());
             return self.spawn(async move { happened(LeadInput::Listed { listed }) });
         }
+        if let Some(workspace) = self.ports.workspace.clone().filter(|_| !self.may_map_documents()) {
+            return self.spawn(async move {
+                let listing = async { blocking(workspace.base().await?.sources(), list).await };
+                happened(LeadInput::Listed {
+                    listed: listing.await,
+                })
+            });
+        }
         // The lead's tasks are dropped with it, and the listing then stops at the next document.
         let waiting = Arc::new(());
         let lead = Arc::downgrade(&waiting);
-        let listing = self.on_sources(move |sources| {
+        let listing = blocking(Arc::clone(&self.ports.sources), move |sources| {
             let listing = sources.list_until(&|_| lead.strong_count() == 0);
             Listed::of(&listing.map_err(|error| AgentFailure::from(&error))?)
         });
@@ -30,23 +40,44 @@ impl LeadShell {
     }
 
     pub(super) fn load_texts(&mut self, texts: Vec<ListedText>) {
-        let loading = self.on_sources(|sources| {
+        let loading = blocking(Arc::clone(&self.ports.sources), |sources| {
             let loaded = texts.into_iter().map(|text| text.load(sources));
             loaded.filter_map(Result::transpose).collect()
         });
         self.spawn(async move { happened(LeadInput::TextsLoaded { texts: loading.await }) });
     }
 
-    fn on_sources<T, F>(&self, work: F) -> impl Future<Output = Result<T, AgentFailure>> + use<T, F>
-    where
-        T: Send + 'static,
-        F: FnOnce(&dyn Sources) -> Result<T, AgentFailure> + Send + 'static,
-    {
-        let sources = Arc::clone(&self.ports.sources);
-        let working = tokio::task::spawn_blocking(move || work(&*sources));
-        async move {
-            let failed = |error| AgentFailure::defect(format!("failed to list the inputs: {error}"));
-            working.await.map_err(failed)?
+    pub(super) fn make_patch(&mut self, merges: u32) {
+        if let Some(workspace) = self.ports.workspace.clone() {
+            self.spawn(async move {
+                let patch = workspace.patch(merges).await;
+                happened(LeadInput::PatchMade { merges, patch })
+            });
         }
+    }
+
+    /// Whether some plan of the job may have a task for each document. Only then must a workspace's files be parsed.
+    fn may_map_documents(&self) -> bool {
+        let Some(spec) = &self.machine.job().spec else {
+            return true;
+        };
+        let plans = spec.plan.iter().chain(self.ports.roles.bundle().plans.values());
+        spec.shape == Shape::Model || plans.flat_map(Plan::iter).any(PlanNode::lists_inputs)
+    }
+}
+
+fn list(sources: &dyn Sources) -> Result<Listed, AgentFailure> {
+    Listed::of(&sources.list().map_err(|error| AgentFailure::from(&error))?)
+}
+
+fn blocking<T, F>(sources: SourcesRef, work: F) -> impl Future<Output = Result<T, AgentFailure>>
+where
+    T: Send + 'static,
+    F: FnOnce(&dyn Sources) -> Result<T, AgentFailure> + Send + 'static,
+{
+    let working = tokio::task::spawn_blocking(move || work(&*sources));
+    async move {
+        let failed = |error| AgentFailure::defect(format!("failed to list the inputs: {error}"));
+        working.await.map_err(failed)?
     }
 }

@@ -75,6 +75,7 @@ impl Toolbox for Tools {
                 is_unknown,
                 hindrance: None,
                 question: None,
+                edit: None,
                 note: None,
             }
         })
@@ -308,6 +309,7 @@ fn context(seq: u32) -> ToolContext {
         task_id,
         call_id: ToolCallId::derive(StepId::derive(task_id, seq), "t", "{}"),
         sources: Arc::new(NoSources),
+        workspace: None,
         setting: Arc::new(Setting {
             scope: Some("answer/findings".parse().expect("a scope")),
             ..Setting::default()

@@ -366,7 +366,15 @@ impl World {
         agent.past.push((action, ok));
         agent.seq += 1;
         let (bodies, next) = (vec![request, answer], None);
-        self.say(no, AgentEvent::StepTaken { step, bodies, next });
+        self.say(
+            no,
+            AgentEvent::StepTaken {
+                step,
+                bodies,
+                edit: None,
+                next,
+            },
+        );
     }
 
     fn post(&mut self, no: AgentNo) {

@@ -1,5 +1,6 @@
 //! Tools are read from their files, and each mistake in one is told in one line.
 
+use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::plan::NodeKind;
 
 use super::super::Reading;

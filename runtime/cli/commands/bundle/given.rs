@@ -87,7 +87,7 @@ impl Given {
         match run {
             ToolRun::Program(program) | ToolRun::SkillScript(program) => Self::of_program(to, program),
             ToolRun::Mcp(call) => Self::of_server(&call.server),
-            ToolRun::SkillText(_) => Self {
+            ToolRun::SkillText(_) | ToolRun::ApplyPatch(_) => Self {
                 to,
                 ..Self::default()
             },
@@ -115,7 +115,10 @@ impl Given {
 
 /// What the roles, checks and tools of a bundle are given, of those that are given anything.
 pub(super) fn in_bundle(bundle: &Bundle) -> Vec<Given> {
-    let mut all = Vec::new();
+    let bash = bundle.bash.iter();
+    let mut all: Vec<Given> = bash
+        .map(|program| Given::of_program("tool bash".to_owned(), program))
+        .collect();
     for (name, role) in &bundle.roles {
         if let Run::Program(program) = &role.run {
             all.push(Given::of_program(format!("role {name}"), program));

@@ -26,6 +26,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         is_unknown: false,
         hindrance: None,
         question: None,
+        edit: None,
         note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{Lease, Snapshot, StoreError};
 use rusqlite::{Connection, params};
 
@@ -121,7 +122,7 @@ impl<'a> Group<'a> {
             let is_new = blobs::insert(self.conn, blob).map_err(|error| write_failure(&error))?;
             // The first frame brings the files of the bundle, which many jobs share. Every other body counts for each job that
             // brings it, so that it still counts when one of them is removed.
-            if is_new || header.seq > 1 {
+            if is_new || header.seq > 1 || append.events.iter().any(JobEvent::brings_workspace) {
                 size += ROW_BYTES + blob.disk_bytes() as u64;
             }
             self.report.blob_bytes += blob.stored_bytes() as u64;

@@ -319,7 +319,7 @@ fn inputs_hold_files_up_to_the_bound() {
             files: vec![String::new(); others],
             skipped: Vec::new(),
         };
-        roots.roots[0].walk(&roots.own, &mut walked).is_ok()
+        roots.all[0].walk(&roots.own, &mut walked).is_ok()
     };
     assert!(is_walked_behind(FILES_MAX - 1) && !is_walked_behind(FILES_MAX));
 }

@@ -2,6 +2,7 @@
 //!
 //! A write that took effect is done whatever its result looks like, so results are not checked against their contract.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
@@ -9,6 +10,7 @@ use anthill_contracts::ports::program::{Process, Program};
 use anthill_contracts::ports::tool::{
     HttpCall, OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome, WriteStep,
 };
+use anthill_contracts::ports::workspace::NotApplied;
 use anthill_text::page_url::{self, KEY_PLACEHOLDER};
 use serde_json::Value;
 
@@ -57,6 +59,31 @@ impl OwnToolRunner {
 }
 
 impl Write<'_> {
+    /// Applies the patch of the workspace, if it is the one that the call shows.
+    async fn apply(&self, directory: PathBuf) -> Result<WriteOutcome, ToolOutput> {
+        let copy = self.context.workspace.clone();
+        let copy = copy.ok_or_else(|| ToolOutput::failure("the job has no workspace"))?;
+        let shown = self.call.args.clone();
+        let applying = tokio::task::spawn_blocking(move || {
+            let patch = copy.patch();
+            let patch = String::from_utf8_lossy(patch.bytes());
+            let patch = patch.trim();
+            let lines: Value = patch.split('\n').collect();
+            let is_shown = shown["patch"] == lines && shown["directory"] == *directory.to_string_lossy();
+            if !is_shown {
+                return WriteOutcome::NoEffect("its arguments cannot be edited; use `git apply`".to_owned());
+            }
+            match copy.apply(&directory) {
+                Ok(result) => WriteOutcome::Done(result),
+                Err(NotApplied::Untouched(problem)) => WriteOutcome::NoEffect(problem),
+                Err(NotApplied::Partly(problem)) => WriteOutcome::Unknown(problem),
+            }
+        });
+        Ok(applying
+            .await
+            .unwrap_or_else(|error| WriteOutcome::Unknown(error.to_string())))
+    }
+
     /// Sends the call. An error means that nothing was sent.
     async fn send(&self) -> Result<WriteOutcome, ToolOutput> {
         let args = &self.call.args;
@@ -83,6 +110,7 @@ impl Write<'_> {
                 WriteOutcome::Blocked(failure) => return Err(ToolOutput::not_begun(failure)),
                 outcome => outcome,
             },
+            ToolRun::ApplyPatch(directory) => self.apply(directory.clone()).await?,
             ToolRun::SkillText(_) | ToolRun::SkillScript(_) => {
                 return Err(ToolOutput::failure("it does not write"));
             }

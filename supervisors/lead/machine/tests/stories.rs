@@ -197,6 +197,7 @@ fn the_record_of_a_step_and_the_reservation_of_the_next_share_a_frame() {
         AgentEvent::StepTaken {
             step: Box::new(step),
             bodies: vec![body],
+            edit: None,
             next,
         },
     );
@@ -243,6 +244,7 @@ fn a_local_read_takes_one_frame_unless_it_is_slow() {
             AgentEvent::StepTaken {
                 step: Box::new(step),
                 bodies: vec![body],
+                edit: None,
                 next: None,
             },
         );
@@ -308,6 +310,7 @@ fn what_is_paid_for_is_recorded_though_the_account_is_empty() {
         AgentEvent::StepTaken {
             step: Box::new(step),
             bodies: vec![body],
+            edit: None,
             next: None,
         },
     );

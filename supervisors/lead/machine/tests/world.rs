@@ -348,6 +348,7 @@ impl World {
             | LeadStep::ShowVersion(_)
             | LeadStep::Reply(_)
             | LeadStep::StopWaiting(_)
+            | LeadStep::MakePatch { .. }
             | LeadStep::End => {}
         }
     }
@@ -541,6 +542,7 @@ impl World {
                     AgentEvent::StepTaken {
                         step: Box::new(step),
                         bodies: vec![body],
+                        edit: None,
                         next: None,
                     },
                 );

@@ -254,6 +254,7 @@ fn a_job_that_drains_records_the_answer_that_is_on_its_way_and_takes_no_new_step
     let answered = AgentEvent::StepTaken {
         step: Box::new(step),
         bodies: vec![body],
+        edit: None,
         next: Some(Reservation {
             step_id: next_id,
             amount: ONE_STEP,

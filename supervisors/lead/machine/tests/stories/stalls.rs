@@ -48,6 +48,7 @@ fn begun() -> Told {
         AgentEvent::StepTaken {
             step: Box::new(step),
             bodies: vec![body],
+            edit: None,
             next: None,
         },
     );

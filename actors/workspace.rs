@@ -1,0 +1,171 @@
+//! Opens copies of a job's workspace from the store and the blackboard, and merges a task's copy with the newest state.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::id::{ArtifactId, JobId};
+use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::state::{TaskCopy, WorkspaceState};
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::workspace::CHANGES;
+use anthill_contracts::ports::program::Program;
+use anthill_contracts::ports::store::Store;
+use anthill_contracts::ports::tool::Toolbox;
+use anthill_contracts::ports::workspace::{Rebased, Workspace};
+use tokio::sync::OnceCell;
+
+use crate::blackboard::BlackboardHandle;
+
+/// Maximum number of conflicts that a worker is told by name.
+const CONFLICTS_MAX: usize = 20;
+
+/// The workspace of one job.
+pub struct JobWorkspace {
+    job_id: JobId,
+    packs: Vec<Digest>,
+    bash: Option<Program>,
+    store: Arc<dyn Store>,
+    blackboard: BlackboardHandle,
+    toolbox: Arc<dyn Toolbox>,
+    /// The original files, which all copies share.
+    opened: OnceCell<Arc<dyn Workspace>>,
+}
+
+/// A task's changes on top of the newest state of the workspace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MergedCopy {
+    /// Number of merges in that state.
+    pub onto: u32,
+    /// The changes that remain, if any.
+    pub changes: Option<Blob>,
+}
+
+/// The outcome of a merge, for a critic.
+pub(crate) struct Merge {
+    pub(crate) copy: MergedCopy,
+    /// The merged files, or the conflict.
+    pub(crate) files: Result<Arc<dyn Workspace>, Violation>,
+}
+
+impl JobWorkspace {
+    /// Describes the workspace whose original files are in the blobs `packs`. Nothing is read before it is needed.
+    pub fn new(
+        job_id: JobId,
+        packs: Vec<Digest>,
+        bash: Option<Program>,
+        store: Arc<dyn Store>,
+        blackboard: BlackboardHandle,
+        toolbox: Arc<dyn Toolbox>,
+    ) -> Self {
+        let opened = OnceCell::new();
+        Self {
+            job_id,
+            packs,
+            bash,
+            store,
+            blackboard,
+            toolbox,
+            opened,
+        }
+    }
+
+    /// Returns the original files.
+    pub async fn base(&self) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let opening = || async {
+            let (packs, toolbox, bash) = (
+                self.blobs(&self.packs).await?,
+                Arc::clone(&self.toolbox),
+                self.bash.clone(),
+            );
+            blocking(move || toolbox.workspace(&packs, bash)).await
+        };
+        self.opened.get_or_try_init(opening).await.cloned()
+    }
+
+    /// Returns a task's copy as its journal describes it.
+    pub(crate) async fn open(&self, copy: &TaskCopy) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let mut changes = self.merges().await?;
+        if changes.len() < copy.merges as usize {
+            return Err(AgentFailure::defect(
+                "the blackboard lacks a version of the workspace",
+            ));
+        }
+        changes.truncate(copy.merges as usize);
+        changes.extend(&copy.edits);
+        let (base, changes) = (self.base().await?, self.blobs(&changes).await?);
+        blocking(move || base.branch(&changes)).await
+    }
+
+    /// Returns the patch of the first `merges` merges.
+    pub async fn patch(&self, merges: u32) -> Result<Blob, AgentFailure> {
+        let files = self
+            .open(&TaskCopy {
+                merges,
+                edits: Vec::new(),
+            })
+            .await?;
+        blocking(move || Ok(files.patch())).await
+    }
+
+    /// Merges a task's copy with all that others have merged since it was made.
+    pub(crate) async fn merge(&self, copy: &TaskCopy) -> Result<Merge, AgentFailure> {
+        let origin = self
+            .open(&TaskCopy {
+                merges: copy.merges,
+                edits: Vec::new(),
+            })
+            .await?;
+        let merges = self.merges().await?;
+        let mut others = self
+            .blobs(merges.get(copy.merges as usize..).unwrap_or_default())
+            .await?;
+        let (own, onto) = (
+            self.blobs(&copy.edits).await?,
+            u32::try_from(merges.len()).unwrap_or(u32::MAX),
+        );
+        blocking(move || {
+            let Rebased { changes, conflicts } = origin.rebase(&own, &others)?;
+            others.extend(changes.clone());
+            let files = match conflicts.len() {
+                0 => Ok(origin.branch(&others)?),
+                count => Err(Violation {
+                    reason: ReasonCode::MergeConflict,
+                    detail: format!(
+                        "another agent has changed the same place in {count} of your files: {}. These files now have its version, \
+                         and your other changes are kept. Read them, and make your change again",
+                        conflicts[..count.min(CONFLICTS_MAX)].join(", ")
+                    ),
+                }),
+            };
+            Ok(Merge { copy: MergedCopy { onto, changes }, files })
+        })
+        .await
+    }
+
+    /// Returns the merged changes. The blackboard shows a version only once it is durable.
+    async fn merges(&self) -> Result<Vec<Digest>, AgentFailure> {
+        let history = self
+            .blackboard
+            .history(ArtifactId::derive(WorkspaceState::owner(self.job_id), CHANGES))
+            .await;
+        let history = history.map_err(|error| AgentFailure::defect(error.to_string()))?;
+        Ok(history.iter().map(|version| version.body).collect())
+    }
+
+    async fn blobs(&self, digests: &[Digest]) -> Result<Vec<Blob>, AgentFailure> {
+        let mut blobs = Vec::new();
+        for digest in digests {
+            let blob = self.store.blob(*digest).await;
+            blobs.push(blob.map_err(|error| AgentFailure::defect(error.to_string()))?);
+        }
+        Ok(blobs)
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, AgentFailure> + Send + 'static,
+) -> Result<T, AgentFailure> {
+    let working = tokio::task::spawn_blocking(work).await;
+    working.map_err(|error| AgentFailure::defect(format!("a background task failed: {error}")))?
+}

@@ -1,0 +1,131 @@
+//! `bench workspace`: the time from a job's submission to its end after one command, and the cost of each further command.
+//!
+//! Every repetition has new file contents, so that the store shares nothing with an earlier job.
+
+use std::path::Path;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::workspace::EDITS;
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
+use serde::Serialize;
+use serde_json::json;
+
+use super::{DaemonOptions, Subject, elapsed_ms, lay_out_files, sentence};
+use crate::bench::chat::ChatServer;
+use crate::bench::child::{end_of, submit};
+use crate::bench::{Spread, demand_success, lay_out, parse};
+
+/// Commands in the longer job of a repetition, beyond the first.
+const COMMANDS: u32 = 50;
+
+/// Lines of 63 bytes in a file.
+const LINES: usize = 64;
+
+/// A role that runs as many commands as its goal says. Each changes one file.
+const CALLER: &str = r#"read -r task
+count=${task#*\"goal\":\"} && count=${count%%\"*}
+while [ $((count -= 1)) -ge 0 ]; do
+    printf '{"tool":{"name":"bash","args":{"command":"echo %s >> 0/0.txt"}}}\n' "$count"
+    read -r result
+    case $result in *'"ok":true'*) ;; *) echo "$result" >&2 && exit 1 ;; esac
+done
+echo '{"finish":"done"}'
+"#;
+
+/// The cost of a workspace.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct WorkspaceCost {
+    /// `workspace`.
+    pub bench: &'static str,
+    /// Files of 4 KiB.
+    pub n: usize,
+    /// Time of a job with one command: storing the copy, writing it out, the command, the merge and the patch.
+    pub job_ms: Spread,
+    /// Time of `cp -R` for the same files.
+    pub copy_ms: Spread,
+    /// The first over the second, repetition by repetition.
+    pub ratio_to_copy: Spread,
+    /// Time of each further command.
+    pub command_ms: Spread,
+    /// Size of the largest version that a command made.
+    pub version_bytes: u64,
+}
+
+/// Runs the bench.
+pub async fn workspace(options: &DaemonOptions) -> Result<WorkspaceCost, UserError> {
+    let folder = lay_out_files(options, &ChatServer::start(1).await?)?;
+    let role = "---\ntools: [bash]\nanthill:\n  run: {program: [sh, programs/caller.sh]}\n---\n";
+    lay_out(
+        folder.path(),
+        &[
+            ("bundle/roles/agent.md", role),
+            ("bundle/programs/caller.sh", CALLER),
+        ],
+    )?;
+    let subject = Subject::start(&options.program, folder.path(), "data").await?;
+    let (project, colony, n) = (folder.path().join("project"), &subject.colony, options.common.n);
+    let (clock, mut turns, mut version_bytes) = (SystemClock::new(), Vec::new(), 0);
+    for repetition in 0..=options.common.repetitions {
+        let mut times = [0.0; 2];
+        for (index, commands) in [1, 1 + COMMANDS].into_iter().enumerate() {
+            write_files(&project, n, 2 * repetition + index)?;
+            let spec = json!({
+                "name": "bench", "goal": commands.to_string(), "bundle": "bench", "inputs": [{ "path": "project" }],
+                "workspace": true, "work": { "steps_per_task_max": 2 * COMMANDS },
+            });
+            let began = clock.mono();
+            let job_id = submit(colony, parse(spec)?).await?;
+            demand_success(end_of(colony, job_id).await?)?;
+            times[index] = clock.mono().saturating_sub(began).as_secs_f64() * 1e3;
+            let rows = colony.jobs.artifacts(job_id).await?;
+            let edits = rows.iter().filter(|row| row.version.name == EDITS);
+            version_bytes = edits.map(|row| row.version.bytes).fold(version_bytes, u64::max);
+        }
+        let copy_ms = elapsed_ms(copy(&project, &folder.path().join(format!("copy-{repetition}")))).await?;
+        turns.push([
+            times[0],
+            copy_ms,
+            times[0] / copy_ms,
+            (times[1] - times[0]) / f64::from(COMMANDS),
+        ]);
+    }
+    subject.daemon.end().await?;
+    // The first repetition is a warm-up.
+    let [job_ms, copy_ms, ratio_to_copy, command_ms] =
+        std::array::from_fn(|figure| Spread::of(turns[1..].iter().map(|turn| turn[figure]).collect()));
+    Ok(WorkspaceCost {
+        bench: "workspace",
+        n,
+        job_ms,
+        copy_ms,
+        ratio_to_copy,
+        command_ms,
+        version_bytes,
+    })
+}
+
+fn write_files(project: &Path, count: usize, round: usize) -> Result<(), UserError> {
+    (0..count).try_for_each(|number| {
+        let words = sentence(round * count + number, 9 * LINES);
+        let lines: Vec<_> = words.as_bytes().chunks(63).map(String::from_utf8_lossy).collect();
+        lay_out(
+            project,
+            &[(&format!("{}/{number}.txt", number / 20), &lines.join("\n"))],
+        )
+    })
+}
+
+async fn copy(from: &Path, to: &Path) -> Result<(), UserError> {
+    let status = tokio::process::Command::new("cp")
+        .arg("-R")
+        .args([from, to])
+        .status()
+        .await;
+    let failed = || UserError::new(&codes::DATA_NOT_WRITABLE, "`cp -R` failed");
+    status
+        .ok()
+        .filter(std::process::ExitStatus::success)
+        .map(drop)
+        .ok_or_else(failed)
+}

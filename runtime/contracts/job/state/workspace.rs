@@ -1,0 +1,123 @@
+//! The state of a job's workspace: each task's copy, the merged changes, and the patch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::digest::{Blob, Digest};
+use crate::id::{ArtifactId, JobId, StepId, TaskId, ToolCallId};
+use crate::job::artifact::{ArtifactVersion, Trust};
+use crate::job::workspace::{CHANGES, PATCH};
+
+/// The name under which the task that applies the patch is listed.
+pub const APPLYING: &str = "#apply";
+
+/// The fold of a job's workspace events.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct WorkspaceState {
+    /// The versions of each artifact, oldest first.
+    chains: BTreeMap<ArtifactId, Vec<Arc<ArtifactVersion>>>,
+    /// The copies of the tasks that have started their present work.
+    copies: BTreeMap<TaskId, TaskCopy>,
+    /// Number of merges so far.
+    pub merges: u32,
+    /// The latest patch, with the number of merges that it includes.
+    patch: Option<(Arc<ArtifactVersion>, u32)>,
+}
+
+/// A task's copy of the workspace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskCopy {
+    /// Number of merges that it includes. It does not follow later ones, so a resumed agent finds the files that it has read.
+    pub merges: u32,
+    /// The task's own changes since then, in order.
+    pub edits: Vec<Digest>,
+}
+
+impl WorkspaceState {
+    /// Returns the owner of the merged changes and of the patch. No task has this id.
+    pub fn owner(job_id: JobId) -> TaskId {
+        TaskId::derive(job_id, "#workspace", None)
+    }
+
+    /// Returns the id of the task that applies a version of the patch.
+    pub fn applying(job_id: JobId, version: u32) -> TaskId {
+        TaskId::derive(job_id, APPLYING, Some(version))
+    }
+
+    /// Whether a task applies some version of the patch.
+    pub fn is_applying(&self, job_id: JobId, task_id: TaskId) -> bool {
+        let latest = self.patch.as_ref().map_or(0, |(patch, _)| patch.version);
+        (1..=latest).any(|version| Self::applying(job_id, version) == task_id)
+    }
+
+    /// Returns a task's copy.
+    pub fn copy(&self, task_id: TaskId) -> Option<&TaskCopy> {
+        self.copies.get(&task_id)
+    }
+
+    /// Returns the patch, if it includes every merge.
+    pub fn patch(&self) -> Option<&Arc<ArtifactVersion>> {
+        let (patch, merges) = self.patch.as_ref()?;
+        (*merges == self.merges).then_some(patch)
+    }
+
+    /// Returns all versions, those of one artifact in their order.
+    pub fn versions(&self) -> impl Iterator<Item = &Arc<ArtifactVersion>> {
+        self.chains.values().flatten()
+    }
+
+    /// Returns the next version of an owner's changes or patch.
+    pub fn next_version(&self, owner: TaskId, name: &str, body: &Blob) -> ArtifactVersion {
+        let artifact_id = ArtifactId::derive(owner, name);
+        let newest = self.chains.get(&artifact_id).and_then(|chain| chain.last());
+        let version = newest.map_or(0, |newest| newest.version) + 1;
+        ArtifactVersion {
+            artifact_id,
+            name: name.to_owned(),
+            version,
+            parent: newest.map(|newest| newest.body),
+            body: body.digest(),
+            bytes: body.bytes().len() as u64,
+            owner,
+            key: ToolCallId::derive(StepId::derive(owner, version), name, ""),
+            contract: name.to_owned(),
+            model: "none".to_owned(),
+            trust: Trust::External,
+            change: None,
+        }
+    }
+
+    /// Gives a task that starts a copy of the current state, unless it has one.
+    pub(super) fn start(&mut self, task_id: TaskId) {
+        if !self.copies.contains_key(&task_id) {
+            self.rebase(task_id, self.merges);
+        }
+    }
+
+    pub(super) fn rebase(&mut self, task_id: TaskId, merges: u32) {
+        let edits = Vec::new();
+        self.copies.insert(task_id, TaskCopy { merges, edits });
+    }
+
+    /// Discards the copy of a task that starts over: its next agent knows nothing of those changes.
+    pub(super) fn discard(&mut self, task_id: TaskId) {
+        self.copies.remove(&task_id);
+    }
+
+    pub(super) fn record(&mut self, version: &Arc<ArtifactVersion>) {
+        let chain = self.chains.entry(version.artifact_id).or_default();
+        chain.push(Arc::clone(version));
+        match version.name.as_str() {
+            PATCH => self.patch = Some((Arc::clone(version), self.merges)),
+            CHANGES => self.merges += 1,
+            _ => self
+                .copies
+                .entry(version.owner)
+                .or_default()
+                .edits
+                .push(version.body),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A job's workspace: a private copy of its input directory, which agents change and whose result is a patch.
+//!
+//! The copy is stored with the job when it is submitted. Each task works on its own branch, and each call that changes files is a
+//! version of that task's artifact [`EDITS`]. An accepted task's changes become a version of the job's artifact [`CHANGES`].
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::digest::Digest;
+
+/// The tool that runs commands.
+pub const BASH: &str = "bash";
+
+/// The tools that only a job with a workspace has.
+pub const TOOLS: [&str; 4] = [BASH, "edit_file", "show_changes", "write_file"];
+
+/// The write that applies the patch to the input directory.
+pub const APPLY_TOOL: &str = "apply_patch";
+
+/// The name of the artifact with the files that one task has changed.
+pub const EDITS: &str = "workspace.edits";
+
+/// The name of the artifact with the merged changes of all tasks.
+pub const CHANGES: &str = "workspace.changes";
+
+/// The name of the artifact that holds the patch.
+pub const PATCH: &str = "workspace.patch";
+
+/// The environment variable with the directory of a program's copy.
+pub const VARIABLE: &str = "ANTHILL_WORKSPACE";
+
+/// Settings of a workspace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct WorkspaceSpec {
+    /// Whether a successful job asks for approval to apply its patch to the input directory.
+    pub apply: bool,
+    /// Whether files and directories whose names start with a dot are copied.
+    pub hidden: bool,
+    /// The blobs that hold the copy. The node sets them, whatever a file says.
+    #[schemars(skip)]
+    pub base: Vec<Digest>,
+}
+
+impl Default for WorkspaceSpec {
+    fn default() -> Self {
+        Self {
+            apply: false,
+            hidden: true,
+            base: Vec::new(),
+        }
+    }
+}
+
+/// `true` for a workspace with the default settings, or its settings.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[expect(dead_code, reason = "only its schema is used")]
+pub(super) enum WorkspaceForm {
+    /// Whether the job has a workspace.
+    Switch(bool),
+    /// The settings of its workspace.
+    Settings(WorkspaceSpec),
+}
+
+/// Reads either form. An untagged enum would lose the name of a misspelled key.
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<WorkspaceSpec>, D::Error> {
+    struct Forms;
+    impl<'de> Visitor<'de> for Forms {
+        type Value = Option<WorkspaceSpec>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("`true`, `false` or a table such as `{apply = true}`")
+        }
+
+        fn visit_unit<E>(self) -> Result<Self::Value, E> {
+            Ok(None)
+        }
+
+        fn visit_bool<E>(self, is_on: bool) -> Result<Self::Value, E> {
+            Ok(is_on.then(WorkspaceSpec::default))
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+            WorkspaceSpec::deserialize(MapAccessDeserializer::new(map)).map(Some)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, fields: A) -> Result<Self::Value, A::Error> {
+            WorkspaceSpec::deserialize(SeqAccessDeserializer::new(fields)).map(Some)
+        }
+    }
+    deserializer.deserialize_any(Forms)
+}

@@ -1,0 +1,185 @@
+//! One copy of a workspace, and the dispatch of the tools that change it.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::workspace::BASH;
+use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variables};
+use anthill_contracts::ports::sources::SourcesRef;
+use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
+use anthill_contracts::ports::workspace::{Called, NotApplied, Rebased, Workspace, WorkspacePrograms};
+use futures::future::BoxFuture;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use self::bash::{Bash, Shell};
+use self::edits::{EditFile, ShowChanges, WriteFile};
+use super::arguments::Arguments;
+use crate::workspace::tree::{Changes, Tree, encode};
+use crate::workspace::{apply, merge, patch};
+
+mod bash;
+mod edits;
+
+/// Time for writing the files before a command and reading them afterwards.
+const OVERHEAD: Duration = Duration::from_mins(2);
+
+/// A copy of a job's files.
+struct WorkingCopy {
+    /// The files as the job has found them.
+    base: Arc<Tree>,
+    files: Mutex<Arc<Tree>>,
+    shell: Shell,
+}
+
+/// The text for the agent, and the changes to make.
+type Outcome = (Result<String, String>, Changes);
+
+/// Returns the tools of a workspace. They change only the task's copy, so a call that was not recorded is simply repeated.
+pub(super) fn specs() -> [ToolSpec; 4] {
+    fn spec<T: JsonSchema>(name: &str, description: &str) -> ToolSpec {
+        ToolSpec {
+            name: name.to_owned(),
+            description: description.to_owned(),
+            schema: Arc::new(Arguments::of::<T>().schema().clone()),
+            effect: EffectClass::IdempotentWrite,
+        }
+    }
+    [
+        spec::<Bash>(BASH, Bash::DESCRIPTION),
+        spec::<EditFile>(EditFile::NAME, EditFile::DESCRIPTION),
+        spec::<ShowChanges>(ShowChanges::NAME, ShowChanges::DESCRIPTION),
+        spec::<WriteFile>(WriteFile::NAME, WriteFile::DESCRIPTION),
+    ]
+}
+
+/// Opens the stored copy of a job's files.
+pub(super) fn open(
+    packs: &[Blob],
+    commands: Option<Program>,
+    programs: Arc<dyn WorkspacePrograms>,
+) -> Result<Arc<dyn Workspace>, AgentFailure> {
+    let base = Arc::new(Tree::default().with(packs)?);
+    Ok(Arc::new(WorkingCopy {
+        files: Mutex::new(Arc::clone(&base)),
+        shell: Shell::new(
+            commands.unwrap_or_else(|| Program::new(vec![BASH.to_owned()])),
+            programs,
+        ),
+        base,
+    }))
+}
+
+impl WorkingCopy {
+    fn lock(&self) -> MutexGuard<'_, Arc<Tree>> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn files(&self) -> Arc<Tree> {
+        Arc::clone(&self.lock())
+    }
+
+    async fn run(&self, tool: String, arguments: Value) -> Result<Outcome, String> {
+        let (base, files) = (Arc::clone(&self.base), self.files());
+        if tool == BASH {
+            return self.shell.run(take(&arguments)?, files).await;
+        }
+        let (text, changes) = bash::blocking(move || match tool.as_str() {
+            EditFile::NAME => take::<EditFile>(&arguments)?.work(&files),
+            WriteFile::NAME => take::<WriteFile>(&arguments)?.work(&files),
+            _ => Ok((
+                take::<ShowChanges>(&arguments)?.work(&base, &files),
+                Changes::new(),
+            )),
+        })
+        .await?;
+        Ok((Ok(text), changes))
+    }
+
+    async fn call_tool(&self, tool: String, arguments: Value) -> Result<Called, String> {
+        let (text, changes) = self.run(tool, arguments).await?;
+        let before = self.files();
+        let (after, edit) = bash::blocking(move || {
+            let mut after = Tree::clone(&before);
+            after.change(changes);
+            after.check_size()?;
+            let edit = encode(&before.changes_to(&after));
+            Ok((after, edit))
+        })
+        .await?;
+        if edit.is_some() {
+            *self.lock() = Arc::new(after);
+        }
+        Ok(Called { text, edit })
+    }
+}
+
+impl Workspace for WorkingCopy {
+    fn branch(&self, changes: &[Blob]) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        let files = match changes {
+            [] => self.files(),
+            _ => Arc::new(self.files().with(changes)?),
+        };
+        Ok(Arc::new(Self {
+            base: Arc::clone(&self.base),
+            files: Mutex::new(files),
+            shell: self.shell.another(),
+        }))
+    }
+
+    fn rebase(&self, own: &[Blob], others: &[Blob]) -> Result<Rebased, AgentFailure> {
+        let files = self.files();
+        Ok(merge::rebase(&files, &files.with(own)?, &files.with(others)?))
+    }
+
+    fn patch(&self) -> Blob {
+        Blob::new(patch::patch(&self.base, &self.base.changes_to(&self.files())))
+    }
+
+    fn apply(&self, directory: &Path) -> Result<String, NotApplied> {
+        let files = apply::apply(directory, &self.base, self.base.changes_to(&self.files()))?;
+        Ok(format!("files changed: {files}"))
+    }
+
+    fn sources(&self) -> SourcesRef {
+        self.files()
+    }
+
+    fn call(self: Arc<Self>, tool: String, arguments: Value) -> BoxFuture<'static, Called> {
+        Box::pin(async move {
+            let called = self.call_tool(tool, arguments).await;
+            called.unwrap_or_else(|problem| Called {
+                text: Err(problem),
+                edit: None,
+            })
+        })
+    }
+
+    fn time_max(&self) -> Duration {
+        self.shell.time_max() + OVERHEAD
+    }
+
+    fn start(
+        &self,
+        program: &Program,
+        files: &ProgramFiles,
+        variables: &Variables,
+    ) -> Result<Box<dyn Process>, AgentFailure> {
+        self.shell.start(&self.files(), program, files, variables)
+    }
+}
+
+fn take<T: DeserializeOwned>(arguments: &Value) -> Result<T, String> {
+    T::deserialize(arguments).map_err(|error| {
+        // The error may repeat a whole file.
+        let flaw: String = error.to_string().chars().take(300).collect();
+        format!("the arguments do not fit: {flaw}")
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,212 @@
+//! `write_file`, `edit_file` and `show_changes`. A changed file keeps its encoding, byte order mark and line endings.
+
+use std::sync::Arc;
+
+use anthill_contracts::job::document::Encoding;
+use anthill_text::{encoding, name};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::toolbox::output::Capped;
+use crate::workspace::patch::patch;
+use crate::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
+
+/// Maximum length of a path, and of one name in it.
+const PATH_BYTES_MAX: [usize; 2] = [1024, 255];
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Arguments of `write_file`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WriteFile {
+    /// Path of the file, relative to the project's root.
+    #[serde(alias = "file_path")]
+    path: String,
+    /// The whole new content.
+    content: String,
+}
+
+/// Arguments of `edit_file`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EditFile {
+    /// Path of the file, relative to the project's root.
+    #[serde(alias = "file_path")]
+    path: String,
+    /// The exact text to replace, including its indentation.
+    old_string: String,
+    /// The text to put in its place.
+    new_string: String,
+    /// Whether to replace every occurrence; otherwise there must be exactly one.
+    #[serde(default)]
+    replace_all: bool,
+}
+
+/// Arguments of `show_changes`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ShowChanges {
+    /// Only files whose paths start with this; empty for all.
+    #[serde(default)]
+    path: String,
+}
+
+/// The text of an existing file.
+struct Text {
+    content: String,
+    encoding: Encoding,
+    kind: Kind,
+}
+
+impl WriteFile {
+    pub(super) const NAME: &str = "write_file";
+    pub(super) const DESCRIPTION: &str =
+        "Creates a file in the project, with its directories, or replaces all of its content.";
+
+    pub(super) fn work(self, files: &Tree) -> Result<(String, Changes), String> {
+        let path = resolve(files, &self.path)?;
+        let entry = match files.0.get(&path) {
+            None => Entry::created(self.content.into_bytes()),
+            Some(old) if old.kind != Kind::Link && old.encoding().is_err() => {
+                Entry::new(old.kind, self.content.into_bytes())
+            }
+            Some(old) => {
+                let old = Text::of(&path, old)?;
+                let mut content = old.with_own_line_endings(&self.content);
+                if old.content.starts_with(BYTE_ORDER_MARK) && !content.starts_with(BYTE_ORDER_MARK) {
+                    content.insert(0, BYTE_ORDER_MARK);
+                }
+                old.replaced_by(&content)?
+            }
+        };
+        check_file(&path, entry.bytes.len())?;
+        let text = format!("wrote {} bytes to {}", entry.bytes.len(), name::shown(&path));
+        Ok((text, [(path, Some(entry))].into()))
+    }
+}
+
+impl EditFile {
+    pub(super) const NAME: &str = "edit_file";
+    pub(super) const DESCRIPTION: &str = "Replaces exact text in a file of the project. Read the file first.";
+
+    pub(super) fn work(self, files: &Tree) -> Result<(String, Changes), String> {
+        let path = resolve(files, &self.path)?;
+        let missing = || format!("`{path}` does not exist; `glob` finds files, and `write_file` creates one");
+        let file = Text::of(&path, files.0.get(&path).ok_or_else(missing)?)?;
+        if self.old_string.is_empty() || self.old_string == self.new_string {
+            return Err("`old_string` must not be empty, and must differ from `new_string`".to_owned());
+        }
+        let adapted = [&self.old_string, &self.new_string].map(|text| file.with_own_line_endings(text));
+        // A file may mix its line endings.
+        let [old, new] = if file.content.contains(&adapted[0]) {
+            adapted
+        } else {
+            [self.old_string, self.new_string]
+        };
+        let count = match file.content.matches(&old).count() {
+            0 => {
+                return Err(format!(
+                    "`old_string` does not occur in `{path}`; read the file, and copy the text exactly"
+                ));
+            }
+            count @ 2.. if !self.replace_all => {
+                return Err(format!(
+                    "`old_string` occurs {count} times in `{path}`; include more lines, or set `replace_all`"
+                ));
+            }
+            count => count,
+        };
+        check_file(
+            &path,
+            (file.content.len() - count * old.len()).saturating_add(count.saturating_mul(new.len())),
+        )?;
+        let entry = file.replaced_by(&file.content.replace(&old, &new))?;
+        check_file(&path, entry.bytes.len())?;
+        let text = format!("replacements in {}: {count}", name::shown(&path));
+        Ok((text, [(path, Some(entry))].into()))
+    }
+}
+
+impl ShowChanges {
+    pub(super) const NAME: &str = "show_changes";
+    pub(super) const DESCRIPTION: &str = "Shows all changes to the project since the job started, as a diff.";
+
+    pub(super) fn work(self, base: &Tree, files: &Tree) -> String {
+        let (mut changes, mut output) = (base.changes_to(files), Capped::default());
+        let prefix = if self.path == "." {
+            ""
+        } else {
+            self.path.trim_start_matches("./")
+        };
+        changes.retain(|path, _| path.starts_with(prefix));
+        output.push(&format!("changed files: {}\n", changes.len()));
+        for line in String::from_utf8_lossy(&patch(base, &changes)).split_inclusive('\n') {
+            output.push(line);
+        }
+        output.finish("select fewer files with `path`").text
+    }
+}
+
+impl Text {
+    fn of(path: &str, entry: &Entry) -> Result<Self, String> {
+        if entry.kind == Kind::Link {
+            let target = String::from_utf8_lossy(&entry.bytes);
+            return Err(format!(
+                "`{path}` is a link to `{target}`; change that file if it is in the project"
+            ));
+        }
+        let text = entry.encoding().ok().and_then(|encoding| {
+            let text = encoding::decode(&entry.bytes, encoding)?;
+            // Some encodings have two forms of a character, and an edit must not change other lines.
+            (encoding::encode(&text, encoding)? == entry.bytes).then_some(Self {
+                content: text,
+                encoding,
+                kind: entry.kind,
+            })
+        });
+        text.ok_or_else(|| format!("`{path}` cannot be edited as text"))
+    }
+
+    fn with_own_line_endings(&self, text: &str) -> String {
+        match self.content.split_once('\n') {
+            Some((first, _)) if first.ends_with('\r') => text.replace("\r\n", "\n").replace('\n', "\r\n"),
+            _ => text.to_owned(),
+        }
+    }
+
+    fn replaced_by(&self, text: &str) -> Result<Arc<Entry>, String> {
+        let bytes = encoding::encode(text, self.encoding);
+        let bytes = bytes.ok_or_else(|| {
+            format!(
+                "the file's encoding, {:?}, lacks a character of the new text",
+                self.encoding
+            )
+        })?;
+        Ok(Entry::new(self.kind, bytes))
+    }
+}
+
+/// Returns the path at which a file may be written.
+fn resolve(files: &Tree, given: &str) -> Result<Arc<str>, String> {
+    let names: Vec<&str> = given
+        .split('/')
+        .filter(|name| !matches!(*name, "" | "."))
+        .collect();
+    let is_too_long =
+        given.len() > PATH_BYTES_MAX[0] || names.iter().any(|name| name.len() > PATH_BYTES_MAX[1]);
+    if is_too_long || names.len() > DEPTH_MAX {
+        return Err("invalid `path`: it is too long".to_owned());
+    }
+    let is_foreign = given.starts_with('/') || given.starts_with("~/") || names.contains(&"..");
+    if is_foreign || names.is_empty() || given.ends_with('/') || given.contains('\0') {
+        return Err(
+            "invalid `path`: expected a file's path relative to the project's root, without `..`".to_owned(),
+        );
+    }
+    if names.iter().any(|name| is_git(name)) {
+        return Err("invalid `path`: `.git` cannot be changed".to_owned());
+    }
+    let path = names.join("/");
+    files.obstacle(&path).map_or_else(|| Ok(path.into()), Err)
+}

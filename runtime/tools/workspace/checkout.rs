@@ -1,0 +1,55 @@
+//! A directory in which programs see a tree. It is kept between commands, so ignored files such as build output stay.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use anthill_contracts::ports::workspace::WorkDirectory;
+
+use super::disk::Directory;
+use super::scan::{Seen, look, scan};
+use super::tree::{Changes, Tree};
+
+/// A directory with the state in which it was last written or read.
+pub(crate) struct Checkout {
+    directory: WorkDirectory,
+    seen: Seen,
+}
+
+impl Checkout {
+    /// Takes an empty directory.
+    pub(crate) fn new(directory: WorkDirectory) -> Self {
+        let seen = Seen::default();
+        Self { directory, seen }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        (*self.directory).as_ref()
+    }
+
+    /// Writes the files that differ from a tree. After an error, the directory is of no further use.
+    pub(crate) fn write(mut self, tree: &Tree) -> io::Result<Self> {
+        let (root, changes) = (Directory::open(self.path())?, self.seen.tree.changes_to(tree));
+        for (path, _) in changes.iter().filter(|(_, entry)| entry.is_none()) {
+            root.remove(path)?;
+            self.seen.stamps.remove(path);
+        }
+        for (path, entry) in &changes {
+            let Some(entry) = entry else { continue };
+            let (parent, name) = root.make_parent(path)?;
+            parent.unlink(name)?;
+            parent.create(name, entry)?;
+            self.seen.stamps.insert(Arc::clone(path), look(&parent, name)?.1);
+        }
+        self.seen.tree.change(changes);
+        Ok(self)
+    }
+
+    /// Returns what has changed since the last write.
+    pub(crate) fn read(&mut self) -> Result<Changes, String> {
+        let seen = scan(self.path(), &self.seen, &|_, _| true)?;
+        Ok(std::mem::replace(&mut self.seen, seen)
+            .tree
+            .changes_to(&self.seen.tree))
+    }
+}

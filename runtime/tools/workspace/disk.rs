@@ -1,0 +1,125 @@
+//! Access to files below a directory that another process may be changing.
+//!
+//! Every name is opened relative to its open parent and without following a link, so no link or race leads outside.
+
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, readlinkat, symlinkat, unlinkat};
+use rustix::io::Errno;
+
+use super::tree::{Entry, Kind, check_file};
+
+/// Flags of every open. Without `NONBLOCK`, a pipe would wait for its other end.
+const PLAIN: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC).union(OFlags::NONBLOCK);
+
+/// An open directory.
+pub(super) struct Directory(pub(super) OwnedFd);
+
+impl Directory {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        Ok(Self(openat(CWD, path, PLAIN | OFlags::DIRECTORY, Mode::empty())?))
+    }
+
+    pub(super) fn child(&self, name: &str) -> io::Result<Self> {
+        Ok(Self(openat(
+            &self.0,
+            name,
+            PLAIN | OFlags::DIRECTORY,
+            Mode::empty(),
+        )?))
+    }
+
+    /// Opens the directory that holds a path, and returns it with the path's last name.
+    pub(super) fn parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
+        self.descend(path, Self::child)
+    }
+
+    /// Like [`Self::parent`], but creates missing directories.
+    pub(super) fn make_parent<'a>(&self, path: &'a str) -> io::Result<(Self, &'a str)> {
+        self.descend(path, |parent, name| {
+            parent.child(name).or_else(|_| {
+                mkdirat(&parent.0, name, Mode::from_raw_mode(0o777))?;
+                parent.child(name)
+            })
+        })
+    }
+
+    fn descend<'a>(
+        &self,
+        path: &'a str,
+        open: impl Fn(&Self, &str) -> io::Result<Self>,
+    ) -> io::Result<(Self, &'a str)> {
+        let (parents, name) = path.rsplit_once('/').unwrap_or((".", path));
+        let mut parent = None;
+        for name in parents.split('/') {
+            parent = Some(open(parent.as_ref().unwrap_or(self), name)?);
+        }
+        Ok((parent.ok_or(io::ErrorKind::InvalidInput)?, name))
+    }
+
+    /// Reads a file or a link.
+    pub(super) fn read(&self, name: &str) -> io::Result<Arc<Entry>> {
+        let file = match openat(&self.0, name, PLAIN, Mode::empty()) {
+            Err(Errno::LOOP) => {
+                return Ok(Entry::new(
+                    Kind::Link,
+                    readlinkat(&self.0, name, [])?.into_bytes(),
+                ));
+            }
+            opened => File::from(opened?),
+        };
+        let about = file.metadata()?;
+        if !about.is_file() {
+            return Err(io::Error::other("it is not a regular file"));
+        }
+        let length = usize::try_from(about.len()).unwrap_or(usize::MAX);
+        check_file(name, length).map_err(io::Error::other)?;
+        let mut bytes = Vec::with_capacity(length);
+        file.take(about.len()).read_to_end(&mut bytes)?;
+        let kind = if about.mode() & 0o100 == 0 {
+            Kind::File
+        } else {
+            Kind::Executable
+        };
+        Ok(Entry::new(kind, bytes))
+    }
+
+    /// Creates a file or a link under a name that is free. Returns the open file.
+    pub(super) fn create(&self, name: &str, entry: &Entry) -> io::Result<Option<File>> {
+        let mode = match entry.kind {
+            Kind::File => 0o666,
+            Kind::Executable => 0o777,
+            Kind::Link => return Ok(symlinkat(entry.bytes.as_slice(), &self.0, name).map(|()| None)?),
+        };
+        let flags = PLAIN | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
+        let mut file = File::from(openat(&self.0, name, flags, Mode::from_raw_mode(mode))?);
+        file.write_all(&entry.bytes)?;
+        Ok(Some(file))
+    }
+
+    /// Removes a file or a link, if there is one.
+    pub(super) fn unlink(&self, name: &str) -> io::Result<()> {
+        match unlinkat(&self.0, name, AtFlags::empty()) {
+            Err(Errno::NOENT) => Ok(()),
+            removed => Ok(removed?),
+        }
+    }
+
+    /// Removes the file at a path, and the directories that this leaves empty.
+    pub(super) fn remove(&self, path: &str) -> io::Result<()> {
+        let (parent, name) = self.parent(path)?;
+        parent.unlink(name)?;
+        for (end, _) in path.rmatch_indices('/') {
+            let (parent, name) = self.parent(&path[..end])?;
+            if unlinkat(&parent.0, name, AtFlags::REMOVEDIR).is_err() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! The lead's part of a workspace: recording edits and merges, making the patch, and having it applied.
+//!
+//! A task's changes are merged as a proposal is. Its critic merges them with the newest state and checks the result; the lead
+//! takes that result only if no other merge came first, and in the frame that ends the task.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
+use anthill_actors::worker::Made;
+use anthill_actors::workspace::MergedCopy;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::bundle::role_of_tool;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{NodeKind, PlanNode};
+use anthill_contracts::job::state::{APPLYING, TaskCopy, WorkspaceState};
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, PATCH};
+
+use super::messages::{Cx, LeadStep};
+use super::phases::TaskPhase;
+use super::{Bugs, Lead};
+
+impl<B: Bugs> Lead<B> {
+    /// Records the next version of an owner's changes, or of the patch.
+    pub(super) fn record_files(&mut self, owner: TaskId, name: &str, body: Blob) {
+        let version = Arc::new(self.record.job.workspace.next_version(owner, name, &body));
+        self.record.outbox.blobs.push(body);
+        self.record.emit(JobEvent::WorkspaceChanged {
+            version: Arc::clone(&version),
+        });
+        self.record.hold(LeadStep::ShowVersion(version));
+    }
+
+    /// Whether a task has changes that must be merged before it ends.
+    pub(super) fn has_edits(&self, task_id: TaskId) -> bool {
+        self.record
+            .job
+            .workspace
+            .copy(task_id)
+            .is_some_and(|copy| !copy.edits.is_empty())
+    }
+
+    pub(super) fn on_rebased(&mut self, cx: Cx, from: AgentKey, copy: MergedCopy, verdict: AgentEvent) {
+        let (task_id, MergedCopy { onto, changes }) = (from.task_id, copy);
+        let is_accepted = !matches!(&verdict, AgentEvent::Reviewed { review } if !review.accepted());
+        let workspace = &self.record.job.workspace;
+        if is_accepted && changes.is_some() && onto != workspace.merges {
+            self.phases.let_go(from);
+            return self.start_critic(from);
+        }
+        let edits = changes.iter().map(Blob::digest).collect();
+        // A worker that has to fix its work must see the files that were checked.
+        if workspace.copy(task_id) != Some(&TaskCopy { merges: onto, edits }) {
+            self.record.emit(JobEvent::WorkspaceRebased { task_id, onto });
+            changes
+                .clone()
+                .into_iter()
+                .for_each(|changes| self.record_files(task_id, EDITS, changes));
+        }
+        self.merging = changes;
+        self.on_report(cx, AgentReport { from, news: verdict });
+        self.merging = None;
+    }
+
+    /// Merges the changes of the task whose review is being accepted.
+    pub(super) fn merge_files(&mut self) {
+        if let Some(changes) = self.merging.take() {
+            self.record_files(WorkspaceState::owner(self.record.job.job_id), CHANGES, changes);
+        }
+    }
+
+    pub(super) fn on_patch(&mut self, merges: u32, patch: Result<Blob, AgentFailure>) {
+        self.is_patch_asked = false;
+        match patch {
+            Ok(_) if merges != self.record.job.workspace.merges => {}
+            Ok(patch) => self.record_files(WorkspaceState::owner(self.record.job.job_id), PATCH, patch),
+            Err(failure) => self.pause(failure.reason, failure.detail),
+        }
+    }
+
+    /// Whether a job whose tasks have ended still has to make or apply its patch.
+    pub(super) fn has_patch_work(&self) -> bool {
+        let job = &self.record.job;
+        job.has_workspace() && (job.workspace.patch().is_none() || self.open_application().is_some())
+    }
+
+    /// Starts that work, unless it is in flight or waits for a person.
+    pub(super) fn start_patch_work(&mut self) {
+        let job = &self.record.job;
+        match self.open_application() {
+            Some(task_id) if self.phases.of(task_id).is_some() || job.calls.blocks(task_id) => {}
+            Some(task_id) => {
+                self.phases.enter(task_id, TaskPhase::Queued);
+                self.start_ready();
+            }
+            None if self.is_patch_asked => {}
+            None => {
+                let merges = job.workspace.merges;
+                self.is_patch_asked = true;
+                self.record.hold(LeadStep::MakePatch { merges });
+            }
+        }
+    }
+
+    /// Returns the task that applies the current patch, if the job wants that and the task has not ended.
+    fn open_application(&self) -> Option<TaskId> {
+        let job = &self.record.job;
+        let is_wanted =
+            job.spec.as_ref()?.workspace.as_ref()?.apply && self.standing().first_unsound().is_none();
+        let patch = job
+            .workspace
+            .patch()
+            .filter(|patch| is_wanted && patch.bytes > 0)?;
+        let task_id = WorkspaceState::applying(job.job_id, patch.version);
+        let status = job
+            .tasks
+            .get(&task_id)
+            .map_or(TaskStatus::Pending, |task| task.status);
+        (!status.is_terminal()).then_some(task_id)
+    }
+
+    /// Whether a task applies the patch.
+    pub(super) fn is_applying(&self, task_id: TaskId) -> bool {
+        self.record
+            .job
+            .workspace
+            .is_applying(self.record.job.job_id, task_id)
+    }
+
+    /// Returns the `tool` node of the task that applies the patch, and the value that it takes its argument from.
+    pub(super) fn apply_node(&self, task_id: TaskId) -> Option<(Arc<PlanNode>, BTreeMap<String, Made>)> {
+        let job = &self.record.job;
+        let body = job.workspace.patch().filter(|_| self.is_applying(task_id))?.body;
+        let directory = job.spec.as_ref()?.inputs.first()?.path.to_string_lossy();
+        let node = PlanNode {
+            role: Some(role_of_tool(APPLY_TOOL)),
+            tool: Some(APPLY_TOOL.to_owned()),
+            given: [("directory".to_owned(), directory.into())].into_iter().collect(),
+            take: [("patch".to_owned(), "patch#".to_owned())].into(),
+            ..PlanNode::new(APPLYING, NodeKind::Tool)
+        };
+        Some((
+            Arc::new(node),
+            [("patch".to_owned(), Made { body, is_text: true })].into(),
+        ))
+    }
+}
