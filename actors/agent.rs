@@ -16,7 +16,6 @@ use anthill_contracts::knowledge::signal::{Proposal, WORKER};
 use anthill_contracts::ports::tool::WriteOutcome;
 
 use crate::dispatch::{CallIntent, CallOrder};
-use crate::workspace::MergedCopy;
 
 pub use anthill_contracts::fault::AgentFailure;
 
@@ -166,6 +165,15 @@ pub struct Merged {
     pub version: Arc<ArtifactVersion>,
     /// Its body.
     pub body: Blob,
+}
+
+/// A task's changes on top of the newest state of the workspace.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MergedCopy {
+    /// Number of merges in that state.
+    pub onto: u32,
+    /// The changes that remain, if any.
+    pub changes: Option<Blob>,
 }
 
 impl AgentEvent {

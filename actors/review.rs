@@ -175,7 +175,7 @@ impl Behavior for CriticBehavior {
     }
 
     fn workspace(&self) -> Option<Arc<dyn Workspace>> {
-        self.merge.get()?.files.clone().ok()
+        Some(Arc::clone(&self.merge.get()?.files))
     }
 
     fn compose<'a>(&'a self, _: &'a AgentPorts, answer: &'a Answer) -> BoxFuture<'a, Composed> {
@@ -212,7 +212,7 @@ impl CriticBehavior {
     async fn find(&self, ports: &AgentPorts) -> Result<Result<WorkView, Violation>, AgentFailure> {
         if let Some(workspace) = &ports.workspace {
             let merge = workspace.merge(&self.task.copy).await?;
-            if let Err(conflict) = &self.merge.get_or_init(|| merge).files {
+            if let Some(conflict) = &self.merge.get_or_init(|| merge).conflict {
                 return Ok(Err(conflict.clone()));
             }
         }

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::model::{ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, canonical_json};
 use searches::Searches;
@@ -425,8 +424,11 @@ impl<P: Asks> Talk<P> {
         }
         if self.prompts.only_reads(&call.tool) {
             self.searches.take(output);
-        } else if TOOLS.contains(&call.tool.as_str()) {
+        }
+        if output.has_edited {
+            // On other files, the same read, command or answer is not a repetition.
             self.searches.interrupt();
+            self.stalls = StallDetector::default();
         }
         // A reply may hold the same call several times, once for each row of a table. They count as one call, which
         // ends with the last of them.

@@ -9,12 +9,12 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::state::{TaskCopy, WorkspaceState};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::CHANGES;
-use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::Toolbox;
-use anthill_contracts::ports::workspace::{Rebased, Workspace};
+use anthill_contracts::ports::workspace::{Commands, Rebased, Workspace};
 use tokio::sync::OnceCell;
 
+use crate::agent::MergedCopy;
 use crate::blackboard::BlackboardHandle;
 
 /// Maximum number of conflicts that a worker is told by name.
@@ -24,7 +24,7 @@ const CONFLICTS_MAX: usize = 20;
 pub struct JobWorkspace {
     job_id: JobId,
     packs: Vec<Digest>,
-    bash: Option<Program>,
+    commands: Commands,
     store: Arc<dyn Store>,
     blackboard: BlackboardHandle,
     toolbox: Arc<dyn Toolbox>,
@@ -32,20 +32,11 @@ pub struct JobWorkspace {
     opened: OnceCell<Arc<dyn Workspace>>,
 }
 
-/// A task's changes on top of the newest state of the workspace.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MergedCopy {
-    /// Number of merges in that state.
-    pub onto: u32,
-    /// The changes that remain, if any.
-    pub changes: Option<Blob>,
-}
-
 /// The outcome of a merge, for a critic.
 pub(crate) struct Merge {
     pub(crate) copy: MergedCopy,
-    /// The merged files, or the conflict.
-    pub(crate) files: Result<Arc<dyn Workspace>, Violation>,
+    pub(crate) files: Arc<dyn Workspace>,
+    pub(crate) conflict: Option<Violation>,
 }
 
 impl JobWorkspace {
@@ -53,7 +44,7 @@ impl JobWorkspace {
     pub fn new(
         job_id: JobId,
         packs: Vec<Digest>,
-        bash: Option<Program>,
+        commands: Commands,
         store: Arc<dyn Store>,
         blackboard: BlackboardHandle,
         toolbox: Arc<dyn Toolbox>,
@@ -62,7 +53,7 @@ impl JobWorkspace {
         Self {
             job_id,
             packs,
-            bash,
+            commands,
             store,
             blackboard,
             toolbox,
@@ -73,12 +64,12 @@ impl JobWorkspace {
     /// Returns the original files.
     pub async fn base(&self) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let opening = || async {
-            let (packs, toolbox, bash) = (
+            let (packs, toolbox, commands) = (
                 self.blobs(&self.packs).await?,
                 Arc::clone(&self.toolbox),
-                self.bash.clone(),
+                self.commands.clone(),
             );
-            blocking(move || toolbox.workspace(&packs, bash)).await
+            blocking(move || toolbox.workspace(&packs, commands)).await
         };
         self.opened.get_or_try_init(opening).await.cloned()
     }
@@ -97,14 +88,9 @@ impl JobWorkspace {
         blocking(move || base.branch(&changes)).await
     }
 
-    /// Returns the patch of the first `merges` merges.
-    pub async fn patch(&self, merges: u32) -> Result<Blob, AgentFailure> {
-        let files = self
-            .open(&TaskCopy {
-                merges,
-                edits: Vec::new(),
-            })
-            .await?;
+    /// Returns the patch of the merged changes, and of those of an unfinished copy that do not conflict with them.
+    pub async fn patch(&self, unfinished: &TaskCopy) -> Result<Blob, AgentFailure> {
+        let files = self.merge(unfinished).await?.files;
         blocking(move || Ok(files.patch())).await
     }
 
@@ -127,9 +113,9 @@ impl JobWorkspace {
         blocking(move || {
             let Rebased { changes, conflicts } = origin.rebase(&own, &others)?;
             others.extend(changes.clone());
-            let files = match conflicts.len() {
-                0 => Ok(origin.branch(&others)?),
-                count => Err(Violation {
+            let conflict = match conflicts.len() {
+0 => None,
+count => Some(Violation {
                     reason: ReasonCode::MergeConflict,
                     detail: format!(
                         "another agent has changed the same place in {count} of your files: {}. These files now have its version, \
@@ -138,7 +124,7 @@ impl JobWorkspace {
                     ),
                 }),
             };
-            Ok(Merge { copy: MergedCopy { onto, changes }, files })
+            Ok(Merge { copy: MergedCopy { onto, changes }, files: origin.branch(&others)?, conflict })
         })
         .await
     }

@@ -10,6 +10,7 @@ use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, OwnTools, Setting, ToolRun, ToolSpec};
+use anthill_contracts::ports::workspace::{Commands, Workspace};
 use futures::future::BoxFuture;
 
 use super::*;
@@ -23,6 +24,10 @@ struct Tools {
 }
 
 impl Toolbox for Tools {
+    fn workspace(&self, _: &[Blob], _: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        Err(AgentFailure::defect("no workspace"))
+    }
+
     fn specs(&self) -> Vec<ToolSpec> {
         Vec::new()
     }
@@ -48,6 +53,7 @@ impl Toolbox for Tools {
                 hindrance: None,
                 question: None,
                 edit: None,
+                has_edited: false,
                 note: None,
             }
         })

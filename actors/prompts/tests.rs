@@ -204,6 +204,7 @@ fn result(id: &str, text: &str) -> Turn {
             hindrance: None,
             question: None,
             edit: None,
+            has_edited: false,
             note: None,
         }),
     }

@@ -43,7 +43,7 @@ impl Searches {
         };
     }
 
-    /// Ends a row of searches: an agent that edits and runs code has reason to read a file again.
+    /// Ends a row of searches that found nothing new.
     pub(super) const fn interrupt(&mut self) {
         self.barren = 0;
     }

@@ -34,8 +34,8 @@ pub struct JobFlags {
     pub workspace: Option<WorkspaceSpec>,
 }
 
-/// The step limit of an agent file's task in a workspace. Every read, edit and command takes two steps.
-const WORKSPACE_STEPS_MAX: u32 = 200;
+/// The steps of an agent file in a workspace: the job's budget, at which it pauses, and the most that a task can have, at which it fails.
+const WORKSPACE_STEPS: (u64, u32) = (200, 1000);
 
 /// The documents that a plan is checked for before anybody has counted them.
 const DOCUMENTS: usize = 2;
@@ -161,7 +161,7 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
     if flags.workspace.is_some() {
-        spec.work.steps_per_task_max = WORKSPACE_STEPS_MAX;
+        (spec.budget.steps, spec.work.steps_per_task_max) = (Some(WORKSPACE_STEPS.0), WORKSPACE_STEPS.1);
     }
     ready(spec, (Path::new(""), "the command line"), flags)
 }

@@ -42,7 +42,7 @@ use crate::telemetry::{self, MetricsServer};
 use crate::view::effects::Effects;
 use crate::view::summary::{ResultSummary, standing};
 use crate::view::{Audience, View};
-use crate::{boot, bundles, job_policy};
+use crate::{boot, bundles, job_policy, notices};
 
 /// A job under way with its view.
 pub struct Session<'a> {
@@ -420,6 +420,9 @@ impl<'a> Session<'a> {
             return Ok(None);
         };
         self.outputs.announce(target, &files).await?;
+        if files.contains(&(results::patch_name(&row.name), Vec::new())) {
+            notices::notice("no file was changed, so the patch is empty");
+        }
         let Ok(brief) = serde_json::from_slice::<Brief>(body.bytes()) else {
             let written = export::write(&target.folder, &files).await?;
             return Ok(Some(ResultSummary::other(written, row.status)));

@@ -199,7 +199,7 @@ codes! {
     /// The writer failed; the result is partial.
     JOB_UNWRITTEN = "AH0514", 3, "the writer failed; the result lists the verified findings", "use the result as it is, or retry only the writer with `anthill job resume JOB`";
     /// A job's patch was denied, or conflicts with the input directory.
-    PATCH_NOT_APPLIED = "AH0515", 1, "the patch was not applied", "the input directory is unchanged; apply the patch file of the result with `git apply`";
+    PATCH_NOT_APPLIED = "AH0515", 1, "the patch was not applied", "apply the patch file of the result with `git apply`; add `--reject` if it conflicts";
     /// The knowledge does not answer.
     KNOWLEDGE_AWAY = "AH0601", 70, "the knowledge service is unavailable", "try again; the log has the cause";
     /// The knowledge cannot be kept.

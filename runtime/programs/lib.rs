@@ -50,6 +50,7 @@ mod sandbox;
 mod sandbox;
 mod scratch;
 mod script;
+mod shims;
 mod spawn;
 mod traces;
 mod warden;
@@ -74,8 +75,6 @@ const SECRET_BYTES_MAX: u64 = 64 * 1024;
 
 /// Starts programs on this machine.
 pub struct Host {
-    /// Where everything lies that programs need.
-    folder: PathBuf,
     /// What none of them reads, except for its own files there.
     hidden: PathBuf,
     /// Where the files of bundles are laid out.
@@ -84,6 +83,9 @@ pub struct Host {
     keeper: Arc<Keeper>,
     warden: Arc<Warden>,
     scratches: Arc<Scratches>,
+    /// The directories of workspaces. The data directory is often inside the project, where build tools that search upwards would
+    /// find the original's files and fail to read them.
+    checkouts: Arc<Scratches>,
     /// What programs are held to; made with the first one.
     sandbox: OnceLock<Sandbox>,
     /// Where programs were found in the search path.
@@ -93,14 +95,19 @@ pub struct Host {
 impl Host {
     /// A host that lays out files below this folder, and has these variables to give.
     pub fn new(folder: PathBuf, environment: BTreeMap<String, OsString>) -> Self {
+        let temporary = environment
+            .get("TMPDIR")
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute());
+        let temporary = temporary.unwrap_or_else(|| "/tmp".into());
         Self {
             keeper: Arc::new(Keeper::new(folder.clone())),
             warden: Arc::default(),
             scratches: Arc::new(Scratches::new(folder.clone())),
+            checkouts: Arc::new(Scratches::shared(temporary, &folder)),
             sandbox: OnceLock::new(),
             folders: Folders::new(folder.clone()),
-            hidden: folder.clone(),
-            folder,
+            hidden: folder,
             environment,
             found: Mutex::default(),
         }
@@ -164,7 +171,7 @@ impl Host {
         if let Some(sandbox) = self.sandbox.get() {
             return Ok(sandbox);
         }
-        scratch::clear(&self.folder);
+        self.scratches.clear();
         let made = Sandbox::new(
             self.environment.get("PATH"),
             self.environment.get("HOME"),
@@ -234,10 +241,10 @@ impl Programs for Host {
 
 impl WorkspacePrograms for Host {
     fn directory(&self) -> Result<WorkDirectory, AgentFailure> {
-        let made = self
-            .folders
-            .lay_out(&ProgramFiles::default())
-            .and_then(|_| self.scratches.make());
+        self.checkouts.clear();
+        // A container may have no writable directory but its data.
+        let made = self.folders.lay_out(&ProgramFiles::default());
+        let made = made.and_then(|_| self.checkouts.make().or_else(|_| self.scratches.make()));
         Ok(Box::new(made.map_err(|error| not_started("a command", &error))?))
     }
 
@@ -300,6 +307,9 @@ impl Host {
             executables: &executables,
         };
         let mut command = self.command(program, &path, &places);
+        if workspace.is_some() && !program.may.attributes {
+            shims::install(&mut command, scratch.path(), self.environment.get("PATH")).map_err(refused)?;
+        }
         command
             .envs(variables.iter().map(|(name, value)| (name.as_ref(), value)))
             .env(MARK, &mark)

@@ -14,12 +14,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use anthill_contracts::digest::Digest;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 use tempfile::TempDir;
 use tokio::runtime::Handle;
-
-/// How the names of all folders here begin; the process that made one follows.
-const PREFIX: &str = "scratch-";
 
 /// Maximum number of entries that are examined for an oversized file. A program needs longer to create more than its limits
 /// take to apply.
@@ -28,6 +26,8 @@ const ENTRIES_MAX: usize = 64;
 /// Makes the folders of programs.
 pub(crate) struct Scratches {
     root: PathBuf,
+    /// How the names of all its folders begin; the process that made one follows.
+    prefix: String,
     outer: Mutex<Outer>,
 }
 
@@ -52,20 +52,54 @@ impl Scratches {
     pub(crate) fn new(root: PathBuf) -> Self {
         Self {
             root,
+            prefix: "scratch-".to_owned(),
             outer: Mutex::default(),
+        }
+    }
+
+    /// Folders in a directory that others use too. They are named after `owner`, so that no other's are ever cleared.
+    pub(crate) fn shared(root: PathBuf, owner: &Path) -> Self {
+        let owner = Digest::of(owner.as_os_str().as_encoded_bytes());
+        let number = u32::from_le_bytes(std::array::from_fn(|index| owner.as_bytes()[index]));
+        Self {
+            prefix: format!("anthill-{number:08x}-"),
+            ..Self::new(root)
         }
     }
 
     /// A folder for one program.
     pub(crate) fn make(self: &Arc<Self>) -> io::Result<Scratch> {
         let free = self.lock().free.pop();
-        let outer = free.map_or_else(|| folder_in(&self.root), Ok)?;
-        let folder = folder_in(outer.path())?;
+        let outer = free.map_or_else(|| self.folder_in(&self.root), Ok)?;
+        let folder = self.folder_in(outer.path())?;
         self.lock().used += 1;
         Ok(Scratch {
             folders: Some((folder, outer)),
             scratches: Arc::clone(self),
         })
+    }
+
+    /// A new folder that only this user can open.
+    fn folder_in(&self, parent: &Path) -> io::Result<TempDir> {
+        let prefix = format!("{}{}-", self.prefix, std::process::id());
+        tempfile::Builder::new()
+            .prefix(&prefix)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)
+    }
+
+    /// Removes what processes have left that were killed.
+    pub(crate) fn clear(&self) {
+        for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            let maker = name
+                .to_str()
+                .and_then(|name| name.strip_prefix(&self.prefix)?.split('-').next());
+            let is_left = maker.is_some_and(|maker| !Path::new("/proc").join(maker).exists());
+            if is_left {
+                remove_all(&entry.path());
+            }
+        }
     }
 
     fn remove(&self, folder: TempDir, outer: TempDir) {
@@ -91,15 +125,6 @@ impl Scratches {
     fn lock(&self) -> MutexGuard<'_, Outer> {
         self.outer.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// A new folder that only this user can open.
-fn folder_in(parent: &Path) -> io::Result<TempDir> {
-    let prefix = format!("{PREFIX}{}-", std::process::id());
-    tempfile::Builder::new()
-        .prefix(&prefix)
-        .permissions(Permissions::from_mode(0o700))
-        .tempdir_in(parent)
 }
 
 impl Scratch {
@@ -147,20 +172,6 @@ impl Drop for Scratch {
         match Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),
             Err(_) => remove(),
-        }
-    }
-}
-
-/// Removes what processes have left that were killed.
-pub(crate) fn clear(root: &Path) {
-    for entry in fs::read_dir(root).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let maker = name
-            .to_str()
-            .and_then(|name| name.strip_prefix(PREFIX)?.split('-').next());
-        let is_left = maker.is_some_and(|maker| !Path::new("/proc").join(maker).exists());
-        if is_left {
-            remove_all(&entry.path());
         }
     }
 }

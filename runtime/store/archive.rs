@@ -75,6 +75,15 @@ impl ArchiveEntry {
         tree::is_hidden(self.name.as_os_str().as_encoded_bytes())
     }
 
+    /// Returns whether it is the one readable `.gitignore` of a visible directory.
+    pub(crate) fn is_ignore_file(&self) -> bool {
+        let is_visible = |parent: &Path| !tree::is_hidden(parent.as_os_str().as_encoded_bytes());
+        self.name.ends_with(".gitignore")
+            && self.name.parent().is_some_and(is_visible)
+            && self.content.is_ok()
+            && !self.is_repeated()
+    }
+
     /// Returns whether several files have this name. The content is that of the last one.
     pub(crate) fn is_repeated(&self) -> bool {
         self.content.is_ok_and(|content| content.is_repeated)

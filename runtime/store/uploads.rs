@@ -175,7 +175,7 @@ impl UploadFolder {
         self.install(tenant, &self.unpack(archive)?, bytes_max)
     }
 
-    /// Unpacks the visible files of an archive into a draft. Blocks on the disk.
+    /// Unpacks the visible files of an archive, and the ignore rules that a workspace needs, into a draft. Blocks on the disk.
     pub fn unpack(&self, archive: &mut (impl Read + Seek)) -> Result<UploadDraft, StoreError> {
         let draft = Draft(self.next_unfinished()?);
         let unpacked = Unpacked::of(archive, &draft.0)?;
@@ -374,7 +374,7 @@ impl Unpacked {
         };
         let mut archive = Archive::new(source, limits);
         let mut entries = archive.list()?;
-        entries.retain(|entry| !entry.is_hidden());
+        entries.retain(|entry| !entry.is_hidden() || entry.is_ignore_file());
         if let Some(entry) = entries.iter().find(|entry| entry.is_repeated()) {
             return Err(invalid_name(&entry.name, "appears twice"));
         }

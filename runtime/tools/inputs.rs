@@ -379,6 +379,10 @@ impl FolderSources {
 }
 
 impl Sources for FolderSources {
+    fn directory(&self) -> Option<&Path> {
+        self.roots.directory()
+    }
+
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
         Ok(self.roots.copy(workspace)?.packs())
     }

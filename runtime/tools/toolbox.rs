@@ -10,11 +10,10 @@ use std::sync::Arc;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::workspace::TOOLS;
-use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::tool::{
     EffectClass, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox, WriteOutcome, WriteStep,
 };
-use anthill_contracts::ports::workspace::{Called, Workspace, WorkspacePrograms};
+use anthill_contracts::ports::workspace::{Called, Commands, Workspace, WorkspacePrograms};
 use futures::future::{BoxFuture, FutureExt as _};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -161,8 +160,12 @@ impl Toolbox for StandardToolbox {
                 let Called { text, edit } = Arc::clone(copy).call(call.tool.clone(), call.args).await;
                 count(&call.tool, if text.is_ok() { "ok" } else { "refused" });
                 let output = text.map_or_else(ToolOutput::failure, ToolOutput::success);
-                let edit = edit.map(Box::new);
-                return ToolOutput { edit, ..output };
+                let (has_edited, edit) = (edit.is_some(), edit.map(Box::new));
+                return ToolOutput {
+                    edit,
+                    has_edited,
+                    ..output
+                };
             }
             let Some(tool) = self.tools.iter().find(|tool| tool.spec.name == call.tool) else {
                 count("unknown", "refused");
@@ -205,10 +208,10 @@ impl Toolbox for StandardToolbox {
         .boxed()
     }
 
-    fn workspace(&self, packs: &[Blob], bash: Option<Program>) -> Result<Arc<dyn Workspace>, AgentFailure> {
+    fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
         let programs = self.workspaces.clone();
         let programs = programs.ok_or_else(|| AgentFailure::defect("this node has no workspaces"))?;
-        workspace::open(packs, bash, programs)
+        workspace::open(packs, commands, programs)
     }
 }
 

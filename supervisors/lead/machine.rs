@@ -424,6 +424,7 @@ impl<B: Bugs> Lead<B> {
         }
         if let Some(invalid) = invalid {
             self.reopening().invalidate(&invalid);
+            self.withdraw_patch();
         }
         match (request, ended) {
             // Before work is begun anew that the question is about. One that an earlier lead has taken in changes nothing.

@@ -37,6 +37,7 @@ use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources, SourcesRef};
 use anthill_contracts::ports::store::{Append, Snapshot, Store, StoreError};
 use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
+use anthill_contracts::ports::workspace::Commands;
 use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
 use appender::Appender;
 use futures::future::BoxFuture;
@@ -436,7 +437,7 @@ impl LeadShell {
             }
             LeadStep::StopAgents => self.stop_agents()?,
             LeadStep::Compose(partial) => self.compose(*partial),
-            LeadStep::MakePatch { merges } => self.make_patch(merges),
+            LeadStep::MakePatch { merges, unfinished } => self.make_patch(merges, unfinished),
             LeadStep::End => self.end(),
         }
         Ok(())
@@ -661,7 +662,14 @@ fn agent_ports(
         Arc::new(JobWorkspace::new(
             arguments.job_id,
             copy.base.clone(),
-            roles.bundle().bash.clone(),
+            Commands {
+                bash: roles.bundle().bash.clone(),
+                origin: arguments
+                    .sources
+                    .directory()
+                    .filter(|_| copy.hidden)
+                    .map(Into::into),
+            },
             Arc::clone(&services.store),
             arguments.blackboard.clone(),
             Arc::clone(&services.ports.toolbox),

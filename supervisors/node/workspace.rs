@@ -22,7 +22,9 @@ pub(super) async fn copy(
     };
     let sources = Arc::clone(sources);
     let copying = tokio::task::spawn_blocking(move || {
-        let blobs = sources.snapshot(&workspace)?;
+        let blobs = sources
+            .snapshot(&workspace)
+            .map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
         workspace.base = blobs.iter().map(Blob::digest).collect();
         Arc::make_mut(&mut spec).workspace = Some(workspace);
         Ok((spec, blobs))

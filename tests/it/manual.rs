@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use anthill_bundle::folder::ToolFile;
+use anthill_bundle::folder::{Manifest, ToolFile};
 use anthill_bundle::written::{self, Format};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
@@ -159,6 +159,7 @@ fn every_toml_block_parses() {
     for text in snippets {
         let error = match text.split(['\n', '/']).next().unwrap_or_default() {
             "# job.toml" => written::parse::<JobSpec>(Format::Toml, &text).err(),
+            "# bundle.toml" => written::parse::<Manifest>(Format::Toml, &text).err(),
             "# plans" => written::parse::<Plan>(Format::Toml, &text).err(),
             "# tools" => written::parse::<ToolFile>(Format::Toml, &text).err(),
             "# anthill.toml" => {

@@ -66,6 +66,9 @@ fn run_agent(place: &Workplace, flags: &str) -> Finished {
 #[test]
 fn all_tools_see_one_copy_and_git_applies_the_patch() {
     let Some(place) = with_project() else { return };
+    fs::create_dir(place.path("temporary")).expect("a directory");
+    let temporary = place.path("temporary").display().to_string();
+    let place = place.with_variable("TMPDIR", &temporary);
     place.write("project/.gitignore", "build/\n");
     place.write("project/.env", "TOKEN=private");
     place.write("project/empty.py", "");
@@ -121,12 +124,7 @@ fn all_tools_see_one_copy_and_git_applies_the_patch() {
         &["new\n", "a.txt\ndata\nrun.sh\nsrc\n", "new file.txt", "\\0 001"],
     );
     assert_eq!(place.read("project/a.txt"), "edited\ntwo\nlate\n");
-    assert!(
-        !shell(&place, "ls .anthill/programs")
-            .end()
-            .ok()
-            .contains("scratch")
-    );
+    assert_eq!(shell(&place, "ls -A temporary").end().ok(), "");
 }
 
 #[test]
@@ -146,7 +144,8 @@ fn a_command_reaches_nothing_outside_its_copy() {
         bash(&format!("ln {private} hard")),
         bash(&format!("echo changed > {real}")),
         bash("echo changed > ../beside"),
-        bash("ls ../../.."),
+        bash(&format!("chmod +x {real}")),
+        bash("ls .."),
         bash("mv -T \"$PWD\" ../moved"),
         bash(&format!("echo hello > /dev/tcp/127.0.0.1/{port}")),
         json!(["read_file", { "path": "link" }]),
@@ -196,6 +195,84 @@ fn a_command_has_limits_that_its_bundle_sets() {
         &place.run(["run", "job.toml", "--draft"]).stderr(),
         &["`calls/bash` runs a program with an open network"],
     );
+}
+
+#[test]
+fn a_project_builds_and_finds_its_dependencies() {
+    let Some(place) = with_project() else { return };
+    place.write(
+        "project/main.c",
+        "#include <stdio.h>\nint main(void) { puts(\"built\"); }\n",
+    );
+    place.write("project/node_modules/left/index.js", "installed\n");
+    place.write("project/pyproject.toml", "");
+    place.write("project/src/calc.py", "print('one')\n");
+    let results = call(
+        &place,
+        &json!([
+            bash("cc -o main main.c && ./main && echo 'echo plain' > script && chmod +x script && ./script"),
+            bash("cat node_modules/left/index.js; echo changed > node_modules/left/index.js"),
+            bash("python3 -c 'import calc'; sed -i s/one/two/ src/calc.py; python3 -c 'import calc'"),
+            ["show_changes", {}],
+        ]),
+    );
+    assert_has(&results[0], &["built\nplain\n[exit code 0]"]);
+    assert_has(&results[1], &["installed\n", "Permission denied"]);
+    assert_has(&results[2], &["one\ntwo\n"]);
+    assert_has(
+        &results[3],
+        &[
+            "changed files: 3\nbinary file changed: main\n",
+            "b/script\nnew file mode 100755",
+        ],
+    );
+}
+
+#[test]
+fn an_agent_file_pauses_at_its_steps_and_a_failed_job_keeps_its_work() {
+    let place = with_agent();
+    assert_eq!(run_agent(&place, "--workspace --budget steps=2").exit(), Some(3));
+    place.run(["job", "resume", "coder", "--budget", "steps=9"]).ok();
+    assert_has(&place.read("anthill-out/coder/coder.patch"), &["-one\n+1\n"]);
+
+    let job = "name = \"a\"\ngoal = \"Edit.\"\nbundle = \"coder.md\"\nmodel = \"scripted/script.json\"\ninputs = [{ path = \"project\" }]\n";
+    place.write("job.toml", format!("{job}[work]\nsteps_per_task_max = 2\n"));
+    assert_eq!(place.run(["run", "job.toml", "--apply"]).exit(), Some(1));
+    assert_has(
+        &place.run(["artifact", "show", "a", "workspace.patch"]).ok(),
+        &["-one\n+1\n"],
+    );
+}
+
+#[test]
+fn an_invalidated_task_corrects_its_changes_and_the_old_patch_is_withdrawn() {
+    let place = with_agent();
+    assert_eq!(run_agent(&place, "--apply").exit(), Some(3));
+    let redo = json!({ "prompt": "may still have those changes", "after_tool": false });
+    let rules = [
+        calling(&redo, &json!([replace("1", "I")])),
+        json!({ "text": "Done." }),
+    ];
+    place.write("script.json", json!({ "rules": rules }).to_string());
+    assert_eq!(
+        place
+            .run(["job", "invalidate", "coder", "coder", "--because", "Roman"])
+            .exit(),
+        Some(3)
+    );
+    place.run(["approval", "approve", &approval(&place).0]).ok();
+    assert_eq!(place.read("project/a.txt"), "I\ntwo\nthree\n");
+}
+
+#[test]
+fn a_recorded_job_runs_as_an_eval() {
+    let Some(place) = with_project() else { return };
+    call(&place, &json!([replace("one", "1")]));
+    place
+        .run(["eval", "record", "calls", "--out", "bundle/evals/edit.toml"])
+        .ok();
+    assert!(!place.read("bundle/evals/edit.toml").contains("b3:"));
+    place.run(["eval", "run", "bundle"]).ok();
 }
 
 #[test]
@@ -259,7 +336,7 @@ fn the_patch_is_applied_only_after_approval() {
     place.write("project/a.txt", "ONE\ntwo\nthree\n");
     assert_has(
         &place.run(["approval", "approve", &id]).refused(1, "AH0515"),
-        &["`a.txt` (line 1) has changed"],
+        &["`a.txt` (line 1) differs"],
     );
 
     place.write("project/a.txt", "one\ntwo\nthree\n");

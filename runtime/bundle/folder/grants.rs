@@ -38,7 +38,7 @@ const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search"
 /// The tools of coding assistants that only run tests or fetch the output of a command. They grant nothing, and a role with `bash`
 /// does not miss them.
 const PARTS_OF_BASH: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
-                             runtests testfailure";
+                             runtask runtests testfailure";
 
 /// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
 const ALIASES: [(&str, &[&str]); 11] = [
@@ -64,7 +64,7 @@ const ALIASES: [(&str, &[&str]); 11] = [
         &["write_file"],
     ),
     (
-        "multiedit patch notebookedit str_replace replace_string_in_file",
+        "multiedit patch str_replace replace_string_in_file",
         &["edit_file"],
     ),
     (
@@ -73,7 +73,7 @@ const ALIASES: [(&str, &[&str]); 11] = [
     ),
     (
         "bash shell terminal terminalcommand execute execute/* runcommands runinterminal run_in_terminal execute/runinterminal \
-         runcommands/runinterminal runtasks execute/runtask execute/createandruntask",
+         runcommands/runinterminal runtasks execute/createandruntask",
         &["bash"],
     ),
     ("changes search/changes git_diff git_status", &["show_changes"]),

@@ -54,6 +54,14 @@ pub(super) fn perform(common: &Common, command: RoleCommand, console: &mut Conso
     for warning in bundles::agent_warnings(&bundle, &Vec::from_iter(roles.get(&role))) {
         notices::notice(&format!("warning: {warning}"));
     }
+    if roles
+        .get(&role)
+        .is_some_and(|role| roles.bundle().needs_workspace(&role.spec))
+    {
+        notices::notice(&format!(
+            "warning: `{role}` can edit files and run commands only in `anthill run --workspace`"
+        ));
+    }
     let file = (input.or_else(|| list.clone()), list.is_some());
     let bundle = with_given(Bundle::clone(roles.bundle()), &role, (file.0.as_deref(), file.1))?;
     let input = file.0;

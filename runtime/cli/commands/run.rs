@@ -5,7 +5,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::workspace::{TOOLS, WorkspaceSpec};
+use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{InvalidWork, Resumption};
 use anthill_contracts::ports::model::Models as _;
@@ -103,23 +103,24 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
 
 /// Prints what the agent files that a job uses ask for and do not get.
 fn warn_about_agents(spec: &JobSpec) {
-    if let Some(BundleRef::Folder(path)) = &spec.bundle
-        && let Ok(roles) = bundles::of_job(spec)
-    {
-        let asking = planner::asking(spec, &roles);
+    let Ok(roles) = bundles::of_job(spec) else { return };
+    let asking = planner::asking(spec, &roles);
+    let edits = |role| roles.bundle().needs_workspace(role);
+    match (&spec.workspace, asking.iter().find(|role| edits(&role.spec))) {
+        (None, Some(role)) => notices::notice(&format!(
+            "warning: `{}` can edit files and run commands only with `--workspace`",
+            role.name
+        )),
+        (Some(_), _) if !roles.bundle().roles.values().any(|role| edits(role)) => {
+            notices::notice(
+                "warning: no role can edit the workspace; give one `Edit`, `Write` or `Bash` in `tools`",
+            );
+        }
+        _ => {}
+    }
+    if let Some(BundleRef::Folder(path)) = &spec.bundle {
         for warning in bundles::agent_warnings(path, &asking) {
             notices::notice(&format!("warning: {warning}"));
-        }
-        let is_withheld =
-            |tool: &String| TOOLS.contains(&tool.as_str()) && !roles.bundle().tools.contains_key(tool);
-        let mut editors = asking
-            .iter()
-            .filter(|role| role.spec.tools.iter().any(is_withheld));
-        if let Some(role) = editors.next().filter(|_| spec.workspace.is_none()) {
-            notices::notice(&format!(
-                "`{}` can edit files and run commands only with `--workspace`",
-                role.name
-            ));
         }
     }
 }

@@ -119,13 +119,13 @@ fn with_order_in_params(job: &JobSpec, lot: u64) -> Option<(JobSpec, String)> {
 }
 
 /// The same job over copies of its documents in this folder, one of which ends with the order, and the path of that
-/// one; where it has no documents, a text of its `params` does. Nothing where there is none that could.
+/// one; where it has no documents, or has a workspace, a text of its `params` does. Nothing where there is none that could.
 pub(super) async fn with_order(
     job: &JobSpec,
     (data_dir, folder): (&Path, &Path),
     lot: u64,
 ) -> Result<Option<(JobSpec, String)>, Failure> {
-    if job.inputs.is_empty() {
+    if job.inputs.is_empty() || job.workspace.is_some() {
         return Ok(with_order_in_params(job, lot));
     }
     let sources = boot::open_sources(job, data_dir).map_err(UserError::from)?;

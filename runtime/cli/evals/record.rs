@@ -16,6 +16,7 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{Condition, Constant, NodeKind, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, Quality};
+use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde::Serialize;
@@ -104,6 +105,10 @@ pub async fn record(
         inputs,
         submitter: None,
         trace: None,
+        workspace: spec.workspace.map(|copy| WorkspaceSpec {
+            hidden: copy.hidden,
+            ..WorkspaceSpec::default()
+        }),
         ..spec
     };
     let result = match row.output {
@@ -197,7 +202,8 @@ async fn inputs(
     let home = bundle.canonicalize().unwrap_or_else(|_| bundle.to_owned());
     let within = |input: &InputSpec| Some(input.path.strip_prefix(&home).ok()?.to_owned());
     let is_apart = spec.inputs.iter().any(|input| within(input).is_none());
-    if is_apart && documents::are_small(&listed) {
+    // A workspace has more files than its documents.
+    if is_apart && documents::are_small(&listed) && spec.workspace.is_none() {
         let folder = Path::new(FOLDER).join(name);
         documents::copy(spec, &listed, &bundle.join(&folder)).await?;
         let input = InputSpec {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolSpec, Toolbox};
+use anthill_contracts::ports::workspace::{Commands, Workspace};
 use futures::future::BoxFuture;
 
 use super::trouble::{Port, Strikes, TroubleKind, first_half};
@@ -16,6 +19,10 @@ pub(super) struct TroubledToolbox {
 impl Toolbox for TroubledToolbox {
     fn specs(&self) -> Vec<ToolSpec> {
         self.toolbox.specs()
+    }
+
+    fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        self.toolbox.workspace(packs, commands)
     }
 
     fn run(&self, context: ToolContext, call: ToolCall) -> BoxFuture<'_, ToolOutput> {
@@ -37,7 +44,12 @@ fn arrived(strikes: &Strikes, (tool, own): (&str, Option<&OwnTool>), mut output:
         return output;
     }
     if strikes.hits(TroubleKind::LostAnswer, Port::Tools, tool) {
-        return ToolOutput::unknown(format!("the answer of `{tool}` was lost on its way"));
+        let lost = ToolOutput::unknown(format!("the answer of `{tool}` was lost on its way"));
+        return ToolOutput {
+            edit: output.edit,
+            has_edited: output.has_edited,
+            ..lost
+        };
     }
     // Half of a result that has a contract would have been refused before it came here.
     let has_contract = own.is_some_and(|own| own.result.is_some());

@@ -15,6 +15,7 @@ use serde_json::Value;
 use crate::digest::Digest;
 use crate::id::{ModelName, ScopePath};
 use crate::job::plan::Plan;
+use crate::job::workspace::TOOLS;
 use crate::knowledge::signal::Polarity;
 use crate::ports::model::ModelSettings;
 use crate::ports::program::Program;
@@ -137,6 +138,13 @@ impl Bundle {
         };
         self.roles.insert(role_of_tool(name), Arc::new(role));
         self.tools.insert(name.to_owned(), Arc::new(tool));
+    }
+
+    /// Whether a role has a tool that only a job with a workspace offers.
+    pub fn needs_workspace(&self, role: &RoleSpec) -> bool {
+        role.tools
+            .iter()
+            .any(|tool| TOOLS.contains(&tool.as_str()) && !self.tools.contains_key(tool))
     }
 
     /// The role with this name.

@@ -488,8 +488,11 @@ impl JobState {
                 ..
             }
             | JobEvent::TaskEscalated { task_id, .. }
-            | JobEvent::TaskReopened { task_id, .. }
             | JobEvent::TaskSucceeded { task_id, .. } => workspace.discard(*task_id),
+            JobEvent::TaskReopened { task_id, .. } => {
+                workspace.discard(*task_id);
+                workspace.outdate_patch();
+            }
             _ => {}
         }
     }

@@ -42,6 +42,7 @@ pub struct WorkspaceSpec {
     /// Whether files and directories whose names start with a dot are copied.
     pub hidden: bool,
     /// The blobs that hold the copy. The node sets them, whatever a file says.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(skip)]
     pub base: Vec<Digest>,
 }

@@ -57,6 +57,11 @@ pub trait Sources: Send + Sync {
         Ok(path.to_owned())
     }
 
+    /// Returns the only input directory on this machine.
+    fn directory(&self) -> Option<&Path> {
+        None
+    }
+
     /// Copies the only input directory for a workspace.
     fn snapshot(&self, workspace: &WorkspaceSpec) -> Result<Vec<Blob>, SourceError> {
         let _ = workspace;

@@ -21,7 +21,7 @@ use crate::job::task::ReasonCode;
 use crate::ports::mcp::{ANSWER_PREFIX, McpCall, McpTransport, has_answers};
 use crate::ports::program::{Program, ProgramFiles};
 use crate::ports::sources::SourcesRef;
-use crate::ports::workspace::Workspace;
+use crate::ports::workspace::{Commands, Workspace};
 use crate::secret::SecretRef;
 use crate::trace::TraceParent;
 
@@ -343,6 +343,10 @@ pub struct ToolCall {
 
 /// What a tool returned.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, in a stored format"
+)]
 pub struct ToolOutput {
     /// Whether it did what was asked; if not, `text` says why.
     pub ok: bool,
@@ -365,6 +369,9 @@ pub struct ToolOutput {
     /// The changes that the call made to the task's copy of the workspace. They are recorded as a version of their own.
     #[serde(skip)]
     pub edit: Option<Box<Blob>>,
+    /// Whether it had such changes, for an agent that is replayed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_edited: bool,
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
@@ -382,6 +389,7 @@ impl ToolOutput {
             hindrance: None,
             question: None,
             edit: None,
+            has_edited: false,
             note: None,
         }
     }
@@ -466,12 +474,8 @@ pub trait Toolbox: Send + Sync {
         ))))
     }
 
-    /// Opens the files that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned. Commands get the limits of
-    /// `bash`. Blocks.
-    fn workspace(&self, packs: &[Blob], bash: Option<Program>) -> Result<Arc<dyn Workspace>, AgentFailure> {
-        let _ = (packs, bash);
-        Err(AgentFailure::defect("this node has no workspaces"))
-    }
+    /// Opens the files that [`Sources::snapshot`](crate::ports::sources::Sources::snapshot) returned. Blocks.
+    fn workspace(&self, packs: &[Blob], commands: Commands) -> Result<Arc<dyn Workspace>, AgentFailure>;
 }
 
 /// Calls tools of MCP servers.

@@ -2,7 +2,7 @@
 //!
 //! Changes travel as blobs that only the implementation reads. All methods block, except [`Workspace::call`].
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,6 +44,15 @@ pub trait Workspace: Send + Sync {
         files: &ProgramFiles,
         variables: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure>;
+}
+
+/// What the programs of a workspace may use.
+#[derive(Debug, Clone, Default)]
+pub struct Commands {
+    /// The limits and permissions of `bash`, if they are not the defaults.
+    pub bash: Option<Program>,
+    /// The directory whose installed dependencies they may read.
+    pub origin: Option<PathBuf>,
 }
 
 /// The outcome of a workspace tool.

@@ -552,7 +552,7 @@ pub fn pack(inputs: Vec<InputSpec>) -> Chunks {
     packed(move |out| write_archive(&inputs, out))
 }
 
-/// Packs the files of a workspace likewise, including empty and binary ones. An upload holds no hidden files.
+/// Packs the files of a workspace likewise, including empty and binary ones.
 pub fn pack_workspace(inputs: Vec<InputSpec>) -> Chunks {
     packed(move |out| {
         let visible = WorkspaceSpec {

@@ -112,6 +112,10 @@ impl Roots {
         Ok(walked)
     }
 
+    pub(super) fn directory(&self) -> Option<&Path> {
+        self.all.first().map(|root| root.base.as_path())
+    }
+
     /// Reads the files of the only input for a workspace.
     pub(super) fn copy(&self, workspace: &WorkspaceSpec) -> Result<Tree, SourceError> {
         let [root @ Root { file: None, .. }] = self.all.as_slice() else {

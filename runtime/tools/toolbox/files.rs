@@ -147,6 +147,7 @@ impl ReadFile {
             hindrance: None,
             question: None,
             edit: None,
+            has_edited: false,
             note: None,
         }
     }

@@ -60,6 +60,7 @@ impl Capped {
             hindrance: None,
             question: None,
             edit: None,
+            has_edited: false,
             note: None,
         }
     }

@@ -83,6 +83,7 @@ impl OwnToolRunner {
             hindrance: None,
             question: None,
             edit: None,
+            has_edited: false,
             note: None,
         }
     }

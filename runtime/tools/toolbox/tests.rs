@@ -129,6 +129,10 @@ fn every_tool_describes_itself_and_its_arguments() {
             "search",
             "grep",
             "glob",
+            "bash",
+            "edit_file",
+            "show_changes",
+            "write_file",
             "post_artifact"
         ]
     );

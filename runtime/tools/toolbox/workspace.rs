@@ -10,7 +10,9 @@ use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::program::{Process, Program, ProgramFiles, Variables};
 use anthill_contracts::ports::sources::SourcesRef;
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
-use anthill_contracts::ports::workspace::{Called, NotApplied, Rebased, Workspace, WorkspacePrograms};
+use anthill_contracts::ports::workspace::{
+    Called, Commands, NotApplied, Rebased, Workspace, WorkspacePrograms,
+};
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -60,16 +62,13 @@ pub(super) fn specs() -> [ToolSpec; 4] {
 /// Opens the stored copy of a job's files.
 pub(super) fn open(
     packs: &[Blob],
-    commands: Option<Program>,
+    commands: Commands,
     programs: Arc<dyn WorkspacePrograms>,
 ) -> Result<Arc<dyn Workspace>, AgentFailure> {
     let base = Arc::new(Tree::default().with(packs)?);
     Ok(Arc::new(WorkingCopy {
         files: Mutex::new(Arc::clone(&base)),
-        shell: Shell::new(
-            commands.unwrap_or_else(|| Program::new(vec![BASH.to_owned()])),
-            programs,
-        ),
+        shell: Shell::new(commands, programs),
         base,
     }))
 }

@@ -27,8 +27,7 @@ pub(crate) fn apply(root: &Path, base: &Tree, changes: Changes) -> Result<usize,
             Err(error) => return Err(untouched(format!(": {error}"))),
         };
         let merged = merge::file(base.0.get(&path), current.as_ref(), new.as_ref());
-        let merged =
-            merged.map_err(|place| untouched(format!("{place} has changed since the job copied it")))?;
+        let merged = merged.map_err(|place| untouched(format!("{place} differs from the job's copy")))?;
         if merged != current {
             planned.push((path, current, merged));
         }

@@ -9,7 +9,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use rustix::fs::{AtFlags, Dir, FileType, statat};
 
 use super::disk::Directory;
-use super::tree::{DEPTH_MAX, Tree, check_totals, is_git};
+use super::tree::{DEPTH_MAX, Entry, Tree, check_totals, is_git};
 
 /// The name of a file with ignore rules.
 pub(crate) const IGNORE_FILE: &str = ".gitignore";
@@ -17,7 +17,7 @@ pub(crate) const IGNORE_FILE: &str = ".gitignore";
 /// Credentials, version control data and caches, which are ignored whatever a project's rules say.
 static ALWAYS_IGNORED: LazyLock<Gitignore> = LazyLock::new(|| {
     let names = ".hg .svn .jj .ssh .aws .gnupg .netrc .npmrc .pypirc .git-credentials .env .env.* !.env.example .venv \
-                 node_modules __pycache__ .pytest_cache .mypy_cache .ruff_cache .DS_Store";
+                 node_modules .anthill anthill-out __pycache__ .pytest_cache .mypy_cache .ruff_cache .DS_Store";
     rules(names.split(' '))
 });
 
@@ -93,14 +93,7 @@ impl Scan<'_> {
         let names = names(directory).map_err(|error| format!("`{prefix}`: {error}"))?;
         let own = names.iter().find(|name| *name == IGNORE_FILE);
         let own = own.and_then(|name| directory.read(name).ok());
-        let own = own.map_or_else(Gitignore::empty, |file| {
-            rules(
-                String::from_utf8_lossy(&file.bytes)
-                    .trim_start_matches('\u{feff}')
-                    .lines(),
-            )
-        });
-        self.rules.push((prefix.len(), own));
+        self.rules.push((prefix.len(), rules_of(own.as_ref())));
         for name in names.iter().filter(|name| !is_git(name)) {
             self.entry(directory, name, format!("{prefix}{name}").into())?;
         }
@@ -116,7 +109,7 @@ impl Scan<'_> {
         };
         let known = self.before.tree.0.get(&path).filter(|_| !kind.is_dir());
         let is_known = known.is_some() || kind.is_dir() && self.before.tree.has_directory(&path);
-        if !is_known && (self.is_ignored(&path, kind) || !(self.takes)(&path, kind)) {
+        if !is_known && (is_ignored(&self.rules, &path, kind) || !(self.takes)(&path, kind)) {
             return Ok(());
         }
         let is_unchanged = self.before.stamps.get(&path) == Some(&stamp) && stamp.changed < self.latest;
@@ -133,21 +126,38 @@ impl Scan<'_> {
         self.found.tree.0.insert(path, entry);
         check_totals(self.found.tree.0.len(), self.bytes)
     }
+}
 
-    /// Whether a path or a directory above it is ignored. The deepest rule decides.
-    fn is_ignored(&self, path: &str, kind: FileType) -> bool {
-        let mut own = self
-            .rules
-            .iter()
-            .rev()
-            .map(|(start, rules)| rules.matched_path_or_any_parents(&path[*start..], kind.is_dir()));
-        ALWAYS_IGNORED
-            .matched_path_or_any_parents(path, kind.is_dir())
-            .is_ignore()
-            || own
-                .find(|found| !found.is_none())
-                .is_some_and(|found| found.is_ignore())
-    }
+/// Whether a new file of a tree would be ignored.
+pub(crate) fn would_ignore(tree: &Tree, path: &str) -> bool {
+    let starts = std::iter::once(0).chain(path.match_indices('/').map(|(slash, _)| slash + 1));
+    let own = |start| tree.0.get(&*format!("{}{IGNORE_FILE}", &path[..start]));
+    let rules: Vec<_> = starts.map(|start| (start, rules_of(own(start)))).collect();
+    is_ignored(&rules, path, FileType::RegularFile)
+}
+
+/// Whether a path or a directory above it is ignored. The deepest rule decides.
+fn is_ignored(rules: &[(usize, Gitignore)], path: &str, kind: FileType) -> bool {
+    let matched =
+        |rules: &Gitignore, path: &str| rules.matched_path_or_any_parents(path, kind.is_dir()).map(drop);
+    let mut own = rules
+        .iter()
+        .rev()
+        .map(|(start, rules)| matched(rules, &path[*start..]));
+    matched(&ALWAYS_IGNORED, path).is_ignore()
+        || own
+            .find(|found| !found.is_none())
+            .is_some_and(|found| found.is_ignore())
+}
+
+fn rules_of(file: Option<&Arc<Entry>>) -> Gitignore {
+    file.map_or_else(Gitignore::empty, |file| {
+        rules(
+            String::from_utf8_lossy(&file.bytes)
+                .trim_start_matches('\u{feff}')
+                .lines(),
+        )
+    })
 }
 
 /// Returns the names in a directory that are UTF-8.

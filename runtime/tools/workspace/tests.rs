@@ -1,3 +1,5 @@
+//! Trees on disk, merged, and as patches that git judges.
+
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -11,7 +13,7 @@ use super::apply::apply;
 use super::checkout::Checkout;
 use super::merge::rebase;
 use super::patch::patch;
-use super::scan::{Seen, scan};
+use super::scan::{Seen, scan, would_ignore};
 use super::tree::{Entry, FILE_BYTES_MAX, Kind, Tree};
 
 fn tree(files: &[(&str, &str)]) -> Tree {
@@ -151,6 +153,12 @@ fn ignore_rules_apply_only_to_new_files() {
     let mut directory = checkout(&tree(&[&kept[..], &ignored].concat()));
     assert_eq!(read(directory.path()), tree(&kept));
 
+    let is_ignored = |path| would_ignore(&tree(&kept), path);
+    assert_eq!(
+        ["build/a", "src/b.log", "src/keep.log", "src/a"].map(is_ignored),
+        [true, true, false, false]
+    );
+
     directory = checkout(&tree(&[kept[0], ("build/tracked", "old")]));
     for name in ["build/tracked", "build/output"] {
         fs::write(directory.path().join(name), "new").expect("a file");
@@ -222,7 +230,7 @@ fn applying_merges_later_edits_and_keeps_permissions() {
     let changes = base.changes_to(&tree(&[("a", "one\n2\n3\n"), ("b", "mine\n")]));
     let edited = tree(&[("a", "1\n2\nthree\n"), ("b", "theirs\n")]);
     let real = checkout(&edited);
-    let refused = NotApplied::Untouched("`b` (line 1) has changed since the job copied it".to_owned());
+    let refused = NotApplied::Untouched("`b` (line 1) differs from the job's copy".to_owned());
     assert_eq!(apply(real.path(), &base, changes.clone()), Err(refused));
     assert_eq!(read(real.path()), edited);
 

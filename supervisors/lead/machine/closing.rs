@@ -99,6 +99,7 @@ impl<B: Bugs> Lead<B> {
         let is_busy = self.bugs.planted().leads_while_waiting
             || !self.phases.is_empty()
             || self.listing_asked
+            || self.is_patch_asked
             || self.repair == Repair::UnderWay
             || self.readings.values().any(looks);
         if self.state != LeadState::Working || is_busy || !self.is_settled() {

@@ -36,6 +36,9 @@ use super::stalls::reflections;
 use super::standing::Standing;
 use crate::lead::budgeted_job::BudgetedJob;
 
+/// The note for a task that is done again in a workspace. Others may have built on its merged changes, so they are not reverted.
+const REDONE: &str = "This task was done before, and the files may still have those changes. Look first, and correct or undo them.";
+
 /// What models cost, as far as anybody has written it down.
 pub type Prices = BTreeMap<ModelName, Price>;
 
@@ -140,9 +143,14 @@ impl<'a> Material<'a> {
         if self.planted.forgets_input {
             inputs.pop();
         }
+        let mut told = Arc::clone(node);
+        if self.job.has_workspace() && task.base().times > 0 {
+            let own = node.instructions.iter().map(String::as_str);
+            Arc::make_mut(&mut told).instructions = Some(own.chain([REDONE]).collect::<Vec<_>>().join("\n"));
+        }
         WorkerTask {
             spec: Arc::clone(spec),
-            node: Arc::clone(node),
+            node: told,
             task_id: key.task_id,
             level: task.level,
             item: task.item.clone(),

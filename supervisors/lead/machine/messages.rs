@@ -11,6 +11,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::Receipt;
 use anthill_contracts::ports::clock::Timestamp;
@@ -280,8 +281,10 @@ pub enum LeadStep {
     StopAgents,
     /// Make the patch of the workspace.
     MakePatch {
-        /// Number of merges to include.
+        /// Number of merges so far.
         merges: u32,
+        /// The copy of a task that has failed the job, so that its work is not lost; otherwise one without edits.
+        unfinished: TaskCopy,
     },
     /// Put together what there is.
     Compose(Box<PartialResult>),

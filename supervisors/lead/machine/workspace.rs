@@ -6,16 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
+use anthill_actors::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport, MergedCopy};
 use anthill_actors::worker::Made;
-use anthill_actors::workspace::MergedCopy;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::bundle::role_of_tool;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::state::{APPLYING, TaskCopy, WorkspaceState};
-use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::workspace::{APPLY_TOOL, CHANGES, EDITS, PATCH};
 
 use super::messages::{Cx, LeadStep};
@@ -98,9 +97,34 @@ impl<B: Bugs> Lead<B> {
             None if self.is_patch_asked => {}
             None => {
                 let merges = job.workspace.merges;
+                let unfinished = self.failed_copy().cloned().unwrap_or_default();
                 self.is_patch_asked = true;
-                self.record.hold(LeadStep::MakePatch { merges });
+                self.record.hold(LeadStep::MakePatch { merges, unfinished });
             }
+        }
+    }
+
+    /// Returns the changed copy of the first task that has failed the job.
+    fn failed_copy(&self) -> Option<&TaskCopy> {
+        let (job, standing) = (&self.record.job, self.standing());
+        let tasks = job.nodes[standing.cause_of(standing.first_unsound()?)]
+            .tasks
+            .iter();
+        tasks
+            .filter_map(|task_id| job.workspace.copy(*task_id))
+            .find(|copy| !copy.edits.is_empty())
+    }
+
+    /// Withdraws the request to apply a patch that is out of date.
+    pub(super) fn withdraw_patch(&mut self) {
+        let job = &self.record.job;
+        let open = job.tasks.iter().filter(|(task_id, task)| {
+            job.workspace.patch().is_none() && !task.status.is_terminal() && self.is_applying(**task_id)
+        });
+        for task_id in open.map(|(task_id, _)| *task_id).collect::<Vec<_>>() {
+            self.record.release_all(task_id);
+            let reason = ReasonCode::Invalidated;
+            self.record.emit(JobEvent::TaskCancelled { task_id, reason });
         }
     }
 

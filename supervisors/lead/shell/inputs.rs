@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
+use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::ports::sources::{Listing, Sources, SourcesRef};
 
 use super::{LeadShell, happened};
@@ -47,10 +48,10 @@ impl LeadShell {
         self.spawn(async move { happened(LeadInput::TextsLoaded { texts: loading.await }) });
     }
 
-    pub(super) fn make_patch(&mut self, merges: u32) {
+    pub(super) fn make_patch(&mut self, merges: u32, unfinished: TaskCopy) {
         if let Some(workspace) = self.ports.workspace.clone() {
             self.spawn(async move {
-                let patch = workspace.patch(merges).await;
+                let patch = workspace.patch(&unfinished).await;
                 happened(LeadInput::PatchMade { merges, patch })
             });
         }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
 use anthill_actors::gate::Gate;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::{JobId, SignalId, StepId, TaskId, TenantId, ToolCallId};
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::knowledge::signal::{
@@ -18,6 +20,7 @@ use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sour
 use anthill_contracts::ports::tool::{
     EffectClass, OwnTool, OwnTools, Setting, ToolCall, ToolContext, ToolOutput, ToolRun, ToolSpec, Toolbox,
 };
+use anthill_contracts::ports::workspace::{Commands, Workspace};
 use anthill_knowledge::guards::{GuardDesk, chance};
 use anthill_knowledge::{KnowledgeArguments, KnowledgeHandle, KnowledgeReport};
 use anthill_signals::base::{Contribution, Opening, Revocation};
@@ -55,6 +58,10 @@ struct Tools {
 }
 
 impl Toolbox for Tools {
+    fn workspace(&self, _: &[Blob], _: Commands) -> Result<Arc<dyn Workspace>, AgentFailure> {
+        Err(AgentFailure::defect("no workspace"))
+    }
+
     fn specs(&self) -> Vec<ToolSpec> {
         Vec::new()
     }
@@ -76,6 +83,7 @@ impl Toolbox for Tools {
                 hindrance: None,
                 question: None,
                 edit: None,
+                has_edited: false,
                 note: None,
             }
         })

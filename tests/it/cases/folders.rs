@@ -59,6 +59,7 @@ fn every_example_takes_a_folder_of_any_size() {
     // These need a program of their own, a language model or the shop's server.
     let others = [
         "native/job.toml",
+        "code-change/job.toml",
         "invoices/model.toml",
         "refunds/job.toml",
         "refunds/model.toml",

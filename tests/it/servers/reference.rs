@@ -2,6 +2,7 @@
 
 use anthill_kit::counterparts::environment;
 use anthill_kit::served::Served;
+use anthill_kit::wait::wait_for;
 
 use super::*;
 use crate::external::mcp::node;
@@ -59,6 +60,52 @@ fn a_job_uses_the_four_reference_servers() {
         );
     }
     assert_eq!(place.read("project/new.md"), "Trails fade.");
+    a_killed_job_repeats_no_write(&place);
+    a_slow_call_is_cancelled_and_a_changed_tool_refused(&place, servers);
+}
+
+fn slow_call(seconds: u32) -> Value {
+    json!(["mcp__everything__trigger-long-running-operation", { "duration": seconds, "steps": 1 }])
+}
+
+fn a_killed_job_repeats_no_write(place: &Workplace) {
+    let (project, file) = (place.path("project"), place.path("project/once.md"));
+    let calls = json!([
+        ["mcp__files__write_file", { "path": file, "content": "first" }],
+        slow_call(4),
+        ["mcp__git__git_status", { "repo_path": project }],
+    ]);
+    assert_eq!(place.run(run_arguments(&calls)).exit(), Some(3));
+    let running = place.launch(["approval", "approve", &approval(place).0]);
+    wait_for("the write to be recorded", || {
+        place
+            .run(["job", "events", "calls", "--json"])
+            .ok()
+            .contains("step_recorded")
+            .then_some(())
+    });
+    running.kill();
+    place.write(&file, "changed since");
+    place.run(["job", "resume", "calls"]).ok();
+    assert_has(&results(place).join("\n"), &["operation completed", "once.md"]);
+    assert_eq!(place.read(&file), "changed since");
+}
+
+fn a_slow_call_is_cancelled_and_a_changed_tool_refused(place: &Workplace, mut servers: Value) {
+    servers["everything"]["anthill"]["silence_seconds_max"] = 5.into();
+    declare(place, &servers);
+    let mut lock: Value = serde_json::from_str(&place.read("bundle/mcp.lock.json")).expect("JSON");
+    lock["servers"]["everything"]["echo"]["description"] = "An earlier description.".into();
+    place.write("bundle/mcp.lock.json", lock.to_string());
+    let calls = json!([
+        slow_call(600),
+        ["mcp__everything__get-sum", { "a": 2, "b": 3 }],
+        ["mcp__everything__echo", { "message": "hello" }],
+    ]);
+    let results = call(place, &calls);
+    assert_has(&results[0], &["unknown: ", "silence_seconds_max"]);
+    assert_has(&results[1], &["is 5"]);
+    assert_has(&results[2], &["failed: ", "has changed"]);
 }
 
 #[test]

@@ -91,20 +91,22 @@ fn a_remote_daemon_gets_empty_and_binary_files() {
     let place = with_agent();
     script(
         &place,
-        &json!([bash("wc -c empty data > sizes")]),
+        &json!([bash("wc -c empty data > sizes; touch built")]),
         &[json!({ "text": "Done." })],
     );
     let served = Served::start_in(place, &LISTED.replace("listed", "coder"));
     let (key, remote) = (served.key("ci", "developer", "default"), with_agent());
     remote.write("project/empty", "");
+    remote.write("project/.gitignore", "built");
     remote.write("project/data", [0, 1, 2]);
     let remote = remote
         .with_variable("ANTHILL_KEY", &key)
         .with_variable("ANTHILL_SERVER", &format!("http://{}", served.http));
     super::run_agent(&remote, "--workspace").ok();
-    assert_has(
-        &remote.read("anthill-out/coder/coder.patch"),
-        &["+0 empty\n+3 data\n"],
+    let patch = remote.read("anthill-out/coder/coder.patch");
+    assert!(
+        patch.contains("+0 empty\n+3 data\n") && !patch.contains("built"),
+        "{patch}"
     );
 }
 

@@ -101,6 +101,30 @@ fn a_stalled_attempt_leaves_no_change() {
 }
 
 #[test]
+fn the_same_commands_after_each_edit_are_no_stall() {
+    let place = super::with_agent();
+    let round = |number| {
+        let write = json!(["write_file", { "path": format!("f{number}"), "content": "" }]);
+        let mut rule = calling(
+            &json!({}),
+            &json!([write, bash("true"), bash(":"), ["read_file", { "path": "a.txt" }]]),
+        );
+        rule["times"] = 1.into();
+        rule
+    };
+    let rules: Value = (0..5).map(round).chain([json!({ "text": "Done." })]).collect();
+    place.write("script.json", json!({ "rules": rules }).to_string());
+    super::run_agent(&place, "--workspace").ok();
+    assert_eq!(
+        place
+            .read("anthill-out/coder/coder.patch")
+            .matches("new file")
+            .count(),
+        5
+    );
+}
+
+#[test]
 fn a_map_over_documents_skips_ignored_files() {
     let Some(place) = with_project() else { return };
     place.write("project/.gitignore", "built.txt\n");

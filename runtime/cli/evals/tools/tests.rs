@@ -27,6 +27,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         hindrance: None,
         question: None,
         edit: None,
+        has_edited: false,
         note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {

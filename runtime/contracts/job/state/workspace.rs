@@ -22,8 +22,8 @@ pub struct WorkspaceState {
     copies: BTreeMap<TaskId, TaskCopy>,
     /// Number of merges so far.
     pub merges: u32,
-    /// The latest patch, with the number of merges that it includes.
-    patch: Option<(Arc<ArtifactVersion>, u32)>,
+    /// The latest patch, and whether no task has been reopened or merged since.
+    patch: Option<(Arc<ArtifactVersion>, bool)>,
 }
 
 /// A task's copy of the workspace.
@@ -57,10 +57,10 @@ impl WorkspaceState {
         self.copies.get(&task_id)
     }
 
-    /// Returns the patch, if it includes every merge.
+    /// Returns the patch, unless it is out of date.
     pub fn patch(&self) -> Option<&Arc<ArtifactVersion>> {
-        let (patch, merges) = self.patch.as_ref()?;
-        (*merges == self.merges).then_some(patch)
+        let (patch, is_current) = self.patch.as_ref()?;
+        is_current.then_some(patch)
     }
 
     /// Returns all versions, those of one artifact in their order.
@@ -106,12 +106,21 @@ impl WorkspaceState {
         self.copies.remove(&task_id);
     }
 
+    pub(super) const fn outdate_patch(&mut self) {
+        if let Some((_, is_current)) = &mut self.patch {
+            *is_current = false;
+        }
+    }
+
     pub(super) fn record(&mut self, version: &Arc<ArtifactVersion>) {
         let chain = self.chains.entry(version.artifact_id).or_default();
         chain.push(Arc::clone(version));
         match version.name.as_str() {
-            PATCH => self.patch = Some((Arc::clone(version), self.merges)),
-            CHANGES => self.merges += 1,
+            PATCH => self.patch = Some((Arc::clone(version), true)),
+            CHANGES => {
+                self.merges += 1;
+                self.outdate_patch();
+            }
             _ => self
                 .copies
                 .entry(version.owner)

@@ -1,14 +1,16 @@
 //! `bash`, and other programs that run in a directory with a workspace's files.
 
 use std::collections::VecDeque;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::job::workspace::VARIABLE;
+use anthill_contracts::job::workspace::{BASH, VARIABLE};
 use anthill_contracts::ports::program::{Heard, Process, Program, ProgramFiles, Told, Variables};
-use anthill_contracts::ports::workspace::WorkspacePrograms;
+use anthill_contracts::ports::workspace::{Commands, WorkspacePrograms};
 use anthill_text::name;
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -17,6 +19,9 @@ use tokio::sync::Mutex;
 
 use crate::workspace::checkout::Checkout;
 use crate::workspace::tree::{Changes, Entry, Kind, Tree};
+
+/// The names of the directories in which a project has its installed dependencies.
+const DEPENDENCIES: [&str; 2] = [".venv", "node_modules"];
 
 /// Maximum length of a command. Linux limits one argument to 128 KiB.
 const COMMAND_BYTES_MAX: usize = 100_000;
@@ -50,6 +55,8 @@ pub(super) struct Bash {
 pub(super) struct Shell {
     /// The limits and permissions of commands.
     settings: Program,
+    /// The directories of installed dependencies, which are linked into every copy and can only be read.
+    dependencies: Vec<PathBuf>,
     programs: Arc<dyn WorkspacePrograms>,
     /// The directory of the last command. A call takes it out, so one that is cut off leaves nothing behind.
     checkout: Mutex<Option<Checkout>>,
@@ -76,18 +83,31 @@ impl Bash {
 }
 
 impl Shell {
-    pub(super) fn new(settings: Program, programs: Arc<dyn WorkspacePrograms>) -> Self {
-        let checkout = Mutex::default();
+    pub(super) fn new(commands: Commands, programs: Arc<dyn WorkspacePrograms>) -> Self {
+        let dependencies = commands
+            .origin
+            .iter()
+            .flat_map(|origin| DEPENDENCIES.map(|name| origin.join(name)));
+        // A link would open whatever it points to.
+        let is_directory = |path: &PathBuf| path.symlink_metadata().is_ok_and(|about| about.is_dir());
         Self {
-            settings,
+            dependencies: dependencies.filter(is_directory).collect(),
+            settings: commands
+                .bash
+                .unwrap_or_else(|| Program::new(vec![BASH.to_owned()])),
             programs,
-            checkout,
+            checkout: Mutex::default(),
         }
     }
 
     /// Returns a shell with the same settings and its own directory.
     pub(super) fn another(&self) -> Self {
-        Self::new(self.settings.clone(), Arc::clone(&self.programs))
+        Self {
+            settings: self.settings.clone(),
+            dependencies: self.dependencies.clone(),
+            programs: Arc::clone(&self.programs),
+            checkout: Mutex::default(),
+        }
     }
 
     pub(super) fn time_max(&self) -> Duration {
@@ -158,7 +178,7 @@ impl Shell {
                     .to_owned(),
             );
         }
-        let mut program = self.settings.clone();
+        let mut program = self.with_dependencies(&self.settings);
         let script = format!(r#"cd "${VARIABLE}" && exec -a bash "$BASH" -c "$1" 2>&1"#);
         program
             .argv
@@ -167,7 +187,7 @@ impl Shell {
             checkout.path(),
             &program,
             &ProgramFiles::default(),
-            &variables(&checkout),
+            &variables(&checkout, files),
         );
         Ok((process.map_err(|failure| failure.detail)?, checkout))
     }
@@ -181,23 +201,39 @@ impl Shell {
         own: &Variables,
     ) -> Result<Box<dyn Process>, AgentFailure> {
         let checkout = self.check_out(tree)?;
-        let variables = [own.clone(), variables(&checkout)].concat();
+        let variables = [own.clone(), variables(&checkout, tree)].concat();
         Ok(Box::new(InCheckout {
-            process: self
-                .programs
-                .start_in(checkout.path(), program, files, &variables)?,
+            process: self.programs.start_in(
+                checkout.path(),
+                &self.with_dependencies(program),
+                files,
+                &variables,
+            )?,
             _checkout: checkout,
         }))
     }
 
+    fn with_dependencies(&self, program: &Program) -> Program {
+        let mut program = program.clone();
+        program.may.read.extend_from_slice(&self.dependencies);
+        program
+    }
+
     fn check_out(&self, files: &Tree) -> Result<Checkout, AgentFailure> {
-        Checkout::new(self.programs.directory()?)
-            .write(files)
-            .map_err(|error| AgentFailure {
-                reason: ReasonCode::ProgramFailed,
-                detail: format!("cannot write a copy of the workspace: {error}"),
-                concerns_job: true,
-            })
+        let checkout = Checkout::new(self.programs.directory()?).write(files);
+        let checkout = checkout.map_err(|error| AgentFailure {
+            reason: ReasonCode::ProgramFailed,
+            detail: format!("cannot write a copy of the workspace: {error}"),
+            concerns_job: true,
+        })?;
+        for installed in &self.dependencies {
+            // The tree has no such name, because it is always ignored.
+            let _ = symlink(
+                installed,
+                checkout.path().join(installed.file_name().unwrap_or_default()),
+            );
+        }
+        Ok(checkout)
     }
 }
 
@@ -256,16 +292,22 @@ impl Output {
     }
 }
 
-fn variables(checkout: &Checkout) -> Variables {
-    let above = checkout.path().parent().unwrap_or(checkout.path());
-    vec![
+fn variables(checkout: &Checkout, files: &Tree) -> Variables {
+    let (root, text) = (checkout.path(), |path: &Path| path.to_string_lossy().into_owned());
+    let mut variables = vec![
         // Python takes a source file of the same size and second for unchanged, and would run the code before an edit.
         ("PYTHONDONTWRITEBYTECODE".into(), "1".to_owned()),
         (
             "GIT_CEILING_DIRECTORIES".into(),
-            above.to_string_lossy().into_owned(),
+            text(root.parent().unwrap_or(root)),
         ),
-    ]
+    ];
+    // With an editable install, tests would import the original code.
+    if files.0.contains_key("pyproject.toml") || files.0.contains_key("setup.py") {
+        let source = files.has_directory("src").then(|| root.join("src"));
+        variables.push(("PYTHONPATH".into(), text(source.as_deref().unwrap_or(root))));
+    }
+    variables
 }
 
 /// Corrects the modes that a command could not set: where `chmod` is ignored, `sed -i` would take a script's execute permission.

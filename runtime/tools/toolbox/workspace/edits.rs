@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use crate::toolbox::output::Capped;
 use crate::workspace::patch::patch;
+use crate::workspace::scan::would_ignore;
 use crate::workspace::tree::{Changes, DEPTH_MAX, Entry, Kind, Tree, check_file, is_git};
 
 /// Maximum length of a path, and of one name in it.
@@ -67,6 +68,11 @@ impl WriteFile {
     pub(super) fn work(self, files: &Tree) -> Result<(String, Changes), String> {
         let path = resolve(files, &self.path)?;
         let entry = match files.0.get(&path) {
+            None if would_ignore(files, &path) => {
+                return Err(format!(
+                    "`{path}` is ignored, so it cannot be part of the change; write temporary files with `bash`"
+                ));
+            }
             None => Entry::created(self.content.into_bytes()),
             Some(old) if old.kind != Kind::Link && old.encoding().is_err() => {
                 Entry::new(old.kind, self.content.into_bytes())
@@ -141,6 +147,18 @@ impl ShowChanges {
         };
         changes.retain(|path, _| path.starts_with(prefix));
         output.push(&format!("changed files: {}\n", changes.len()));
+        changes.retain(|path, new| {
+            let is_binary = base
+                .0
+                .get(path)
+                .into_iter()
+                .chain(&*new)
+                .any(|entry| entry.bytes.contains(&0));
+            if is_binary {
+                output.push(&format!("binary file changed: {}\n", name::shown(path)));
+            }
+            !is_binary
+        });
         for line in String::from_utf8_lossy(&patch(base, &changes)).split_inclusive('\n') {
             output.push(line);
         }

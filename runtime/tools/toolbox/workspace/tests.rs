@@ -1,3 +1,5 @@
+//! The tools that edit, on a copy in memory.
+
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::workspace::WorkDirectory;
 use serde_json::json;
@@ -32,7 +34,12 @@ impl WorkspacePrograms for Unconfined {
 async fn call(content: &[u8], tool: &str, arguments: Value) -> Result<Vec<u8>, String> {
     let file = ("src/a".into(), Entry::new(Kind::File, content.to_vec()));
     let link = ("link".into(), Entry::new(Kind::Link, b"/".to_vec()));
-    let base = open(&Tree([file, link].into()).packs(), None, Arc::new(Unconfined)).expect("it opens");
+    let base = open(
+        &Tree([file, link].into()).packs(),
+        Commands::default(),
+        Arc::new(Unconfined),
+    )
+    .expect("it opens");
     let copy = base.branch(&[]).expect("a copy");
     let Called { text, edit } = Arc::clone(&copy).call(tool.to_owned(), arguments).await;
     assert_eq!(text.is_ok(), edit.is_some());
@@ -129,6 +136,8 @@ async fn a_path_stays_inside() {
         "link",
         "link/tmp/a",
         ".git/config",
+        ".env",
+        "b/node_modules/c",
         "b/.GIT./c",
         "a\0",
         &long,
