@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ToolCallId;
+use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, WriteStep};
 use serde_json::Value;
 
@@ -26,6 +27,8 @@ pub struct CallIntent {
     pub refusal: Option<String>,
     /// The question with which the tool has just answered this call. A person has to see it.
     pub question: Option<String>,
+    /// The declared effect, if the agent's program runs the call itself.
+    pub own_step: Option<StepEffect>,
 }
 
 /// The lead's order on a call.

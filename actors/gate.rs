@@ -13,13 +13,16 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use accounts::Accounts;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, TenantId};
+use anthill_contracts::job::bundle::WorkerRun;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{AtOnce, ModelError, ModelReply, RequestTurns, WorstCase};
 use anthill_contracts::ports::operations::Hold;
 use anthill_contracts::ports::store::JobRow;
@@ -33,6 +36,9 @@ use requests::{Call, Waits};
 use tokio::sync::watch;
 use turns::{Turn, TurnLimits, TurnWait, Turns};
 use under_way::{Activity, Noted, Request, UnderWay};
+use workers::{Demand, WorkerQueues, WorkerWait, queue_of_call};
+
+use crate::inbox::Listener;
 
 pub mod accounts;
 pub mod disk;
@@ -43,6 +49,7 @@ pub mod models;
 mod requests;
 pub mod turns;
 pub mod under_way;
+pub mod workers;
 
 /// For which part of the work something begins.
 #[derive(Debug, Clone)]
@@ -99,6 +106,8 @@ pub struct GateParts {
     pub levels: Arc<Levels>,
     /// What is under way for each job.
     pub under_way: Arc<UnderWay>,
+    /// The tasks that wait for a worker.
+    pub workers: Arc<WorkerQueues>,
     /// Whether the node may rely on its lease.
     pub trust: Trust,
 }
@@ -123,6 +132,8 @@ pub struct Outlook {
     pub waits: Vec<TurnWait>,
     /// What models are asked for it.
     pub requests: Vec<Request>,
+    /// Its tasks that wait for a worker.
+    pub workers: Vec<WorkerWait>,
 }
 
 impl Gate {
@@ -150,6 +161,45 @@ impl Gate {
             Some(parts) => parts.disk.admit(tenant).await,
             None => Ok(()),
         }
+    }
+
+    /// Waits until a worker leases a task; `None` if none can come.
+    pub async fn worker(
+        &self,
+        origin: &Origin,
+        role: &str,
+        worker: &WorkerRun,
+    ) -> Result<Option<Listener>, Box<Obstacle>> {
+        let Some(parts) = &self.0 else { return Ok(None) };
+        let _noted =
+            [Activity::Agent, Activity::Wait].map(|activity| parts.under_way.begin(origin.job_id, activity));
+        // The client of an endpoint call does not come back after a restart.
+        let (role, patience) = match origin.bundle.as_deref() {
+            Some(CALL_BUNDLE) => (
+                queue_of_call(origin.job_id),
+                Duration::from_secs(worker.seconds_max.into()),
+            ),
+            _ => (role.to_owned(), Duration::MAX),
+        };
+        let demand = Demand {
+            tenant: origin.tenant.clone(),
+            role,
+            version: worker.version.clone(),
+        };
+        let waiting = tokio::time::timeout(patience, parts.workers.wait(origin.job_id, demand));
+        Ok(parts
+            .holds
+            .unless_held(origin, None, waiting)
+            .await?
+            .unwrap_or_default())
+    }
+
+    /// Refuses a call that a program runs itself, if an operator holds its tool back.
+    pub fn may_call(&self, origin: &Origin, tool: &str) -> Result<(), Box<Obstacle>> {
+        let parts = self.0.as_ref();
+        parts.map_or(Ok(()), |parts| {
+            parts.holds.check(origin, Some(Callee::Tool(tool)))
+        })
     }
 
     /// Waits until an agent may begin. Its turn is over when the answer is dropped.
@@ -301,6 +351,7 @@ impl Gate {
             is_short: parts.accounts.stop_again(job),
             waits: parts.turns.waits_of((&job.tenant, job.job_id)),
             requests: parts.under_way.of(job.job_id),
+            workers: parts.workers.waits_of(job.job_id),
         })
     }
 

@@ -7,6 +7,7 @@ pub mod claims;
 pub mod dispatch;
 pub mod executor;
 pub mod gate;
+pub mod inbox;
 pub mod memo;
 mod merge;
 pub mod metrics;

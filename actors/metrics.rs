@@ -25,7 +25,7 @@ pub const TOOL_CACHE_LOOKUPS_TOTAL: &str = "anthill_actors_tool_cache_lookups_to
 /// Agents that ended, by kind and outcome.
 pub const AGENTS_TOTAL: &str = "anthill_actors_agents_total";
 
-/// What waits for its turn, by what it is: `agent` or `call`.
+/// What waits for its turn, by what it is: `agent`, `call`, or `worker` for a task that has none.
 pub const AWAITED_TURNS: &str = "anthill_actors_awaited_turns";
 
 /// Time until the turn of what had to wait for it has come, by what it is: `agent` or `call`.
@@ -85,7 +85,7 @@ fn describe_calls() {
 fn describe_turns() {
     describe_gauge!(
         AWAITED_TURNS,
-        "Queued agents and calls, by `of` (agent or call). Moves when demand exceeds the concurrency limits."
+        "Queued agents and calls, by `of` (agent, call, or worker for tasks that wait for one). Moves when demand exceeds the concurrency limits."
     );
     describe_histogram!(
         TURN_WAIT_SECONDS,

@@ -1,16 +1,13 @@
-//! The steps of a program that does a role's work, as a pure machine: what it asks is set aside, done, recorded, answered.
+//! The steps of a program that does a role's work, as a pure machine: each request is replayed, or reserved, run and recorded.
 //!
-//! The program leads and the runtime follows, so nothing is known of its next question. A program that is started
-//! anew asks again from the beginning, and what is on record is answered from there: by its place, and by the hash of
-//! the question, because an answer to another question would be a lie.
+//! A restarted program asks again from the beginning. A request is matched with the journal by its digest, and equal requests by
+//! their order, so requests that are made in parallel replay in any order. A request that is not on record runs live, unless a
+//! recorded write has not been replayed: a program that has gone another way could make that write again in another form.
 //!
-//! Repeated calls are no sign that a program has stalled. A model that asks again for what it was told makes no
-//! progress; a program loops over data on purpose, and looks the same thing up for each row that needs it. The choice
-//! rejected was a larger bound than that of models: some table has more rows, and a program that is ended there does
-//! the same in its next attempt. So its budget and its time bound its calls, and it has stalled only where it hands in
-//! the same refused work again.
+//! Repeated calls are no sign that a program has stalled: it may look the same thing up for each row of a table. Its budget and
+//! its time bound its calls, and it has stalled only if it submits the same rejected work again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
@@ -22,88 +19,220 @@ use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 use crate::stall::StallDetector;
 use crate::step_loop::Action;
 
-/// A question that was answered before.
+/// The start of [`ToolCall::call`] for a program's own step; its key follows.
+pub const OWN_STEP: &str = "step:";
+
+/// The start of [`ToolCall::call`] for a tool call that has a key. Without a key the field is empty.
+pub const KEYED_CALL: &str = "key:";
+
+/// A recorded request with its answer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answered {
     /// The number of its step.
     pub seq: u32,
-    /// The address of the question.
+    /// The digest of the request.
     pub request: Digest,
     /// The answer.
     pub answer: Answer,
+    /// The call, unless the request went to a model.
+    pub call: Option<RecordedCall>,
 }
 
-/// What a program wants.
+/// A recorded tool call or own step, without its arguments.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordedCall {
+    /// Its id.
+    pub id: ToolCallId,
+    /// The tool's name.
+    pub tool: String,
+    /// Its [`ToolCall::call`].
+    pub label: String,
+}
+
+/// What earlier runs of a program have done in this round.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Record {
+    /// The number of the round's first step, if it has one.
+    pub first_seq: Option<u32>,
+    /// The answers, oldest first.
+    pub answers: Vec<Answered>,
+    /// The requests whose unknown outcomes are not replayed.
+    pub repeats: Vec<Digest>,
+    /// The writes that took effect or were approved, with the names of their tools. The last one may have no step yet.
+    pub writes: BTreeMap<ToolCallId, String>,
+}
+
+/// A program's request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Wanted {
     /// The answer of a model.
     Model(Arc<ModelRequest>),
-    /// The outcome of a tool.
-    Tool(Arc<ToolCall>),
+    /// The outcome of a tool or of an own step.
+    Tool {
+        /// The call.
+        call: Arc<ToolCall>,
+        /// Whether it writes.
+        writes: bool,
+    },
 }
 
-/// What is to be done about it.
+/// What follows from a request.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reaction {
-    /// It is on record: tell it this.
+    /// It is on record, with this answer.
     Tell(Answer),
-    /// Have the worst case of this step set aside.
-    Reserve(StepId, Action),
-    /// Another question stands on record at the place of this one, with this number.
-    Diverged(u32),
+    /// It is new, and runs live.
+    Take(Action),
+    /// It is not the request that the record leads to expect.
+    Mismatch(Mismatch),
+}
+
+/// A request that departs from the record.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Mismatch {
+    /// The number and the digest of the recorded request to compare it with.
+    pub expected: Option<(u32, Digest)>,
+    /// A recorded write that has not been replayed. Without one, the request runs live when it is made again.
+    pub write: Option<String>,
 }
 
 /// The machine.
 #[derive(Debug)]
 pub struct ProgramLoop {
     task_id: TaskId,
+    first_seq: u32,
     next_seq: u32,
-    past: VecDeque<Answered>,
+    /// The answers that have not been replayed, and their numbers by request.
+    past: BTreeMap<u32, Answered>,
+    by_request: BTreeMap<Digest, VecDeque<u32>>,
+    repeats: Vec<Digest>,
+    /// The writes that have not been asked for again.
+    writes: BTreeMap<ToolCallId, String>,
+    /// How often each labelled call has been asked for.
+    counts: BTreeMap<Digest, u32>,
+    /// The step after the latest that was replayed.
+    replayed_to: u32,
+    has_mismatched: bool,
     /// The step under way.
     step: Option<(StepId, Action)>,
     stalls: StallDetector,
 }
 
 impl ProgramLoop {
-    /// A program of a task that has these answers on record. Its next step gets the number `next_seq`.
-    pub fn new(task_id: TaskId, next_seq: u32, past: VecDeque<Answered>) -> Self {
+    /// Creates the machine of a task whose next step gets the number `next_seq`.
+    pub fn new(task_id: TaskId, next_seq: u32, record: Record) -> Self {
+        let mut by_request = BTreeMap::<_, VecDeque<_>>::new();
+        for known in &record.answers {
+            by_request.entry(known.request).or_default().push_back(known.seq);
+        }
         Self {
             task_id,
+            first_seq: record.first_seq.unwrap_or(next_seq),
             next_seq,
-            past,
+            past: record
+                .answers
+                .into_iter()
+                .map(|known| (known.seq, known))
+                .collect(),
+            by_request,
+            repeats: record.repeats,
+            writes: record.writes,
+            counts: BTreeMap::new(),
+            replayed_to: 0,
+            has_mismatched: false,
             step: None,
             stalls: StallDetector::default(),
         }
     }
 
-    /// Takes in what the program wants; `request` is the address under which the question is recorded.
-    pub fn want(&mut self, wanted: Wanted, request: Digest) -> Reaction {
-        if let Some(known) = self.past.pop_front() {
-            if known.request != request {
-                return Reaction::Diverged(known.seq);
+    /// Matches a request, whose body has the digest `request`, with the record.
+    pub fn want(&mut self, wanted: &Wanted, request: Digest) -> Reaction {
+        let seq = self.by_request.get_mut(&request).and_then(VecDeque::pop_front);
+        if let Some(known) = seq.and_then(|seq| self.past.remove(&seq)) {
+            self.replayed_to = self.replayed_to.max(known.seq + 1);
+            if let Some(call) = &known.call {
+                self.count(call.id, &call.label, request);
             }
             return Reaction::Tell(known.answer);
         }
-        let step_id = self.next_id();
         let action = match wanted {
-            Wanted::Model(request) => Action::Ask(request),
-            Wanted::Tool(call) => {
-                // The key of a call is the same for every attempt, epoch and node.
-                let call_id = ToolCallId::derive(step_id, &call.tool, &canonical_json(&call.args));
-                Action::Run(call, call_id)
-            }
+            Wanted::Model(request) => Action::Ask(Arc::clone(request)),
+            Wanted::Tool { call, .. } => Action::Run(Arc::clone(call), self.call_id(call, request)),
         };
-        self.step = Some((step_id, action.clone()));
-        Reaction::Reserve(step_id, action)
+        let is_known = matches!(&action, Action::Run(_, id) if self.writes.contains_key(id));
+        if !is_known && let Some(mismatch) = self.mismatch(wanted) {
+            self.has_mismatched |= mismatch.write.is_none();
+            return Reaction::Mismatch(mismatch);
+        }
+        if let Action::Run(call, id) = &action {
+            self.count(*id, &call.call, request);
+        }
+        Reaction::Take(action)
     }
 
-    /// The step that may be taken now that it is paid for; nothing where another one was meant.
+    /// Returns the id of a new call, which is the same in every attempt, epoch and node. Only an unlabelled call's depends on its
+    /// position.
+    fn call_id(&self, call: &ToolCall, request: Digest) -> ToolCallId {
+        if call.call.is_empty() {
+            return ToolCallId::derive(self.next_id(), &call.tool, &canonical_json(&call.args));
+        }
+        let nth = self.counts.get(&request).copied().unwrap_or(0);
+        let round = StepId::derive(self.task_id, self.first_seq);
+        ToolCallId::derive(round, &call.tool, &format!("{request} {nth}"))
+    }
+
+    fn count(&mut self, id: ToolCallId, label: &str, request: Digest) {
+        self.writes.remove(&id);
+        if !label.is_empty() {
+            *self.counts.entry(request).or_default() += 1;
+        }
+    }
+
+    /// Returns how a request that is not on record departs from it. Only the first harmless mismatch is reported.
+    fn mismatch(&self, wanted: &Wanted) -> Option<Mismatch> {
+        let (call, writes) = match wanted {
+            Wanted::Model(_) => (None, false),
+            Wanted::Tool { call, writes } => (Some(call), *writes),
+        };
+        let label = call.map_or("", |call| &call.call);
+        let has_key = !["", OWN_STEP].contains(&label);
+        let is_alike = |known: &&Answered| match (&known.call, call) {
+            (Some(known), Some(call)) => known.tool == call.tool && known.label == call.call,
+            (known, call) => known.is_none() && call.is_none(),
+        };
+        let later = || self.past.range(self.replayed_to..).map(|(_, known)| known);
+        let expected = if has_key {
+            self.past.values().find(is_alike)
+        } else {
+            later().find(is_alike).or_else(|| later().next())
+        };
+        let write = if writes && !label.is_empty() {
+            self.writes.values().next()
+        } else if has_key && expected.is_none() {
+            None
+        } else {
+            // The lead compares an unlabelled write with one that has no step.
+            let mut calls = self.past.values().filter_map(|known| known.call.as_ref());
+            calls.find_map(|call| self.writes.get(&call.id))
+        };
+        (write.is_some() || expected.is_some() && !self.has_mismatched).then(|| Mismatch {
+            expected: expected.map(|known| (known.seq, known.request)),
+            write: write.cloned(),
+        })
+    }
+
+    /// Makes an action the step under way, and returns the step's id.
+    pub fn begin(&mut self, action: Action) -> StepId {
+        self.step.insert((self.next_id(), action)).0
+    }
+
+    /// Returns the step that may be taken now that it is reserved; `None` if another one was meant.
     pub fn granted(&self, step_id: StepId) -> Option<Action> {
         let (wanted, action) = self.step.as_ref()?;
         (*wanted == step_id).then(|| action.clone())
     }
 
-    /// Takes in that a step has ended, and answers with its number; nothing where another one was meant.
+    /// Ends a step, and returns its number; `None` if another one was meant.
     pub fn ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
         let (_, action) = self.step.take_if(|(wanted, _)| *wanted == step_id)?;
         let seq = self.next_seq;
@@ -111,13 +240,19 @@ impl ProgramLoop {
         Some((seq, action))
     }
 
-    /// Takes in that the work with this address was refused. Where the program has stalled, answers with what it has
-    /// repeated.
+    /// Returns whether the outcome of a request replaces an unknown one.
+    pub fn take_repeat(&mut self, request: impl FnOnce() -> Option<Digest>) -> bool {
+        let request = (!self.repeats.is_empty()).then(request).flatten();
+        let place = self.repeats.iter().position(|known| Some(*known) == request);
+        place.map(|place| self.repeats.swap_remove(place)).is_some()
+    }
+
+    /// Notes that the work with this digest was rejected. If the program has stalled, returns what it has repeated.
     pub fn refused(&mut self, work: Digest, reasons: &str) -> Option<String> {
         self.stalls.refused(&work.to_string(), reasons)
     }
 
-    /// The id of the step that would come next; what is posted now is named after it.
+    /// Returns the id of the step that would come next. Work that is posted now is named after it.
     pub fn next_id(&self) -> StepId {
         StepId::derive(self.task_id, self.next_seq)
     }

@@ -5,13 +5,13 @@
 //! Invariants: at most one step under way; no model, tool or disk is waited for in a handler; the last word of an
 //! agent is a report, or the lead hears of its death.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::{JobId, StepId, TaskId};
 use anthill_contracts::job::artifact::Violation;
+use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::Begin;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::signal::Proposal;
@@ -35,14 +35,18 @@ use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentReport
 use crate::blackboard::BlackboardHandle;
 use crate::executor::ExecutorHandle;
 use crate::gate::{Gate, Origin};
-use crate::program_loop::Answered;
+use crate::inbox::Inbox;
+use crate::program_loop::Record;
 use crate::prompts::Prompts;
 use crate::step_loop::Replay;
 use crate::workspace::JobWorkspace;
 
 mod asking;
 mod calling;
+mod mismatch;
+mod own_steps;
 mod program;
+mod question;
 mod shell;
 mod state;
 mod transcript;
@@ -128,6 +132,15 @@ pub struct AgentArguments {
 
 /// What an agent is for: what it asks, and what it makes of the answer.
 pub trait Behavior: Send + Sync {
+    /// Returns the wait for a worker, if one does the task. It comes before the agent's turn, so the task holds no slot meanwhile.
+    fn wait_for_worker<'a>(
+        &'a self,
+        _ports: &'a AgentPorts,
+        _origin: &'a Origin,
+    ) -> Option<BoxFuture<'a, Result<(), Box<Obstacle>>>> {
+        None
+    }
+
     /// Gathers what the first request needs, or finds that nothing need be asked.
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>>;
 
@@ -187,12 +200,14 @@ pub enum Prepared {
 pub struct StartedProgram {
     /// It.
     pub process: Box<dyn Process>,
+    /// The queue of its requests, if it can make several at once.
+    pub inbox: Option<Arc<Inbox>>,
     /// What it is told first, where it speaks the protocol.
     pub begin: Begin,
     /// What it reads instead, where it speaks plain text.
     pub text: Option<String>,
     /// What was answered before, should it ask again.
-    pub past: VecDeque<Answered>,
+    pub past: Record,
     /// How long it may say nothing, where that is limited.
     pub silence_max: Option<Duration>,
 }

@@ -16,6 +16,7 @@ use anthill_contracts::job::bundle::{RoleInput, Run};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::level::Level;
+use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
 use anthill_contracts::job::spec::JobSpec;
@@ -33,6 +34,8 @@ use serde_json::Value;
 
 use crate::agent::AgentEvent;
 use crate::answer;
+use crate::gate::Origin;
+use crate::inbox::Listener;
 use crate::plain::composer_of;
 use crate::prompts::WorkOrder;
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, POST_ARTIFACT, Past, Prepared, replay};
@@ -81,6 +84,8 @@ pub struct WorkerTask {
     pub objections: Vec<Violation>,
     /// Writes that earlier attempts have made, oldest first.
     pub effects: Vec<DoneWrite>,
+    /// The writes of this round that a restarted program has to ask for again, with the names of their tools.
+    pub writes: BTreeMap<ToolCallId, String>,
     /// The refused work of the model before, where the job shows it to the one that has taken the task over.
     pub refused: Option<RefusedWork>,
     /// What it is shown of what others have learned.
@@ -122,6 +127,8 @@ pub struct WorkerBehavior {
     workspace: OnceLock<Arc<dyn Workspace>>,
     /// Documents of which its tools have shown it something.
     opened: Mutex<BTreeSet<String>>,
+    /// The worker that has leased its task, until it is prepared.
+    listener: Mutex<Option<Listener>>,
 }
 
 /// What the job's tasks have covered of its documents, by address.
@@ -180,6 +187,22 @@ impl Covered {
 }
 
 impl Behavior for WorkerBehavior {
+    fn wait_for_worker<'a>(
+        &'a self,
+        ports: &'a AgentPorts,
+        origin: &'a Origin,
+    ) -> Option<BoxFuture<'a, Result<(), Box<Obstacle>>>> {
+        let role = ports.roles.get(self.task.node.role.as_ref()?)?;
+        let Run::Worker(worker) = &role.spec.run else {
+            return None;
+        };
+        Some(Box::pin(async move {
+            let listener = ports.gate.worker(origin, &role.name, worker).await?;
+            *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = listener;
+            Ok(())
+        }))
+    }
+
     fn prepare<'a>(&'a self, ports: &'a AgentPorts) -> BoxFuture<'a, Result<Prepared, AgentFailure>> {
         Box::pin(async move {
             let Some(name) = &self.task.node.role else {
@@ -222,6 +245,9 @@ impl Behavior for WorkerBehavior {
                     Some(program::start(ports, (self, &role), (program, &material)).await?)
                 }
                 Run::Tool(tool) => Some(call::start(ports, (self, &role), (tool, &material)).await?),
+                Run::Worker(worker) => Some(
+                    program::hand_to_worker(ports, (self, &role), (worker.seconds_max, &material)).await?,
+                ),
                 Run::Model | Run::Native(_) => None,
             };
             if let Some(started) = started {
@@ -335,7 +361,15 @@ impl WorkerBehavior {
             gathered: OnceLock::new(),
             workspace: OnceLock::new(),
             opened: Mutex::default(),
+            listener: Mutex::default(),
         }
+    }
+
+    fn take_listener(&self) -> Option<Listener> {
+        self.listener
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
     }
 
     /// The task with what it builds on.
@@ -481,7 +515,7 @@ impl WorkerBehavior {
         let is_from_outside = !self.task.spec.inputs.is_empty()
             // Who has made what it builds on is not known here.
             || !self.task.inputs.is_empty()
-            || matches!(role.spec.run, Run::Program(_) | Run::Tool(_));
+            || matches!(role.spec.run, Run::Program(_) | Run::Tool(_) | Run::Worker(_));
         let version = ArtifactVersion {
             artifact_id: self.artifact_id(role),
             name: contract.clone(),

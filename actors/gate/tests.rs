@@ -59,6 +59,7 @@ fn gate_with(limits: TurnLimits, trust: Trust) -> (Gate, Arc<Holds>, TempDir) {
         holds: Arc::clone(&holds),
         turns: Arc::new(Turns::new(limits, Arc::clone(&clock))),
         under_way: Arc::new(UnderWay::new(Arc::clone(&clock))),
+        workers: Arc::new(WorkerQueues::new(Arc::clone(&clock))),
         accounts: Arc::new(Accounts::new(Budgets::default(), store, clock)),
         disk: Arc::new(disk),
         levels: Arc::default(),

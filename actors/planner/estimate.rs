@@ -156,12 +156,18 @@ impl Costing<'_> {
     fn most(&self, node: &PlanNode, (role, tasks): (&ReadyRole, u64)) -> Option<Amount> {
         let (spec, limits) = (self.spec, &node.budget);
         match role.spec.run {
-            Run::Program(_) if *spec.usual_model(Some(&role.spec)) != ModelName::default() => return None,
+            Run::Program(_) | Run::Worker(_)
+                if *spec.usual_model(Some(&role.spec)) != ModelName::default() =>
+            {
+                return None;
+            }
             // Without a model that reads words, a program has none to ask.
-            Run::Program(_) | Run::Native(_) | Run::Tool(_) if self.critic(node, role).is_none() => {
+            Run::Program(_) | Run::Worker(_) | Run::Native(_) | Run::Tool(_)
+                if self.critic(node, role).is_none() =>
+            {
                 return Some(Amount::ZERO);
             }
-            Run::Program(_) | Run::Native(_) | Run::Tool(_) | Run::Model => {}
+            Run::Program(_) | Run::Worker(_) | Run::Native(_) | Run::Tool(_) | Run::Model => {}
         }
         let within = |most: u64, limit: Option<u64>| limit.map_or(most, |limit| limit.min(most));
         let work = &spec.work;

@@ -11,7 +11,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, is_name};
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::bundle::EVERY_TOOL;
+use anthill_contracts::job::bundle::{EVERY_TOOL, Run};
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
 use anthill_contracts::ports::model::ToolChoice;
@@ -128,7 +128,8 @@ pub fn asking<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<ReadyRole>> {
     let names = bundle.roles.keys().filter(|name| is_at_work(name));
     let asks = |role: &&Arc<ReadyRole>| {
         let is_judged = spec.review.opinion && role.spec.critic().is_some();
-        role.is_model() || !role.spec.models.is_empty() || is_judged
+        let has_worker = matches!(role.spec.run, Run::Worker(_)) && spec.model != ModelName::default();
+        role.is_model() || !role.spec.models.is_empty() || is_judged || has_worker
     };
     names.filter_map(|name| roles.get(name)).filter(asks).collect()
 }

@@ -1,47 +1,102 @@
-//! What a program asks is answered once, and what is on record only to the same question.
+//! A request is answered once, in whatever order it is repeated, and a program that departs from its record repeats no write.
 
 use anthill_contracts::id::JobId;
 use serde_json::json;
 
 use super::*;
 
-fn machine(past: Vec<Answered>) -> ProgramLoop {
-    let next_seq = u32::try_from(past.len()).expect("a few");
-    let task_id = TaskId::planning(JobId::new(1, 1));
-    ProgramLoop::new(task_id, next_seq, past.into())
+fn task_id() -> TaskId {
+    TaskId::planning(JobId::new(1, 1))
 }
 
-fn call(path: &str) -> Wanted {
-    Wanted::Tool(Arc::new(ToolCall {
-        call: String::new(),
-        tool: "read_file".to_owned(),
-        args: json!({ "path": path }),
+fn model(prompt: &str) -> Wanted {
+    Wanted::Model(Arc::new(ModelRequest {
+        system: prompt.to_owned(),
+        ..ModelRequest::default()
     }))
 }
 
-fn said(text: &str) -> Answer {
+fn tool(label: &str, argument: &str, writes: bool) -> Wanted {
+    let call = Arc::new(ToolCall {
+        call: label.to_owned(),
+        tool: if writes { "refund" } else { "search" }.to_owned(),
+        args: json!({ "of": argument }),
+    });
+    Wanted::Tool { call, writes }
+}
+
+fn digest(wanted: &Wanted) -> Digest {
+    Digest::of(format!("{wanted:?}").as_bytes())
+}
+
+fn said(seq: u32) -> Answer {
     Answer::Result {
         ok: true,
-        text: text.to_owned(),
+        text: seq.to_string(),
         unknown: false,
         note: None,
     }
 }
 
-fn address(question: &str) -> Digest {
-    Digest::of(question.as_bytes())
+fn want(machine: &mut ProgramLoop, wanted: &Wanted) -> Reaction {
+    machine.want(wanted, digest(wanted))
+}
+
+/// Runs these requests, and returns what a restart finds.
+fn record(requests: &[Wanted]) -> Record {
+    let (mut machine, mut record) = (
+        ProgramLoop::new(task_id(), 0, Record::default()),
+        Record::default(),
+    );
+    for wanted in requests {
+        let Reaction::Take(action) = want(&mut machine, wanted) else {
+            panic!("nothing is on record");
+        };
+        let step_id = machine.begin(action);
+        let (seq, action) = machine.ended(step_id).expect("it is under way");
+        let call = match action {
+            Action::Ask(_) => None,
+            Action::Run(call, id) => Some(RecordedCall {
+                id,
+                tool: call.tool.clone(),
+                label: call.call.clone(),
+            }),
+        };
+        let write = call.iter().filter(|call| call.tool == "refund");
+        record
+            .writes
+            .extend(write.map(|call| (call.id, call.tool.clone())));
+        record.first_seq = Some(0);
+        record.answers.push(Answered {
+            seq,
+            request: digest(wanted),
+            answer: said(seq),
+            call,
+        });
+    }
+    record
+}
+
+fn restarted(record: Record) -> ProgramLoop {
+    ProgramLoop::new(
+        task_id(),
+        u32::try_from(record.answers.len()).expect("a few"),
+        record,
+    )
+}
+
+fn stops(reaction: &Reaction) -> bool {
+    matches!(reaction, Reaction::Mismatch(Mismatch { write: Some(_), .. }))
 }
 
 #[test]
 fn a_step_is_reserved_taken_and_counted() {
-    let mut machine = machine(Vec::new());
-    let Reaction::Reserve(step_id, action) = machine.want(call("a"), address("a")) else {
+    let mut machine = restarted(Record::default());
+    let Reaction::Take(action) = want(&mut machine, &tool("", "a", false)) else {
         panic!("nothing is on record");
     };
-    assert_eq!(
-        machine.granted(StepId::derive(TaskId::planning(JobId::new(1, 1)), 7)),
-        None
-    );
+    let step_id = machine.begin(action.clone());
+    assert_eq!(machine.granted(StepId::derive(task_id(), 7)), None);
     assert_eq!(machine.granted(step_id), Some(action.clone()));
     assert_eq!(machine.ended(step_id), Some((0, action)));
     assert_eq!(machine.ended(step_id), None, "a late word changes nothing");
@@ -49,50 +104,81 @@ fn a_step_is_reserved_taken_and_counted() {
 }
 
 #[test]
-fn what_is_on_record_answers_the_same_question_alone() {
-    let answered = |seq, question: &str| Answered {
-        seq,
-        request: address(question),
-        answer: said(question),
-    };
-    let past = || vec![answered(0, "a"), answered(1, "b")];
-    let mut same = machine(past());
-    assert_eq!(same.want(call("a"), address("a")), Reaction::Tell(said("a")));
-    assert_eq!(same.want(call("b"), address("b")), Reaction::Tell(said("b")));
-    assert!(matches!(
-        same.want(call("c"), address("c")),
-        Reaction::Reserve(..)
-    ));
-    let mut other = machine(past());
-    assert_eq!(other.want(call("a"), address("a")), Reaction::Tell(said("a")));
-    assert_eq!(other.want(call("c"), address("c")), Reaction::Diverged(1));
+fn requests_replay_in_any_order_and_equal_ones_in_theirs() {
+    let requests = [
+        model("a"),
+        tool("step:1", "x", true),
+        tool("", "x", false),
+        model("a"),
+    ];
+    let mut machine = restarted(record(&requests));
+    for (place, seq) in [(2, 2), (3, 0), (1, 1), (0, 3)] {
+        assert_eq!(want(&mut machine, &requests[place]), Reaction::Tell(said(seq)));
+    }
+    assert!(matches!(want(&mut machine, &model("a")), Reaction::Take(_)));
 }
 
-/// Five rows of a table needed the rate of the same currency, and the program was ended at the fourth one.
 #[test]
-fn a_program_may_look_the_same_up_for_each_row() {
-    const ROWS: u32 = 100;
-    let answered = |seq| Answered {
-        seq,
-        request: address("a"),
-        answer: said("1.08"),
+fn a_mismatch_is_reported_once_and_runs_live() {
+    let mut machine = restarted(record(&[tool("", "x", false), model("at 10:00"), model("b")]));
+    let mismatch = Mismatch {
+        expected: Some((1, digest(&model("at 10:00")))),
+        write: None,
     };
-    // Half of the rows are on record: it was started anew.
-    let mut machine = machine((0..ROWS / 2).map(answered).collect());
-    for row in 0..ROWS {
-        match machine.want(call("a"), address("a")) {
-            Reaction::Tell(answer) => assert_eq!((answer, row < ROWS / 2), (said("1.08"), true)),
-            Reaction::Reserve(step_id, _) => assert!(machine.ended(step_id).is_some(), "row {row}"),
-            Reaction::Diverged(seq) => panic!("row {row} is asked at the place of {seq}"),
-        }
+    assert_eq!(
+        want(&mut machine, &model("at 10:05")),
+        Reaction::Mismatch(mismatch)
+    );
+    for prompt in ["at 10:05", "c"] {
+        assert!(matches!(want(&mut machine, &model(prompt)), Reaction::Take(_)));
     }
 }
 
 #[test]
+fn a_mismatch_stops_the_task_until_its_writes_are_replayed() {
+    let write = tool("step:1", "x", true);
+    let mut machine = restarted(record(&[model("a"), write.clone()]));
+    let others = [
+        model("b"),
+        tool("step:1", "y", true),
+        tool("step:2", "x", true),
+        tool("", "x", false),
+    ];
+    for other in &others {
+        assert!(stops(&want(&mut machine, other)), "{other:?}");
+    }
+    let parallel_read = want(&mut machine, &tool("step:3", "x", false));
+    assert!(matches!(parallel_read, Reaction::Take(_)));
+    assert_eq!(want(&mut machine, &write), Reaction::Tell(said(1)));
+    for other in &others {
+        assert!(!stops(&want(&mut machine, other)), "{other:?}");
+    }
+}
+
+/// A write that was approved, or resolved by a person, has no step yet.
+#[test]
+fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
+    let write = tool("step:1", "x", true);
+    let mut known = record(&[model("a"), write.clone()]);
+    let id = known.answers.pop().and_then(|last| last.call).expect("a call").id;
+    known.answers = record(&[model("a"), tool("step:2", "x", false)]).answers;
+    let mut machine = restarted(known);
+    assert!(stops(&want(&mut machine, &tool("step:1", "y", true))));
+    let id_of = |reaction| match reaction {
+        Reaction::Take(Action::Run(_, id)) => id,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(id_of(want(&mut machine, &write)), id);
+    assert_ne!(
+        id_of(want(&mut machine, &write)),
+        id,
+        "a second one is another write"
+    );
+}
+
+#[test]
 fn work_that_is_refused_again_and_again_ends_a_program() {
-    let mut machine = machine(Vec::new());
-    let refused: Vec<bool> = (0..3)
-        .map(|_| machine.refused(address("work"), "too long").is_some())
-        .collect();
+    let mut machine = restarted(Record::default());
+    let refused = [(); 3].map(|()| machine.refused(Digest::of(b"work"), "too long").is_some());
     assert_eq!(refused, [false, false, true]);
 }

@@ -205,6 +205,7 @@ fn result(id: &str, text: &str) -> Turn {
             question: None,
             edit: None,
             has_edited: false,
+            is_repeat: false,
             note: None,
         }),
     }

@@ -68,7 +68,16 @@ impl AgentState {
         let ports = &self.arguments.ports;
         let provider = ports.models.provider(&request.model)?;
         let (live, task_id) = (Arc::clone(&ports.live), self.arguments.key.task_id);
-        let deltas: DeltaSink = Arc::new(move |delta| live(task_id, delta));
+        let client = match &self.stage {
+            Stage::Running(running) => running.inbox.as_ref().and_then(|inbox| inbox.deltas()),
+            Stage::Preparing | Stage::Working(_) => None,
+        };
+        let deltas: DeltaSink = Arc::new(move |delta| {
+            if let Some(client) = &client {
+                client(delta.clone());
+            }
+            live(task_id, delta);
+        });
         let span =
             debug_span!(parent: &self.arguments.span, "chat", %task_id, %step_id, model = %request.model);
         let (gate, origin) = (ports.gate.clone(), Arc::clone(&self.arguments.origin));
@@ -249,6 +258,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         billing: reply.billing,
         warnings: reply.warnings.clone(),
         new_conversation: request.starts_new_conversation(),
+        mismatch: None,
     };
     (details != CallDetails::default()).then(|| Box::new(details))
 }

@@ -9,14 +9,16 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
-use ractor::ActorProcessingErr;
+use anthill_otp::mailbox::Mail;
+use ractor::{ActorProcessingErr, ActorRef};
 use serde_json::Value;
-use tokio::sync::mpsc;
-use tracing::debug_span;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{Span, debug_span};
 
-use super::state::{AgentMessage, AgentState, Stage};
+use super::state::{AgentMessage, AgentState, Stage, StepOrder};
 use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, transcript};
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::dispatch::{CallIntent, CallOrder, edit_note};
@@ -41,30 +43,37 @@ impl AgentState {
                 "only a person may set arguments named `{ANSWER_PREFIX}...`"
             ))
         };
-        let refusal = self.refusal(&call.tool);
+        let own_step = match &self.stage {
+            Stage::Running(running) => running.own.effect,
+            Stage::Preparing | Stage::Working(_) => None,
+        };
+        let refusal = own_step.is_none().then(|| self.refusal(&call.tool)).flatten();
+        let is_offered = refusal.is_none() && own_step.is_none();
         let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
-        if refusal.is_none() && call.tool == CLAIM_TOOL && own.is_none() {
+        if is_offered && call.tool == CLAIM_TOOL && own.is_none() {
             match claims::name_of(&call) {
                 Ok(name) => return self.say(AgentEvent::Claims(step_id, name)),
                 Err(invalid) => self.spawn(span, async move { ended(step_id, invalid) }),
             }
             return Ok(());
         }
-        if refusal.is_none() && call.tool == POST_ARTIFACT {
+        if is_offered && call.tool == POST_ARTIFACT {
             let (craft, answer) = (Arc::clone(&self.arguments.craft), Answer::posted(step_id, &call));
             self.spawn(span, async move {
                 ended(step_id, transcript::try_answer(&*craft, &ports, &answer).await)
             });
             return Ok(());
         }
-        let writes = own.is_some_and(|tool| tool.effect.writes());
+        let writes = own.is_some_and(|tool| tool.effect.writes())
+            || own_step.is_some_and(|effect| effect != StepEffect::Read);
         let caller = Caller {
             context: self.context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
             // A draft sends nothing, so a hold on effects does not concern it.
             sends: writes && refusal.is_none() && !self.arguments.spec.draft,
+            program: own_step.map(|_| self.myself.clone()),
             step_id,
             ports,
         };
@@ -83,7 +92,13 @@ impl AgentState {
             reason: self.reason().to_owned(),
             refusal: refusal.map(|refusal| refusal.text),
             question: None,
+            own_step,
         });
+        self.follow_lead(span, caller, intent);
+        Ok(())
+    }
+
+    fn follow_lead(&mut self, span: Span, caller: Caller, intent: Arc<CallIntent>) {
         let (sender, orders) = mpsc::channel(1);
         self.call_orders = Some(sender);
         let lead = LeadLine {
@@ -97,7 +112,6 @@ impl AgentState {
                 .await
                 .unwrap_or_else(AgentMessage::held)
         });
-        Ok(())
     }
 
     fn context(&self, step_id: StepId, call_id: ToolCallId) -> ToolContext {
@@ -177,6 +191,8 @@ struct Caller {
     ports: AgentPorts,
     /// Whether the call may change anything.
     sends: bool,
+    /// The agent, if its program runs the call itself.
+    program: Option<ActorRef<Mail<AgentMessage>>>,
 }
 
 impl Caller {
@@ -190,7 +206,12 @@ impl Caller {
             let turn = self.attempt(&mut lead, &intent);
             // The lead decides only once the call has its turn, so the decision and the record are as fresh as can be.
             let (order, mut question) = if self.sends {
-                let place = self.ports.executor.write_turn(&self.context);
+                let place = async {
+                    match self.program {
+                        Some(_) => None,
+                        None => Some(self.ports.executor.write_turn(&self.context).await),
+                    }
+                };
                 let (gate, tool) = (&self.ports.gate, &intent.call.tool);
                 gate.write(&self.origin, tool, place, turn).await?
             } else {
@@ -224,7 +245,14 @@ impl Caller {
                 };
                 let call = edited(&intent.call, edit.as_deref());
                 self.ports.gate.trusted().await;
-                let outcome = self.ports.executor.write(context, call, step).await;
+                let outcome = match &self.program {
+                    None => self.ports.executor.write(context, call, step).await,
+                    Some(agent) => match run_in_program(agent, key, call).await {
+                        output if output.ok => WriteOutcome::Done(output.text),
+                        output if output.is_unknown => WriteOutcome::Unknown(output.text),
+                        output => WriteOutcome::NoEffect(output.text),
+                    },
+                };
                 let question = match &outcome {
                     WriteOutcome::Asks(question) => Some(question.clone()),
                     _ => None,
@@ -236,10 +264,13 @@ impl Caller {
     }
 
     async fn read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Obstacle>> {
-        let calling = self
-            .ports
-            .executor
-            .run(self.context.clone(), edited(call, edit.as_deref()));
+        let calling = async {
+            let call = edited(call, edit.as_deref());
+            match &self.program {
+                None => self.ports.executor.run(self.context.clone(), call).await,
+                Some(agent) => run_in_program(agent, self.context.call_id, call).await,
+            }
+        };
         let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
         output.note = edit.as_deref().map(edit_note);
         Ok(output)
@@ -260,6 +291,19 @@ impl Caller {
         }
         ended(self.step_id, output)
     }
+}
+
+/// Has an agent's program run a call, and waits for its `done`.
+async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, call: ToolCall) -> ToolOutput {
+    let ((outcome, done), args) = (oneshot::channel(), call.args);
+    // An agent that has stopped drops the order, and this task with it.
+    let _ = agent.send_message(Mail::own(AgentMessage::RunsStep(Box::new(StepOrder {
+        id,
+        args,
+        outcome,
+    }))));
+    done.await
+        .unwrap_or_else(|_| ToolOutput::unknown("its program has stopped"))
 }
 
 fn edited(call: &ToolCall, edit: Option<&Value>) -> ToolCall {

@@ -6,28 +6,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::{ModelName, StepId};
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::protocol::{Answer, Begin, Call, Question, Word};
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::protocol::{Answer, Begin, Call, Word};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::PROPOSALS_PER_RUN_MAX;
-use anthill_contracts::ports::model::{
-    AnswerSchema, Message, ModelDelta, ModelReply, ModelRequest, RequestHints, StopReason,
-};
+use anthill_contracts::ports::model::{ModelDelta, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use ractor::ActorProcessingErr;
 use serde::Serialize;
-use serde_json::json;
 
-use super::state::{AgentMessage, AgentState, Listened, Running, Stage, json_blob};
+use super::mismatch::{body_of, without_state};
+use super::state::{AgentMessage, AgentState, Listened, OwnSteps, Running, Stage, json_blob};
 use super::{Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::program_loop::{ProgramLoop, Reaction, Wanted};
+use crate::inbox::{Loss, NOT_UTF8, filtered};
+use crate::program_loop::{KEYED_CALL, ProgramLoop, Reaction, Wanted};
 use crate::step_loop::{Action, Ending, Outcome};
-use crate::worker::program::{reply, result};
+use crate::worker::program::result;
 
 /// How long a program may take to end once its work is done.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -43,6 +41,14 @@ const SAYS_NOTHING: &str = "if it printed something, flush its stdout; if it wai
                             read one line instead, because stdin stays open for responses";
 
 impl Running {
+    /// Remembers what later requests need of an answer.
+    fn note(&mut self, answer: &Answer) {
+        let Answer::Reply(reply) = answer else { return };
+        self.has_reply = true;
+        self.states
+            .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
+    }
+
     /// What went wrong, with what the program has complained of.
     fn told(&mut self, detail: String) -> String {
         match &mut self.process {
@@ -57,6 +63,7 @@ impl AgentState {
     pub(super) fn begin_program(&mut self, started: StartedProgram) -> Result<(), ActorProcessingErr> {
         let StartedProgram {
             process,
+            inbox,
             begin,
             text,
             past,
@@ -66,6 +73,11 @@ impl AgentState {
         self.stage = Stage::Running(Box::new(Running {
             machine: ProgramLoop::new(self.arguments.key.task_id, self.arguments.next_seq, past),
             process: Some(process),
+            inbox,
+            told_lessons: begin.lessons.clone(),
+            states: Vec::new(),
+            own: OwnSteps::default(),
+            mismatch: None,
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
             reason: String::new(),
             answer: None,
@@ -101,28 +113,13 @@ impl AgentState {
         );
         let span = self.arguments.span.clone();
         self.spawn(span, async move {
-            let mut told = Told {
-                bytes: text.into_bytes(),
-                is_last: true,
-            };
-            let mut written = Vec::new();
-            let filtering = async {
-                loop {
-                    match process.exchange(std::mem::take(&mut told)).await {
-                        Heard::Line(line) => {
-                            written.extend_from_slice(&line);
-                            written.push(b'\n');
-                        }
-                        heard => return heard,
-                    }
-                }
-            };
+            let filtering = filtered(&mut *process, text);
             match gate
                 .go_on(&origin, tokio::time::timeout(time_left, filtering))
                 .await
             {
                 Err(obstacle) => AgentMessage::held(obstacle),
-                Ok(Ok(heard)) => AgentMessage::Filtered {
+                Ok(Ok((written, heard))) => AgentMessage::Filtered {
                     written,
                     heard,
                     complaint: process.complaint(),
@@ -160,12 +157,12 @@ impl AgentState {
                 self.judge(serde_json::Value::String(text));
                 Ok(())
             }
-            Err(_) => self.fail("invalid output: expected UTF-8"),
+            Err(_) => self.fail(NOT_UTF8),
         }
     }
 
     /// Tells the program something, or nothing, and listens to it.
-    fn tell<T: Serialize>(&mut self, word: Option<&T>) -> Result<(), ActorProcessingErr> {
+    pub(super) fn tell<T: Serialize>(&mut self, word: Option<&T>) -> Result<(), ActorProcessingErr> {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
@@ -178,7 +175,7 @@ impl AgentState {
             bytes.push(b'\n');
         }
         let (time_left, seconds) = (running.time_left, running.seconds_max);
-        let is_first = time_left == Duration::from_secs(u64::from(seconds));
+        let is_first = running.inbox.is_none() && time_left == Duration::from_secs(u64::from(seconds));
         let silence_max = running.silence_max.filter(|silence| *silence < time_left);
         let clock = Arc::clone(&self.arguments.ports.clock);
         let (gate, origin) = (
@@ -231,7 +228,15 @@ impl AgentState {
         // Its end is told with its complaint, and nothing more is to be heard of it.
         running.process = (!matches!(heard, Heard::Ended(_))).then_some(process);
         running.time_left = running.time_left.saturating_sub(took);
-        let line = match heard {
+        let has_steps =
+            running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
+        let line = match (heard, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
+            // Only a task that loses worker after worker without getting on may be what kills them.
+            (_, Some(Loss::AtWork)) if !has_steps => return Err("its worker died or went silent".into()),
+            (_, Some(_)) => return self.say_last(AgentEvent::Stopped),
+            (heard, None) => heard,
+        };
+        let line = match line {
             Heard::Line(line) => line,
             Heard::TooMuch(bytes) => return self.fail(&format!("its output exceeds {bytes} bytes")),
             Heard::Ended(exit) if exit.signal.is_some() && running.rejected.0 == 0 => {
@@ -252,28 +257,28 @@ impl AgentState {
     }
 
     fn on_word(&mut self, word: Word) -> Result<(), ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let may_interrupt = matches!(word, Word::Done(_) | Word::Progress(_) | Word::Fail(_));
+        if running.own.exclusive.is_some() && !may_interrupt {
+            return self.fail("it sent another request before the `done` of an exclusive step");
+        }
+        running.own.effect = None;
         match word {
-            Word::Ask(_) if self.arguments.spec.model == ModelName::default() => self.fail(
-                "it requests a model call, but the job has no language model: set `model` or `--model`",
-            ),
-            Word::Ask(question) => self.want(Wanted::Model(Arc::new(self.request(question)))),
-            Word::Tool(Call { name, args, reason }) => {
-                if let Stage::Running(running) = &mut self.stage {
-                    running.reason = reason;
-                }
-                if let Some(refusal) = self.refusal(&name) {
-                    return self.tell(Some(&result(&refusal)));
-                }
-                self.want(Wanted::Tool(Arc::new(ToolCall {
-                    call: String::new(),
-                    tool: name,
-                    args: args.into(),
-                })))
+            Word::Ask(question) => self.on_question(*question),
+            Word::Tool(call) => {
+                running.reason.clone_from(&call.reason);
+                self.on_call(call)
             }
+            Word::Step(step) => {
+                running.reason.clone_from(&step.reason);
+                running.own.effect = Some(step.effect);
+                self.on_step(step)
+            }
+            Word::Done(outcome) => self.on_done(outcome),
             Word::Propose(lesson) => {
-                if let Stage::Running(running) = &mut self.stage
-                    && running.lessons.len() < PROPOSALS_PER_RUN_MAX
-                {
+                if running.lessons.len() < PROPOSALS_PER_RUN_MAX {
                     running.lessons.extend(crate::answer::proposal_of(&lesson));
                 }
                 self.tell::<()>(None)
@@ -303,84 +308,66 @@ impl AgentState {
         message.chain(hint.chars()).collect()
     }
 
-    /// A program's question to the model of its task.
-    fn request(&self, question: Question) -> ModelRequest {
-        let spec = &self.arguments.spec;
-        let before = question.before.into_iter().map(Message::from);
-        let data = json!({ "kind": "question", "question": question.prompt });
-        let hints = RequestHints {
-            continues: before.len() > 0,
-            // Programs usually ask many questions with one system prompt.
-            shared_bytes: Some(0),
-            ..RequestHints::default()
-        };
-        let mut images = question.images;
-        for image in &mut images {
-            if let Some((_, data)) = image.data.split_once(";base64,") {
-                image.data = data.to_owned();
-            }
-            // The `base64` command wraps its lines, which providers reject.
-            image.data.retain(|letter| !letter.is_ascii_whitespace());
+    fn on_call(&mut self, call: Call) -> Result<(), ActorProcessingErr> {
+        if let Some(refusal) = self.refusal(&call.name) {
+            return self.tell(Some(&result(&refusal)));
         }
-        let last = Message::User {
-            text: question.prompt,
-            images,
-        };
-        let role = self.arguments.origin.role.as_ref();
-        let role = role.and_then(|name| self.arguments.ports.roles.get(name));
-        let settings = role.map(|role| role.spec.settings.or(spec.work.settings()));
-        ModelRequest {
-            model: spec.model.clone(),
-            system: question.system,
-            messages: before.chain([last]).collect(),
-            tools: Vec::new(),
-            answer_schema: question.schema.map(|schema| AnswerSchema {
-                name: "answer".to_owned(),
-                schema: Arc::new(schema),
+        let tool = self.arguments.ports.roles.own_tools().tools.get(&call.name);
+        let label = (!call.key.is_empty()).then(|| format!("{KEYED_CALL}{}", call.key));
+        self.want(Wanted::Tool {
+            writes: tool.is_some_and(|tool| tool.effect.writes()),
+            call: Arc::new(ToolCall {
+                call: label.unwrap_or_default(),
+                tool: call.name,
+                args: call.args.into(),
             }),
-            answer_tokens_max: spec.work.answer_tokens_max,
-            data,
-            settings: settings.unwrap_or_default(),
-            hints,
-        }
+        })
     }
 
-    fn want(&mut self, wanted: Wanted) -> Result<(), ActorProcessingErr> {
-        let request = match &wanted {
-            Wanted::Model(request) => Blob::new(KeptRequest::body(request, None)?),
-            Wanted::Tool(call) => json_blob(&**call)?,
-        };
+    /// Replays a request, or starts it.
+    pub(super) fn want(&mut self, wanted: Wanted) -> Result<(), ActorProcessingErr> {
+        let request = body_of(&wanted)?;
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        match running.machine.want(wanted, request.digest()) {
+        match running.machine.want(&wanted, request.digest()) {
             Reaction::Tell(answer) => {
-                running.has_reply |= matches!(answer, Answer::Reply { .. });
+                running.note(&answer);
                 self.tell(Some(&answer))
             }
-            Reaction::Reserve(step_id, action) => match self.worst_case(step_id, &action) {
-                Ok(wanted) if self.is_local_read(&action) => self.say(AgentEvent::ReserveRead(wanted)),
-                Ok(wanted) => self.say(AgentEvent::Reserve(wanted)),
-                Err(failure) => self.say_last(AgentEvent::Failed { failure }),
-            },
-            Reaction::Diverged(seq) => self.say_last(AgentEvent::Failed {
-                failure: AgentFailure {
-                    reason: ReasonCode::Diverged,
-                    detail: format!("after a restart, its program made a different request at step {seq}"),
-                    concerns_job: false,
-                },
-            }),
+            Reaction::Take(action) if running.own.effect.is_some() => self.begin_step(action),
+            Reaction::Take(action) => {
+                let is_free = self.is_local_read(&action);
+                self.reserve(&action, is_free)
+            }
+            Reaction::Mismatch(mismatch) => self.on_mismatch(wanted, request, mismatch),
+        }
+    }
+
+    /// Makes an action the next step, and asks the lead to reserve it. A free one need not wait until that is durable.
+    pub(super) fn reserve(&mut self, action: &Action, is_free: bool) -> Result<(), ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let step_id = running.machine.begin(action.clone());
+        match self.worst_case(step_id, action) {
+            Ok(wanted) if is_free => self.say(AgentEvent::ReserveRead(wanted)),
+            Ok(wanted) => self.say(AgentEvent::Reserve(wanted)),
+            Err(failure) => self.say_last(AgentEvent::Failed { failure }),
         }
     }
 
     /// Takes the step that is paid for now.
     pub(super) fn on_program_granted(&mut self, step_id: StepId) -> Result<(), ActorProcessingErr> {
-        let Stage::Running(running) = &self.stage else {
+        let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
         match running.machine.granted(step_id) {
             Some(Action::Ask(request)) => self.take_ask(step_id, request),
-            Some(Action::Run(call, call_id)) => self.take_tool(step_id, (call, call_id)),
+            Some(Action::Run(call, call_id)) => match running.own.outcome.take() {
+                Some(output) => self.on_program_tool(step_id, &Arc::new(output)),
+                None => self.take_tool(step_id, (call, call_id)),
+            },
             None => Ok(()),
         }
     }
@@ -408,7 +395,7 @@ impl AgentState {
             let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
             return self.say_last(AgentEvent::Failed { failure });
         }
-        self.answer_when_durable(step_id, reply(replied));
+        self.answer_when_durable(step_id, Answer::from(&**replied));
         Ok(())
     }
 
@@ -423,7 +410,7 @@ impl AgentState {
         };
         // The whole request is kept: what a program asks next need not begin with it.
         self.recorded = None;
-        let outcome = Outcome::Replied(Arc::clone(&request), Arc::clone(replied));
+        let outcome = Outcome::Replied(without_state(&request), Arc::clone(replied));
         self.keep((step_id, seq), &outcome, None)?;
         Ok(Some(request))
     }
@@ -436,7 +423,15 @@ impl AgentState {
         let Some((seq, Action::Run(call, call_id))) = self.step_ended(step_id) else {
             return Ok(());
         };
-        let outcome = Outcome::Returned(call, call_id, Arc::clone(output));
+        let mut recorded = Arc::clone(output);
+        if let Stage::Running(running) = &mut self.stage
+            && running
+                .machine
+                .take_repeat(|| Some(json_blob(&*call).ok()?.digest()))
+        {
+            Arc::make_mut(&mut recorded).is_repeat = true;
+        }
+        let outcome = Outcome::Returned(call, call_id, recorded);
         self.keep((step_id, seq), &outcome, None)?;
         self.answer_when_durable(step_id, result(output));
         Ok(())
@@ -444,7 +439,7 @@ impl AgentState {
 
     fn answer_when_durable(&mut self, step_id: StepId, answer: Answer) {
         if let Stage::Running(running) = &mut self.stage {
-            running.has_reply |= matches!(answer, Answer::Reply { .. });
+            running.note(&answer);
             running.answer = Some((step_id, answer));
         }
     }
@@ -538,7 +533,7 @@ impl AgentState {
     }
 
     /// Ends the task for something that its program has done.
-    fn fail(&mut self, detail: &str) -> Result<(), ActorProcessingErr> {
+    pub(super) fn fail(&mut self, detail: &str) -> Result<(), ActorProcessingErr> {
         self.end(ReasonCode::ProgramFailed, detail)
     }
 

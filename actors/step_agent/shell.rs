@@ -63,9 +63,15 @@ impl Actor for StepAgent {
         let (craft, ports) = (Arc::clone(&state.arguments.craft), state.arguments.ports.clone());
         let (span, origin) = (state.arguments.span.clone(), Arc::clone(&state.arguments.origin));
         state.spawn(span, async move {
+            let beginning = async {
+                if let Some(waiting) = craft.wait_for_worker(&ports, &origin) {
+                    waiting.await?;
+                }
+                ports.gate.begin(&origin).await
+            };
             let begun = tokio::select! {
                 biased;
-                begun = ports.gate.begin(&origin) => begun,
+                begun = beginning => begun,
                 // The sender lives as long as this task.
                 _ = stopped => return AgentMessage::NotBegun,
             };
@@ -128,6 +134,8 @@ impl Actor for StepAgent {
                     process,
                     work,
                 } => state.on_judged(*composed, (process, work)).map(|()| None)?,
+                AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
+                AgentMessage::RunsStep(order) => state.on_runs_step(*order).map(|()| None)?,
                 AgentMessage::OutOfTime { reason, detail } => state.end(reason, &detail).map(|()| None)?,
                 AgentMessage::Panicked { detail } => return Err(detail.into()),
             };
@@ -413,10 +421,15 @@ impl AgentState {
                 (kind, json_blob(&**call)?, json_blob(&**output)?, cost)
             }
         };
-        let (details, edit) = match outcome {
+        let (mut details, edit) = match outcome {
             Outcome::Replied(request, reply) => (details_of(request, reply), None),
             Outcome::Returned(.., output) => (None, output.edit.clone()),
         };
+        if let Stage::Running(running) = &mut self.stage
+            && let Some(mismatch) = running.mismatch.take()
+        {
+            details.get_or_insert_default().mismatch = Some(mismatch);
+        }
         let step = StepRecord {
             step_id,
             seq,
@@ -452,6 +465,11 @@ impl AgentState {
             _ => "done",
         };
         metrics::agent(self.arguments.key.kind.as_str(), outcome);
+        if let Stage::Running(running) = &self.stage
+            && let Some(inbox) = &running.inbox
+        {
+            inbox.close_after(&news);
+        }
         self.say(news)?;
         self.myself.stop(None);
         Ok(())

@@ -1,30 +1,34 @@
 //! What a step agent knows while it is at work, and the mails that it gets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::StepId;
+use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::Answer;
+use anthill_contracts::job::protocol::{Answer, RequestedCall, StepEffect};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Proposal;
-use anthill_contracts::ports::model::{AfterFailure, ModelError, ModelReply, ModelRequest, WorstCase};
+use anthill_contracts::ports::model::{
+    AfterFailure, ModelError, ModelReply, ModelRequest, ProviderState, WorstCase,
+};
 use anthill_contracts::ports::program::{Heard, Process};
 use anthill_contracts::ports::tool::ToolOutput;
 use anthill_otp::mailbox::Mail;
 use ractor::{ActorProcessingErr, ActorRef};
+use serde_json::Value;
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::agent::AgentFailure;
 use crate::dispatch::CallOrder;
 use crate::gate::AgentTurn;
-use crate::program_loop::ProgramLoop;
+use crate::inbox::Inbox;
+use crate::program_loop::{ProgramLoop, Wanted};
 use crate::step_agent::{AgentArguments, AgentCommand, Arc, Composed, Prepared, Prompts};
-use crate::step_loop::{Ending, StepLoop};
+use crate::step_loop::{Action, Ending, StepLoop};
 
 /// The protocol.
 pub(super) enum AgentMessage {
@@ -77,6 +81,10 @@ pub(super) enum AgentMessage {
         process: Option<Box<dyn Process>>,
         work: Digest,
     },
+    /// Own mail: a request of the program has been compared with the record.
+    Compared(Box<Compared>),
+    /// Own mail: the lead lets the program run its own step.
+    RunsStep(Box<StepOrder>),
     /// Own mail: the program has run, or has said nothing, for as long as it may.
     OutOfTime { reason: ReasonCode, detail: String },
     /// Own mail: something outside the handler has panicked.
@@ -136,6 +144,16 @@ pub(super) struct Running {
     pub(super) machine: ProgramLoop,
     /// It, while no task listens to it.
     pub(super) process: Option<Box<dyn Process>>,
+    /// The queue of its requests, if it can make several at once.
+    pub(super) inbox: Option<Arc<Inbox>>,
+    /// The lessons that it was told.
+    pub(super) told_lessons: Vec<String>,
+    /// What providers want back with their responses, with each response's calls. Ids alone may repeat.
+    pub(super) states: Vec<(Vec<RequestedCall>, ProviderState)>,
+    /// Its own steps.
+    pub(super) own: OwnSteps,
+    /// A mismatch, to be recorded with its next step.
+    pub(super) mismatch: Option<String>,
     /// The tools that it may call.
     pub(super) tools: BTreeSet<String>,
     /// Its reason for its latest tool call.
@@ -155,6 +173,34 @@ pub(super) struct Running {
     pub(super) rejected: (u32, Vec<Violation>),
     /// What it had complained of, once it has ended.
     pub(super) complaint: String,
+}
+
+/// The work that a program does itself.
+#[derive(Default)]
+pub(super) struct OwnSteps {
+    /// The effect of the latest request, if that is an own step.
+    pub(super) effect: Option<StepEffect>,
+    /// The reads that run now, by id.
+    pub(super) reads: BTreeMap<String, Action>,
+    /// The outcome of a read that is about to be recorded.
+    pub(super) outcome: Option<ToolOutput>,
+    /// The id of the step that runs alone, and the way to the task that waits for its outcome.
+    pub(super) exclusive: Option<(String, oneshot::Sender<ToolOutput>)>,
+}
+
+/// The order to run an own step alone.
+pub(super) struct StepOrder {
+    pub(super) id: ToolCallId,
+    pub(super) args: Value,
+    pub(super) outcome: oneshot::Sender<ToolOutput>,
+}
+
+/// A request that is not on record, and how it differs.
+pub(super) struct Compared {
+    pub(super) wanted: Wanted,
+    pub(super) difference: String,
+    /// The recorded write that keeps it from running.
+    pub(super) write: Option<String>,
 }
 
 /// What a process said, with the process.

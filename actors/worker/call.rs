@@ -60,7 +60,8 @@ pub(super) async fn start(
     })?;
     let mut past = past(ports, (task, craft)).await?;
     // A call whose outcome is unknown is made again. That is safe: only a read can end like that.
-    past.retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
+    past.answers
+        .retain(|known| !matches!(known.answer, Answer::Result { unknown: true, .. }));
     let reason = match made.get("args").filter(|_| task.node.id == UNDOING) {
         Some(undone) => format!("it undoes the call with the arguments {undone}"),
         None if task.node.id == APPLYING => "the job asks for its patch to be applied".to_owned(),
@@ -68,6 +69,7 @@ pub(super) async fn start(
     };
     let call = Call {
         name: name.to_owned(),
+        key: String::new(),
         args,
         reason,
     };
@@ -75,6 +77,7 @@ pub(super) async fn start(
         process: Box::new(OneCall::new(call, role.makes_data())),
         // The tool has its own limit, and this one is for the pauses.
         begin: begin(ports, (task, role), (SECONDS_MAX, material)),
+        inbox: None,
         text: None,
         silence_max: None,
         past,
@@ -190,7 +193,7 @@ impl OneCall {
                 let detail = flaws.into_iter().next().map(|flaw| flaw.detail);
                 failed(detail.unwrap_or_default())
             }
-            Ok(Answer::Reply { .. }) => failed("it made no model call".to_owned()),
+            Ok(Answer::Reply(_) | Answer::Run { .. }) => failed("it asked for no such answer".to_owned()),
             Err(error) => failed(error.to_string()),
         }
     }

@@ -1,6 +1,5 @@
 //! What a program that does a role's work is told when it begins, and what of its past can be answered again.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +9,21 @@ use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::protocol::{Answer, Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{ModelReply, StopReason};
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{
     GOAL_VARIABLE, ITEM_VARIABLE, Program, Speech, TASK_VARIABLE, Variables,
 };
-use anthill_contracts::ports::tool::ToolOutput;
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use anthill_contracts::trace::TRACEPARENT_VARIABLE;
 use serde_json::{Map, Value};
 
 use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
+use crate::inbox::Listener;
 use crate::plain::TARGET;
-use crate::program_loop::Answered;
+use crate::program_loop::{Answered, Record, RecordedCall};
 use crate::prompts::{leading_header, lines_of, ways_of};
 use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, StartedProgram};
 
@@ -40,17 +42,56 @@ pub(super) async fn start(
     let (programs, files) = (Arc::clone(&ports.programs), Arc::clone(ports.roles.files()));
     let (starting, variables) = (program.clone(), variables(task));
     let process = tokio::task::spawn_blocking(move || programs.start(&starting, &files, &variables));
-    let process = process
+    let mut process = process
         .await
         .map_err(|error| AgentFailure::defect(error.to_string()))??;
+    let (mut text, mut inbox) = ((program.speaks == Speech::Text).then(|| text(material)), None);
+    if program.may.network.has_endpoint() {
+        let listener = Listener::of_program(process, text.take(), Arc::clone(&ports.clock));
+        inbox = Some(listener.inbox());
+        process = Box::new(listener);
+    }
     Ok(Prepared::Run(Box::new(StartedProgram {
         process,
+        inbox,
         begin,
-        text: (program.speaks == Speech::Text).then(|| text(material)),
+        text,
         past,
         silence_max: program
             .silence_seconds_max
             .map(|seconds| Duration::from_secs(seconds.into())),
+    })))
+}
+
+/// Prepares the task for the worker that has leased it.
+pub(super) async fn hand_to_worker(
+    ports: &AgentPorts,
+    (craft, role): (&WorkerBehavior, &Arc<ReadyRole>),
+    (seconds_max, material): (u32, &Material),
+) -> Result<Prepared, AgentFailure> {
+    let task = &craft.task;
+    let listener = craft.take_listener().ok_or_else(|| AgentFailure {
+        reason: ReasonCode::ProgramFailed,
+        detail: if ports.roles.bundle().name == CALL_BUNDLE {
+            "the client that made the call is gone".to_owned()
+        } else {
+            format!(
+                "the role `{}` is run by workers, which need a daemon: submit the job to `anthill serve`",
+                role.name
+            )
+        },
+        concerns_job: false,
+    })?;
+    Ok(Prepared::Run(Box::new(StartedProgram {
+        inbox: Some(listener.inbox()),
+        process: Box::new(listener),
+        begin: Begin {
+            effects: earlier_effects(ports, &task.effects).await?,
+            ..begin(ports, (task, role), (seconds_max, material))
+        },
+        text: None,
+        past: past(ports, (task, craft)).await?,
+        silence_max: None,
     })))
 }
 
@@ -150,54 +191,61 @@ fn round(task: &WorkerTask) -> u32 {
     u32::try_from(task.past.rejected.len()).unwrap_or(u32::MAX)
 }
 
-/// The answers of this round. A program of another round was told other things, and asks otherwise.
+/// Reads back the steps of this round. A program of another round was told other things, and asks otherwise.
 pub(super) async fn past(
     ports: &AgentPorts,
     (task, craft): (&WorkerTask, &WorkerBehavior),
-) -> Result<VecDeque<Answered>, AgentFailure> {
-    let mut past = VecDeque::new();
-    for step in task.past.steps.iter().filter(|step| step.round == round(task)) {
-        let answer = match step.kind {
+) -> Result<Record, AgentFailure> {
+    let steps: Vec<_> = task
+        .past
+        .steps
+        .iter()
+        .filter(|step| step.round == round(task))
+        .collect();
+    let (first_seq, mut answers) = (steps.first().map(|step| step.seq), Vec::new());
+    for step in steps {
+        let (answer, call) = match step.kind {
             StepKind::Model { .. } => {
                 let replied: ModelReply = load(ports, step.answer).await?;
                 if replied.stop == StopReason::Failed {
                     // It was paid for and is no answer.
                     continue;
                 }
-                reply(&replied)
+                (Answer::from(&replied), None)
             }
-            StepKind::Tool { .. } => {
+            StepKind::Tool { call_id: id, .. } => {
                 let output: ToolOutput = load(ports, step.answer).await?;
-                craft.observe(&load(ports, step.request).await?, &output);
-                result(&output)
+                let call: ToolCall = load(ports, step.request).await?;
+                craft.observe(&call, &output);
+                let is_replaced = |known: &Answered| known.request == step.request && is_unknown(known);
+                if output.is_repeat
+                    && let Some(place) = answers.iter().rposition(is_replaced)
+                {
+                    answers.remove(place);
+                }
+                let (tool, label) = (call.tool, call.call);
+                (result(&output), Some(RecordedCall { id, tool, label }))
             }
         };
-        past.push_back(Answered {
+        answers.push(Answered {
             seq: step.seq,
             request: step.request,
             answer,
+            call,
         });
     }
-    // The program that was told so has ended over it: the next one has it called again, which harms nothing, because only
-    // a read can end as unknown.
-    while matches!(
-        past.back(),
-        Some(Answered {
-            answer: Answer::Result { unknown: true, .. },
-            ..
-        })
-    ) {
-        past.pop_back();
-    }
-    Ok(past)
+    // The program ended over these, so they run again. That harms nothing, because only a read can end as unknown.
+    let unknown = std::iter::from_fn(|| answers.pop_if(|last| is_unknown(last)));
+    Ok(Record {
+        first_seq,
+        repeats: unknown.map(|known| known.request).collect(),
+        answers,
+        writes: task.writes.clone(),
+    })
 }
 
-/// A model's reply as a program is told it.
-pub(crate) fn reply(reply: &ModelReply) -> Answer {
-    Answer::Reply {
-        text: reply.text.clone(),
-        whole: reply.stop == StopReason::End,
-    }
+const fn is_unknown(known: &Answered) -> bool {
+    matches!(known.answer, Answer::Result { unknown: true, .. })
 }
 
 /// A tool's outcome as a program is told it.

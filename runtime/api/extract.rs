@@ -2,6 +2,8 @@
 //!
 //! They wrap the extractors of `axum` of the same purpose, so that whatever these refuse is told as a problem document.
 
+use std::sync::Arc;
+
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::Colony;
@@ -12,6 +14,7 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::de::DeserializeOwned;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::problem::Problem;
 
@@ -29,6 +32,20 @@ impl<S: Send + Sync> FromRequestParts<S> for Session {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let session = parts.extensions.get::<Self>().cloned();
         session.ok_or_else(|| UserError::new(&codes::CALLER_UNKNOWN, "the request has no API key").into())
+    }
+}
+
+/// The memory that a long body counts for, until this is dropped. A short one has none.
+#[derive(Clone, Default)]
+pub(crate) struct BodyShare(
+    #[expect(dead_code, reason = "it is only held")] pub(crate) Option<Arc<OwnedSemaphorePermit>>,
+);
+
+impl<S: Send + Sync> FromRequestParts<S> for BodyShare {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Ok(parts.extensions.remove().unwrap_or_default())
     }
 }
 

@@ -12,6 +12,7 @@ mod audit;
 mod bundles;
 mod calls;
 mod client;
+mod endpoint;
 mod events;
 mod extract;
 mod jobs;
@@ -34,6 +35,7 @@ mod testing;
 mod uploads;
 mod why;
 mod wire;
+mod workers;
 
 pub use client::{Address, Client, cause_of, check_issuer, is_loopback, signing_keys};
 pub use mcp::McpServer;

@@ -195,9 +195,13 @@ pub(crate) fn status_of(code: &Code) -> StatusCode {
         &codes::CALL_CLOSED,
         &codes::DATA_IN_USE,
         &codes::FENCED,
+        &codes::LEASE_ENDED,
         &codes::SUBMISSION_DIFFERS,
     ]) {
         return StatusCode::CONFLICT;
+    }
+    if is(&[&codes::BUDGET_SPENT]) {
+        return StatusCode::PAYMENT_REQUIRED;
     }
     if is(&[&codes::TENANT_LIMIT]) {
         return StatusCode::TOO_MANY_REQUESTS;

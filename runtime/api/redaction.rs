@@ -72,13 +72,15 @@ const DATA: &str = "data: ";
 pub(crate) async fn redact(session: Session, request: Request, next: Next) -> Result<Response, Problem> {
     let route = request.uri().path();
     let is_body = route.contains("/bodies/");
+    // A model's response holds only what the model wrote.
+    let is_model_call = anthill_endpoint::api_at(route).is_some();
     let origin = if MACHINE_ROUTES.contains(&route) {
         Origin::Machine
     } else {
         Origin::Daemon
     };
     let response = next.run(request).await;
-    if session.caller.is_owner {
+    if session.caller.is_owner || is_model_call && response.status().is_success() {
         return Ok(response);
     }
     let paths = session.colony.private_paths;

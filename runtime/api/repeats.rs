@@ -45,9 +45,10 @@ pub(crate) const KEY: (&str, &str) = (
 );
 
 /// The `POST` requests whose answers are not kept, each with the reason.
-pub(crate) const NOT_KEPT: [(&str, &str); 10] = [
+pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
     ("/mcp", "a tool that needs a key takes it as an argument"),
     ("/v1/bundles", "an identical bundle yields the same version"),
+    ("/v1/chat/completions", "every request is a new model call"),
     ("/v1/forecasts", "the request is read-only"),
     ("/v1/knowledge/export", "the request is read-only"),
     ("/v1/knowledge/import", "importing known signals changes nothing"),
@@ -61,7 +62,15 @@ pub(crate) const NOT_KEPT: [(&str, &str); 10] = [
         "/v1/knowledge/recall",
         "the same `episode` yields the same receipt",
     ),
+    ("/v1/responses", "every request is a new model call"),
     ("/v1/uploads", "identical documents yield the same upload name"),
+    ("/v1/worker/heartbeat", "a second heartbeat is harmless"),
+    ("/v1/worker/lease", "a lease whose response is lost expires"),
+    ("/v1/worker/messages", "a message is handled once for each number"),
+    (
+        "/v1/worker/roles",
+        "an identical declaration yields the same version",
+    ),
 ];
 
 /// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is

@@ -19,6 +19,7 @@ use anthill_contracts::ports::answers::GivenAnswers;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{ColonyGate, TENANT_HEADER, speaking_for};
 use anthill_contracts::ports::identity::{Caller, Credential, Identities, Role};
+use anthill_endpoint::{BODY_BYTES_MAX, Memory, api_at};
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -36,7 +37,7 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time;
 use tracing::warn;
 
-use crate::extract::{Session, header};
+use crate::extract::{BodyShare, Session, header};
 use crate::mcp::{self, McpServer};
 use crate::metrics::MetricsPage;
 use crate::problem::{self, Problem};
@@ -45,7 +46,8 @@ use crate::repeats::Repeats;
 use crate::route::{self, Route};
 use crate::shares::Shares;
 use crate::{
-    artifacts, audit, bundles, calls, jobs, keys, knowledge, metrics, nodes, operations, uploads, why,
+    artifacts, audit, bundles, calls, endpoint, jobs, keys, knowledge, metrics, nodes, operations, uploads,
+    why, workers,
 };
 
 mod connections;
@@ -75,6 +77,9 @@ const LARGE_BODIES_MAX: usize = 8;
 
 /// Of these, those of one tenant.
 const LARGE_BODIES_OF_TENANT_MAX: usize = 2;
+
+/// Most bytes of one tenant's long model calls and messages of workers.
+const WAITING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// How often it is asked whether the caller of an answer that goes on is still known.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
@@ -189,6 +194,8 @@ fn table() -> Vec<Route> {
         artifacts::routes(),
         knowledge::routes(),
         mcp::routes(),
+        workers::routes(),
+        endpoint::routes(),
         keys::routes(),
         uploads::routes(),
         bundles::routes(),
@@ -219,6 +226,7 @@ fn service_over(arguments: &ServerArguments) -> Router {
         under_way: Arc::new(Shares::new(requests_of_tenant_max(&arguments.limits))),
         large_bodies: Arc::new(Semaphore::new(LARGE_BODIES_MAX)),
         large_bodies_of_tenant: Arc::new(Shares::new(LARGE_BODIES_OF_TENANT_MAX)),
+        waiting_bytes: Arc::new(Shares::new(WAITING_BYTES_MAX)),
         room_time_max: arguments.limits.request_time_max / 2,
     };
     route::router(&table())
@@ -226,6 +234,12 @@ fn service_over(arguments: &ServerArguments) -> Router {
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(Arc::clone(&arguments.metrics)))
         .layer(Extension(arguments.mcp))
+        .layer(Extension(Arc::clone(&arguments.gate)))
+        .layer(Extension(endpoint::Endpoint {
+            gate: Arc::clone(&arguments.gate),
+            clock: Arc::clone(&arguments.clock),
+            memory: Memory::default(),
+        }))
         .layer(middleware::from_fn_with_state(authentication, authenticate))
         .layer(middleware::from_fn_with_state(
             arguments.limits.request_time_max,
@@ -254,10 +268,17 @@ fn shown(uri: &Uri) -> String {
 
 /// Answers every request, also one that takes too long or meets a defect, and counts it.
 async fn answer_in_time(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
-    let is_upload = request.uri().path() == UPLOADS;
+    // A model call ends within its provider's timeout.
+    let may_take_long = request.uri().path() == UPLOADS || api_at(request.uri().path()).is_some();
     let answering = async {
-        if is_upload {
-            let paced = request.map(|body| in_pieces(body, time_max));
+        if may_take_long {
+            let is_small = request
+                .body()
+                .size_hint()
+                .upper()
+                .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES);
+            let mut paced = request.map(|body| in_pieces(body, time_max));
+            paced.extensions_mut().insert(IsSmall(is_small));
             return next.run(paced).await;
         }
         let answer = time::timeout(time_max, next.run(request)).await;
@@ -278,6 +299,10 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
     ::metrics::counter!(metrics::REQUESTS, "status" => status).increment(1);
     response
 }
+
+/// Whether a body was known to be small before [`in_pieces`] hid its length.
+#[derive(Clone, Copy)]
+struct IsSmall(bool);
 
 /// A body that ends with an error where the next piece does not come in time.
 fn in_pieces(body: Body, time_max: Duration) -> Body {
@@ -309,6 +334,8 @@ struct Authentication {
     /// Room for long bodies, for all callers and for those of each tenant.
     large_bodies: Arc<Semaphore>,
     large_bodies_of_tenant: Arc<Shares>,
+    /// The bytes of each tenant's long bodies that wait for a model or an agent.
+    waiting_bytes: Arc<Shares>,
     /// Longest wait for that room. It leaves time for the request itself, which would else be cut off when it has begun.
     room_time_max: Duration,
 }
@@ -338,8 +365,33 @@ impl Authentication {
 /// Whether much may be held in memory for a request: its own long body, or what it compares.
 fn holds_large_bodies(request: &Request) -> bool {
     let path = request.uri().path();
-    let length = request.body().size_hint().upper();
-    path.ends_with(COMPARISON) || (path != UPLOADS && length.is_none_or(|bytes| bytes > SMALL_BODY_BYTES))
+    let is_small = match request.extensions().get() {
+        Some(IsSmall(is_small)) => *is_small,
+        None => request
+            .body()
+            .size_hint()
+            .upper()
+            .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES),
+    };
+    path.ends_with(COMPARISON) || (path != UPLOADS && !is_small)
+}
+
+/// Reads the body of a request that may then wait for a model, and counts it in its tenant's `share` instead of among the large
+/// bodies.
+async fn buffered(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
+    let (mut head, body) = request.into_parts();
+    let bytes = axum::body::to_bytes(body, BODY_BYTES_MAX)
+        .await
+        .map_err(|error| {
+            let message = format!("cannot read the request, which may have {BODY_BYTES_MAX} bytes: {error}");
+            Problem::refused(StatusCode::PAYLOAD_TOO_LARGE, &message)
+        })?;
+    let taken = share.try_acquire_many_owned(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
+    let message =
+        "the tenant has too many large model calls and messages in flight; the request was not started";
+    let taken = taken.map_err(|_| UserError::new(&codes::SERVER_BUSY, message))?;
+    head.extensions.insert(BodyShare(Some(Arc::new(taken))));
+    Ok(Request::from_parts(head, bytes.into()))
 }
 
 /// Finds out who asks, and opens the colony for this caller.
@@ -367,11 +419,14 @@ async fn authenticate(
         return Ok(busy.with_status(StatusCode::TOO_MANY_REQUESTS));
     };
     // Kept until the request is answered: what is made of a body is no smaller.
-    let _room = if holds_large_bodies(&request) {
-        Some(authentication.room_for(tenant).await?)
-    } else {
-        None
-    };
+    let mut room = None;
+    if holds_large_bodies(&request) {
+        room = Some(authentication.room_for(tenant).await?);
+    }
+    let path = request.uri().path();
+    if let Some(_reading) = room.take_if(|_| path == workers::MESSAGES || api_at(path).is_some()) {
+        request = buffered(request, authentication.waiting_bytes.of(tenant)).await?;
+    }
     let colony = authentication.gate.enter(&caller)?;
     let is_owner = caller.is_owner;
     request.extensions_mut().insert(Session { caller, colony });

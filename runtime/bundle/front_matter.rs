@@ -96,7 +96,8 @@ impl Names {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Own {
-    /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, or `native: NAME` for a registered native role.
+    /// Runs the role without a model: `program: [NAME, ARGUMENT..]`, `worker: {}` for a process that connects to a daemon, or
+    /// `native: NAME` for a registered native role.
     pub run: Option<RunText>,
     /// The models for this role, smallest to largest, each as `PROVIDER/NAME`. A task starts with the model that has
     /// the lowest expected cost per accepted result, and escalates to a larger one if checks reject the work. Default:

@@ -95,6 +95,7 @@ pub fn works(role: &RoleSpec) -> bool {
 pub(crate) fn is_told(role: &RoleSpec) -> bool {
     match &role.run {
         Run::Native(_) | Run::Tool(_) => false,
+        Run::Worker(_) => true,
         Run::Program(program) => program.speaks == Speech::Json,
         Run::Model => role.user.as_deref().is_none_or(templates::shows_signals),
     }

@@ -97,7 +97,7 @@ codes! {
     /// A policy file cannot be used.
     POLICY_INVALID = "AH0124", 2, "invalid policy", "fix the file, or name another one with `--policy`; `anthill policy check` checks every rule";
     /// A draft would run a program with an open network.
-    DRAFT_UNSAFE = "AH0125", 2, "a draft cannot run a program with an open network", "list its hosts in `may.network`, or ask the operator to add it to `policy.draft_safe`";
+    DRAFT_UNSAFE = "AH0125", 2, "a draft cannot run a program with an open network", "ask the operator to add it to `policy.draft_safe`, or list a program's hosts in `may.network`";
     /// A certificate cannot be used with its key.
     CERTIFICATE_INVALID = "AH0130", 2, "invalid TLS certificate or key", "fix the reported problem with the files in `serve.tls`";
     /// A certificate has ended.
@@ -250,6 +250,10 @@ codes! {
     CALL_CLOSED = "AH0715", 6, "the call is not waiting for this answer", "see its state with `anthill approval show ID` or `anthill effect show ID`";
     /// The daemon's certificate is not trusted.
     SERVER_UNTRUSTED = "AH0720", 7, "the daemon's certificate is not trusted", "set SSL_CERT_FILE to the certificate of its CA, and use a host name listed in the certificate";
+    /// A worker's lease has ended.
+    LEASE_ENDED = "AH0721", 7, "the task's lease has ended", "stop working on the task and lease another; `anthill job why JOB` shows what became of it";
+    /// A budget has refused a call of a worker or of the model endpoint.
+    BUDGET_SPENT = "AH0722", 3, "a budget does not cover the call", "lower the call's output limit, or have the budget raised; `anthill explain AH0722` says how";
     /// This node belongs to no fleet.
     FLEET_NONE = "AH0801", 6, "this node is not in a fleet", "create one with `anthill node ca init`, or join one with `anthill node join ADDRESS TOKEN`";
     /// A node cannot join.

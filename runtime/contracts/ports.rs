@@ -9,6 +9,7 @@ pub mod control;
 pub mod extractor;
 pub mod files;
 pub mod fleet;
+pub mod gateway;
 pub mod guards;
 pub mod identity;
 pub mod knowledge;

@@ -16,6 +16,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::program::ProgramFiles;
@@ -40,8 +41,17 @@ pub(crate) const LAID_OUT: &str = "programs";
 /// The name of the built-in bundle that writes lessons.
 pub(crate) const LESSONS: &str = "anthill-lessons";
 
-/// The path that stands for it. No directory has this path.
-pub(crate) const LESSONS_PATH: &str = "/dev/null/anthill-lessons";
+/// The directory that stands for built-in bundles. It cannot exist.
+const BUILT_IN: &str = "/dev/null";
+
+const CALL_FILES: [(&str, &str); 3] = [
+    (MANIFEST, include_str!("shipped/endpoint/bundle.toml")),
+    (
+        "plans/default.toml",
+        include_str!("shipped/endpoint/plans/default.toml"),
+    ),
+    ("roles/call.md", include_str!("shipped/endpoint/roles/call.md")),
+];
 
 const LESSONS_FILES: [(&str, &str); 5] = [
     (MANIFEST, include_str!("shipped/lessons/bundle.toml")),
@@ -165,22 +175,39 @@ struct Opened {
     roles: Arc<Roles>,
 }
 
+fn built_in_files(name: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    match name {
+        LESSONS => Some(&LESSONS_FILES),
+        CALL_BUNDLE => Some(&CALL_FILES),
+        _ => None,
+    }
+}
+
+/// Returns the path that stands for the built-in bundle with this name, if there is one.
+pub(crate) fn built_in(name: &str) -> Option<PathBuf> {
+    built_in_files(name).map(|_| Path::new(BUILT_IN).join(name))
+}
+
 /// The bundle of a folder, or one that was pushed; refused with the first thing that is wrong with it.
 ///
 /// Its files are read on every call, so an edit applies at once. They are parsed and checked only when they have changed.
 pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     static OPENED: Mutex<BTreeMap<PathBuf, Arc<Opened>>> = Mutex::new(BTreeMap::new());
     let lock = || OPENED.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_built_in = path == Path::new(LESSONS_PATH);
-    let pushed = if is_built_in {
+    let built_in = path
+        .strip_prefix(BUILT_IN)
+        .ok()
+        .and_then(|name| built_in_files(name.to_str()?));
+    let pushed = if built_in.is_some() {
         None
     } else {
         BundleFolder::read(path).transpose()?
     };
-    let files = if is_built_in {
-        LESSONS_FILES
-            .map(|(name, text)| (name.to_owned(), text.into()))
-            .into()
+    let files = if let Some(files) = built_in {
+        files
+            .iter()
+            .map(|(name, text)| ((*name).to_owned(), (*text).into()))
+            .collect()
     } else if pushed.is_some() {
         Files::new()
     } else {

@@ -10,6 +10,7 @@ pub mod cluster;
 pub(crate) mod colony;
 pub mod files;
 pub mod fleet;
+pub(crate) mod gateway;
 pub mod gc;
 pub mod health;
 pub mod holds;

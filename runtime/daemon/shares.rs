@@ -11,6 +11,7 @@ use anthill_actors::gate::levels::Levels;
 use anthill_actors::gate::models::AllowedModels;
 use anthill_actors::gate::turns::{TenantTurns, TurnLimits, Turns};
 use anthill_actors::gate::under_way::UnderWay;
+use anthill_actors::gate::workers::WorkerQueues;
 use anthill_actors::gate::{Gate, GateParts};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
@@ -33,6 +34,8 @@ pub(crate) struct Shares {
     pub(crate) disk: Arc<Disk>,
     /// With how much less than usual work goes on.
     pub(crate) levels: Arc<Levels>,
+    /// The tasks that wait for a worker.
+    pub(crate) workers: Arc<WorkerQueues>,
     /// Which models they may ask.
     models: Arc<AllowedModels>,
     /// What is under way for each job.
@@ -47,6 +50,7 @@ impl Shares {
         Self {
             models,
             holds: Arc::default(),
+            workers: Arc::new(WorkerQueues::new(Arc::clone(&clock))),
             turns: Arc::new(Turns::new(turns_of(config), Arc::clone(&clock))),
             under_way: Arc::new(UnderWay::new(Arc::clone(&clock))),
             disk: Arc::new(Disk::new(
@@ -70,6 +74,7 @@ impl Shares {
             levels: Arc::clone(&self.levels),
             models: Arc::clone(&self.models),
             under_way: Arc::clone(&self.under_way),
+            workers: Arc::clone(&self.workers),
         })
     }
 

@@ -185,6 +185,11 @@ impl Registry {
         Some(found.map(|way| way.route))
     }
 
+    /// Returns the names of the providers that the configuration lists.
+    pub fn configured_providers(&self) -> Vec<String> {
+        self.known().config.providers.keys().cloned().collect()
+    }
+
     /// Returns the names of all providers.
     pub fn provider_names(&self) -> BTreeSet<String> {
         let local = [BUILTIN, SCRIPTED].map(str::to_owned);

@@ -45,7 +45,7 @@ use alike::Alike;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
+    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
 };
 use backoff::Backoff;
 use credentials::Credentials;
@@ -172,6 +172,11 @@ impl Provider for Remote {
 
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.catalog.price(model)
+    }
+
+    fn api(&self, model: &ModelName) -> Option<ModelApi> {
+        let (name, config, facts) = (&self.name, &self.config, &self.catalog.facts(model));
+        target::Target { name, config, facts }.api()
     }
 
     fn complete(

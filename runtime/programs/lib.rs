@@ -318,6 +318,9 @@ impl Host {
         let hosts = match &program.may.network {
             Network::Hosts(hosts) if !hosts.is_empty() => {
                 proxy::announce(&mut command);
+                if program.may.network.has_endpoint() {
+                    proxy::announce_endpoint(&mut command);
+                }
                 hosts.as_slice()
             }
             _ => &[],

@@ -11,9 +11,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use anthill_contracts::ports::gateway::ENDPOINT_HOST;
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
-use http_body_util::{Either as EitherBody, Full};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Either as EitherBody, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::ext::ReasonPhrase;
 use hyper::header::{CONNECTION, HOST, HeaderMap, HeaderValue};
@@ -29,8 +31,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use url::{Position, Url};
 
+pub(crate) use self::endpoint::Endpoint;
 use self::target::Refusal;
 
+mod endpoint;
 mod target;
 
 /// The proxy's address in every program's network namespace. The port is below the ephemeral range.
@@ -59,15 +63,23 @@ const HOP_BY_HOP: [&str; 6] = [
     "upgrade",
 ];
 
-type Reply = Response<EitherBody<Incoming, Full<Bytes>>>;
+type Reply = Response<EitherBody<Incoming, UnsyncBoxBody<Bytes, Infallible>>>;
 
 /// Work that continues after the head of a response: a tunnel, or the connection that delivers the body.
 type Transfer = BoxFuture<'static, ()>;
+
+/// What a program may reach.
+struct Reach {
+    hosts: Vec<String>,
+    endpoint: Option<Arc<Endpoint>>,
+}
 
 /// A running proxy.
 pub(crate) struct Proxy {
     /// Shared with the task that polls it. Aborting the task is not enough: it could still send after `abort` returns.
     serving: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
+    /// The model endpoint, if the program may reach it.
+    pub(crate) endpoint: Option<Arc<Endpoint>>,
     _task: JoinSet<()>,
 }
 
@@ -75,7 +87,16 @@ impl Proxy {
     /// Serves this listener on the current runtime.
     pub(crate) fn start(listener: std::net::TcpListener, hosts: &[String]) -> io::Result<Self> {
         listener.set_nonblocking(true)?;
-        let serving = serve(TcpListener::from_std(listener)?, hosts.into()).boxed();
+        let endpoint = hosts.iter().any(|host| host == ENDPOINT_HOST).then(Arc::default);
+        let reach = Reach {
+            hosts: hosts
+                .iter()
+                .filter(|host| *host != ENDPOINT_HOST)
+                .cloned()
+                .collect(),
+            endpoint: endpoint.clone(),
+        };
+        let serving = serve(TcpListener::from_std(listener)?, Arc::new(reach)).boxed();
         let serving = Arc::new(Mutex::new(Some(serving)));
         let polled = Arc::clone(&serving);
         let mut task = JoinSet::new();
@@ -85,7 +106,11 @@ impl Proxy {
                 .as_mut()
                 .map_or(Poll::Ready(()), |serving| serving.poll_unpin(ctx))
         }));
-        Ok(Self { serving, _task: task })
+        Ok(Self {
+            serving,
+            endpoint,
+            _task: task,
+        })
     }
 }
 
@@ -106,7 +131,15 @@ pub(crate) fn announce(command: &mut Command) {
     command.env("NODE_USE_ENV_PROXY", "1");
 }
 
-async fn serve(listener: TcpListener, hosts: Arc<[String]>) {
+/// Points the `OpenAI` clients of a program at the model endpoint.
+pub(crate) fn announce_endpoint(command: &mut Command) {
+    command
+        .env("OPENAI_BASE_URL", format!("http://{ADDRESS}/v1"))
+        .env("OPENAI_API_KEY", "unused")
+        .env("OPENAI_AGENTS_DISABLE_TRACING", "1");
+}
+
+async fn serve(listener: TcpListener, reach: Arc<Reach>) {
     let clients = stream::unfold(listener, |listener| async {
         loop {
             match listener.accept().await {
@@ -115,17 +148,26 @@ async fn serve(listener: TcpListener, hosts: Arc<[String]>) {
             }
         }
     });
-    let serving = |client| serve_client(client, Arc::clone(&hosts));
+    let serving = |client| serve_client(client, Arc::clone(&reach));
     clients.for_each_concurrent(CONNECTIONS_MAX, serving).await;
 }
 
-async fn serve_client(client: TcpStream, hosts: Arc<[String]>) {
+async fn serve_client(client: TcpStream, reach: Arc<Reach>) {
     // Without it, transfers are only slower.
     let _ = client.set_nodelay(true);
     let (tx, mut rx) = mpsc::channel::<Transfer>(1);
-    let service = hyper::service::service_fn(move |request| {
-        let (hosts, tx) = (Arc::clone(&hosts), tx.clone());
-        async move { Ok::<_, Infallible>(respond(request, &hosts, &tx).await.unwrap_or_else(refuse)) }
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let (reach, tx) = (Arc::clone(&reach), tx.clone());
+        async move {
+            let is_own = request
+                .uri()
+                .authority()
+                .is_none_or(|to| to.as_str() == ADDRESS.to_string());
+            Ok::<_, Infallible>(match reach.endpoint.as_ref().filter(|_| is_own) {
+                Some(endpoint) => endpoint.respond(request).await.map(EitherBody::Right),
+                None => respond(request, &reach.hosts, &tx).await.unwrap_or_else(refuse),
+            })
+        }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
@@ -159,7 +201,7 @@ async fn respond(
     server.set_nodelay(true).map_err(|error| failed(&error))?;
     if request.method() == Method::CONNECT {
         slot.send(tunnel(hyper::upgrade::on(&mut request), server).boxed());
-        return Ok(Response::new(EitherBody::Right(Full::default())));
+        return Ok(Response::new(EitherBody::Right(UnsyncBoxBody::default())));
     }
     let request = for_origin(request, &url).map_err(|error| failed(&error))?;
     let (reply, replied) = oneshot::channel();
@@ -246,7 +288,9 @@ fn close_gracefully(server: &TcpStream) {
 
 /// The message is also the reason phrase, because most clients discard the body of a failed `CONNECT`.
 fn refuse(Refusal { status, message }: Refusal) -> Reply {
-    let mut response = Response::new(EitherBody::Right(Full::from(format!("anthill: {message}\n"))));
+    let mut response = Response::new(EitherBody::Right(
+        Full::from(format!("anthill: {message}\n")).boxed_unsync(),
+    ));
     *response.status_mut() = status;
     if let Ok(reason) = ReasonPhrase::try_from(message) {
         response.extensions_mut().insert(reason);

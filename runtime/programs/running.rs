@@ -10,6 +10,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anthill_contracts::ports::gateway::Asker;
 use anthill_contracts::ports::program::{Exit, Heard, Permits, Process, Told};
 use anthill_text::redact::Redactor;
 use futures::FutureExt as _;
@@ -434,6 +435,17 @@ impl Process for Running {
             }
             heard
         })
+    }
+
+    fn serve_models(&mut self, asker: Asker) {
+        if let Some(endpoint) = self
+            .group
+            .proxy
+            .as_ref()
+            .and_then(|proxy| proxy.endpoint.as_ref())
+        {
+            endpoint.connect(asker);
+        }
     }
 
     fn reset_output_count(&mut self) {

@@ -101,6 +101,7 @@ impl Case {
             is_untrusted: self.untrusted,
             is_draft: self.draft,
             is_undo: self.undo,
+            is_routine: false,
         }
     }
 

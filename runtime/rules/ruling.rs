@@ -90,7 +90,7 @@ pub(crate) fn decide<'a>(
         failure: None,
         default: None,
     };
-    let built_in = PolicyRuling::default_for(facts.effect);
+    let built_in = facts.default_ruling();
     for (file, owner, fallback) in [(operator, "policy", Some(built_in)), (bundle, "bundle", None)] {
         let mut fuel = Fuel::full();
         let mut has_match = false;

@@ -7,6 +7,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::BASH;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Program;
 
@@ -43,6 +44,19 @@ pub(super) fn apply(
         );
         return Err(UserError::new(&codes::DRAFT_UNSAFE, message));
     }
+    let mut workers = bundle
+        .roles
+        .iter()
+        .filter(|(_, role)| matches!(role.run, Run::Worker(_)));
+    if let Some((name, _)) =
+        workers.find(|(name, _)| bundle.name != CALL_BUNDLE && !rules.is_safe_in_draft(name))
+    {
+        let message = format!(
+            "the job is a draft, but `{}/{name}` runs in a worker, outside the sandbox",
+            bundle.name
+        );
+        return Err(UserError::new(&codes::DRAFT_UNSAFE, message));
+    }
     let draft = Arc::make_mut(&mut spec);
     (draft.draft, draft.knowledge.used) = (true, false);
     Ok(spec)
@@ -57,7 +71,7 @@ fn programs(bundle: &Bundle) -> impl Iterator<Item = (&str, &Program)> {
         });
         let own = match &role.run {
             Run::Program(program) => Some(program),
-            Run::Model | Run::Native(_) | Run::Tool(_) => None,
+            Run::Model | Run::Native(_) | Run::Tool(_) | Run::Worker(_) => None,
         };
         checks.chain(own).map(move |program| (name.as_str(), program))
     });

@@ -80,12 +80,29 @@ daemon_data() {
     {"id": "publish", "kind": "agent", "role": "writer", "deps": ["approve"], "when": {"of": "approve", "is": "yes"}}]}}
 EOF
     wait_until is_paused question
+    if anthill explain AH0721 >/dev/null 2>&1; then worker_data; fi
     expect 5 anthill run provider.toml
     anthill pause bundle:notes --because "under review" >/dev/null
 
     kill "$child"
     wait "$child"
     child=
+}
+
+# Leaves a job whose worker asked for another step after a restart.
+worker_data() {
+    post worker/roles --data '{"name": "helper", "version": "1"}' >/dev/null
+    post jobs --data '{"name": "worker", "goal": "Help.", "bundle": "helper"}' >/dev/null
+    for end in '{"fail": {"message": "crashed", "again": true}}' '{"finish": "Done."}'; do
+        token=$(post worker/lease --data '{"roles": ["helper"], "version": "1"}' | jq '.tasks[0].token')
+        id=$(message 1 "{\"step\": {\"name\": \"look\", \"effect\": \"read\", \"args\": {\"before\": $end}}}" | jq .answer.run.id)
+        message 2 "{\"done\": {\"id\": $id, \"ok\": true}}" >/dev/null
+        message 3 "$end" >/dev/null
+    done
+}
+
+message() {
+    post worker/messages --data "{\"token\": $token, \"n\": $1, \"message\": $2}"
 }
 
 post() {

@@ -15,7 +15,7 @@ mod evidence;
 pub(crate) mod invoices;
 mod natives;
 mod plans;
-mod programs;
+pub(crate) mod programs;
 mod proposals;
 pub(crate) mod repair;
 mod replay;

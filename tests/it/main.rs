@@ -11,6 +11,7 @@ mod effects;
 mod evals;
 mod external;
 mod first_run;
+mod gateway;
 mod guards;
 mod inputs;
 mod learning;

@@ -3,11 +3,10 @@
 //! The program is that of the runtime, as far as it matters here: where the outcome of its call is unknown, it makes the
 //! call again, and a known outcome that is on record is its work.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentEvent, Reservation};
-use anthill_actors::program_loop::{Answered, ProgramLoop, Reaction, Wanted};
+use anthill_actors::program_loop::{Answered, ProgramLoop, Reaction, Record, Wanted};
 use anthill_actors::step_loop::{Action, LoopInput, Outcome};
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::digest::Blob;
@@ -59,14 +58,15 @@ impl Caller {
         (steps, next_seq): (&[StepRecord], u32),
         store: &SimStore,
     ) -> Result<Self, Breach> {
-        let mut past = VecDeque::new();
+        let mut past = Record::default();
         for step in steps {
             let output: ToolOutput = read(store, step.answer)?;
             if !output.is_unknown {
-                past.push_back(Answered {
+                past.answers.push(Answered {
                     seq: step.seq,
                     request: step.request,
                     answer: told(&output),
+                    call: None,
                 });
             }
         }
@@ -92,12 +92,15 @@ impl Caller {
                 Some(_) if self.times >= CALLS_MAX => return Ok(CallerStep::Fail),
                 _ => self.times += 1,
             }
-            let wanted = Wanted::Tool(Arc::clone(&self.call));
-            match self.machine.want(wanted, blob_of(&*self.call).digest()) {
+            let wanted = Wanted::Tool {
+                call: Arc::clone(&self.call),
+                writes: false,
+            };
+            match self.machine.want(&wanted, blob_of(&*self.call).digest()) {
                 Reaction::Tell(answer) => outcome = Some(answer),
-                Reaction::Reserve(step_id, _) => return Ok(CallerStep::Take(step_id)),
-                Reaction::Diverged(seq) => {
-                    let detail = format!("a call with other arguments stands on record as step {seq}");
+                Reaction::Take(action) => return Ok(CallerStep::Take(self.machine.begin(action))),
+                Reaction::Mismatch(mismatch) => {
+                    let detail = format!("a call with other arguments stands on record: {mismatch:?}");
                     return Err(Breach::new("I14 replay", detail));
                 }
             }

@@ -50,6 +50,7 @@ fn arguments_are_given_or_taken() {
 /// What the program says when it is answered this, after it has asked for its call.
 fn said(answer: &Answer, makes_data: bool) -> Word {
     let call = Call {
+        key: String::new(),
         name: "sum".to_owned(),
         args: Map::new(),
         reason: String::new(),
@@ -65,6 +66,7 @@ fn said(answer: &Answer, makes_data: bool) -> Word {
 #[test]
 fn a_call_whose_outcome_is_unknown_is_made_again_after_a_pause() {
     let call = Call {
+        key: String::new(),
         name: "sum".to_owned(),
         args: Map::new(),
         reason: String::new(),

@@ -72,7 +72,7 @@ fn deaf(role: &RoleSpec) -> Option<&'static str> {
     }
     let remedy = match role.run {
         Run::Native(_) | Run::Tool(_) => "remove `strategies`: native and tool roles do not use them",
-        Run::Program(_) => {
+        Run::Program(_) | Run::Worker(_) => {
             "remove `speaks: text`: the program then receives the task as JSON, which includes the strategy"
         }
         Run::Model => {

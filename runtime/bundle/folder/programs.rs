@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
         match own.run.as_ref().map(|run| &run.0) {
             Some(Run::Native(name)) => look("native role", name, &natives.roles, at("run")),
             Some(Run::Program(program)) => programs.push((at("run"), program)),
-            Some(Run::Model | Run::Tool(_)) | None => {}
+            Some(Run::Model | Run::Tool(_) | Run::Worker(_)) | None => {}
         }
         for check in &own.checks {
             match &check.0 {

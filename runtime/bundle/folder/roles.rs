@@ -116,6 +116,7 @@ impl Reader<'_> {
                 reasoning_effort: own.reasoning_effort,
                 temperature: own.temperature,
                 tool_choice: own.tool_choice,
+                passed: None,
             },
             system: file.body.trim_start().to_owned(),
             verbatim,

@@ -1,9 +1,9 @@
-//! The forms of `run` and `checks`: a program, a native part or a critic.
+//! The forms of `run` and `checks`: a program, a worker, a native part or a critic.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use anthill_contracts::job::bundle::{CheckSpec, Run};
+use anthill_contracts::job::bundle::{CheckSpec, Run, WorkerRun};
 use anthill_contracts::ports::program::{Permits, Program, Speech};
 use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
@@ -11,18 +11,23 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// The program or native role that does the work.
+/// The program, worker or native role that does the work.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "RunForm")]
 pub struct RunText(pub Run);
 
-/// The program or native role that does the work.
+/// The program, worker or native role that does the work.
 #[derive(JsonSchema)]
 #[serde(untagged)]
 #[expect(dead_code, reason = "only its schema is used")]
 enum RunForm {
     /// A program in the bundle or installed on the machine.
     Program(Program),
+    /// A worker that leases the role's tasks from a daemon.
+    Worker {
+        /// Its settings; may be `{}`.
+        worker: WorkerRun,
+    },
     /// A native role, compiled into the runtime.
     Native {
         /// Its registered name.
@@ -55,10 +60,11 @@ pub struct CheckText(pub CheckSpec);
 impl<'de> Deserialize<'de> for RunText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(WorkForms {
-            expected: "`program: [NAME, ARGUMENT..]` or `native: NAME`",
+            expected: "`program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`",
             take: |work| match work {
                 Work::Program(program) => Some(Self(Run::Program(program))),
                 Work::Native(name) => Some(Self(Run::Native(name))),
+                Work::Worker(worker) => Some(Self(Run::Worker(worker))),
                 Work::Opinion(_) | Work::Name(_) => None,
             },
         })
@@ -73,7 +79,7 @@ impl<'de> Deserialize<'de> for CheckText {
                 Work::Program(program) => Some(Self(CheckSpec::Program(program))),
                 Work::Opinion(role) => Some(Self(CheckSpec::Opinion(role))),
                 Work::Name(name) => Some(Self(CheckSpec::Native(name))),
-                Work::Native(_) => None,
+                Work::Native(_) | Work::Worker(_) => None,
             },
         })
     }
@@ -83,6 +89,8 @@ impl<'de> Deserialize<'de> for CheckText {
 enum Work {
     /// `program: [NAME, ARGUMENT..]`, with what else is said of it.
     Program(Program),
+    /// `worker: {..}`.
+    Worker(WorkerRun),
     /// `native: NAME`.
     Native(String),
     /// `opinion: ROLE`.
@@ -131,6 +139,7 @@ impl<'de, T> Visitor<'de> for WorkForms<T> {
 #[serde(deny_unknown_fields)]
 struct WorkKeys {
     program: Option<Vec<String>>,
+    worker: Option<WorkerRun>,
     native: Option<String>,
     opinion: Option<String>,
     #[serde(default)]
@@ -159,6 +168,16 @@ impl WorkKeys {
             secrets: self.secrets,
             may: self.may,
         };
+        if let Some(worker) = self.worker {
+            if !(1..=Program::SECONDS_MAX).contains(&worker.seconds_max) {
+                return Err(format!(
+                    "invalid `seconds_max`: expected 1 to {}",
+                    Program::SECONDS_MAX
+                ));
+            }
+            let is_alone = program == usual && self.native.is_none() && self.opinion.is_none();
+            return Ok(is_alone.then_some(Work::Worker(worker)));
+        }
         Ok(match (self.native, self.opinion) {
             (None, None) if names_program && program.argv.first().is_none_or(String::is_empty) => {
                 return Err("invalid program: expected at least a program name".to_owned());

@@ -313,6 +313,10 @@ fn who(role: &RoleSpec) -> String {
         Run::Model => words::either(&role.models),
         Run::Native(name) => format!("`{name}` (built-in)"),
         Run::Program(program) => command(program),
+        Run::Worker(worker) => match &worker.version {
+            Some(version) => format!("a worker of version `{version}`"),
+            None => "a worker".to_owned(),
+        },
         Run::Tool(name) => format!("the tool `{name}`"),
     }
 }

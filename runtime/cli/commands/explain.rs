@@ -203,7 +203,7 @@ fn meaning(reason: ReasonCode) -> String {
             "The task made an irreversible write, so it is not retried automatically; review `anthill effect list --job JOB`, then retry with `anthill job invalidate`."
         }
         ReasonCode::Diverged => {
-            "A restarted program made different requests than before, so its recorded steps cannot be replayed; make the program deterministic and run the job again."
+            "A restarted program or worker did not repeat a write that it had made, and could make it twice; restore the code that made it and run `anthill job resume JOB`, or cancel the job."
         }
         ReasonCode::PlanInvalid => "No plan passed validation; see why with `anthill job events JOB`.",
         ReasonCode::Defect => "An internal error occurred in the runtime; report the bug with the log.",

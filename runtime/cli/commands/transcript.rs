@@ -119,6 +119,16 @@ impl Told {
 
     fn show(&mut self, step: &StepRow, value: &Value, console: &mut Console) -> Result<(), Failure> {
         let cost = words::cost(&step.cost);
+        if let Some(mismatch) = step
+            .details
+            .as_ref()
+            .and_then(|details| details.mismatch.as_ref())
+        {
+            console.line(format!(
+                "After a restart, step {} ran live: {mismatch}.",
+                step.seq
+            ))?;
+        }
         match &step.kind {
             StepKind::Model { model, .. } => {
                 console.coloured(

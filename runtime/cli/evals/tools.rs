@@ -48,6 +48,7 @@ fn arrived(strikes: &Strikes, (tool, own): (&str, Option<&OwnTool>), mut output:
         return ToolOutput {
             edit: output.edit,
             has_edited: output.has_edited,
+            is_repeat: false,
             ..lost
         };
     }

@@ -307,6 +307,28 @@ pub enum Run {
     /// One call of a tool, whose result is the work. Nodes of the kind `tool` have such a role, which [`role_of_tool`]
     /// names.
     Tool(String),
+    /// A process elsewhere, which leases the task from a daemon and speaks the same protocol as a program.
+    Worker(WorkerRun),
+}
+
+/// The workers that may run a role.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct WorkerRun {
+    /// Only workers of this version; any worker if omitted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Maximum time that a worker may spend on a task, in seconds. Model and tool calls through the daemon do not count.
+    pub seconds_max: u32,
+}
+
+impl Default for WorkerRun {
+    fn default() -> Self {
+        Self {
+            version: None,
+            seconds_max: Program::new(Vec::new()).seconds_max,
+        }
+    }
 }
 
 /// The input of a role.

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::job::artifact::Violation;
-use crate::ports::model::{Image, LessonAnswer, Message};
+use crate::ports::model::{
+    Effort, Image, LessonAnswer, ModelReply, PassedFields, ProviderState, StopReason, Temperature, ToolChoice,
+};
+use crate::ports::tool::ToolCall;
 
 /// The version of this protocol.
 pub const PROTOCOL: u32 = 1;
@@ -79,6 +82,7 @@ pub struct BeginTool {
     /// Tool name.
     pub name: String,
     /// Tool description.
+    #[serde(default)]
     pub description: String,
     /// JSON Schema of its arguments.
     pub args: Value,
@@ -100,9 +104,13 @@ pub struct BeginLimits {
 #[serde(rename_all = "snake_case")]
 pub enum Word {
     /// Calls the task's model; the runtime responds with `reply`.
-    Ask(Question),
+    Ask(Box<Question>),
     /// Calls a tool; the runtime responds with `result`.
     Tool(Call),
+    /// Announces work that the program does itself; the runtime responds with `run`, or with `result` if it must not run.
+    Step(OwnStep),
+    /// Reports the outcome of such work; the runtime responds with `result` once that is durable.
+    Done(StepOutcome),
     /// Proposes a lesson for tasks of this kind.
     Propose(LessonAnswer),
     /// Reports human-readable progress.
@@ -115,46 +123,167 @@ pub enum Word {
 }
 
 /// A request to the task's model.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
 pub struct Question {
     /// System prompt.
-    #[serde(default)]
     pub system: String,
-    /// User prompt.
-    pub prompt: String,
+    /// User prompt. It may be omitted if `before` ends with a prompt or with the results of tools.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prompt: Option<String>,
     /// Images that follow the prompt.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<Image>,
     /// Earlier turns of the conversation, oldest first.
-    #[serde(default)]
     pub before: Vec<Earlier>,
     /// JSON Schema of the response; omit it for plain text.
-    #[serde(default)]
     pub schema: Option<Value>,
+    /// Tools that the model may ask for. The program runs them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tools: Vec<BeginTool>,
+    /// Whether the model must, may or must not ask for a tool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tool_choice: Option<ToolChoice>,
+    /// Sampling temperature, instead of the role's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub temperature: Option<Temperature>,
+    /// Reasoning effort, instead of the role's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reasoning_effort: Option<Effort>,
+    /// Maximum tokens of the response, if below the job's limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answer_tokens_max: Option<u32>,
+    /// Whether to append the task's lessons to the system prompt.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lessons: bool,
+    /// Fields that are sent to the provider unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed: Option<Box<PassedFields>>,
+}
+
+impl Question {
+    /// Returns the text of its latest prompt.
+    pub fn latest_prompt(&self) -> &str {
+        let earlier = self.before.iter().rev().find_map(|turn| match turn {
+            Earlier::Asked(text) | Earlier::Shown { text, .. } => Some(text),
+            _ => None,
+        });
+        self.prompt.as_ref().or(earlier).map_or("", String::as_str)
+    }
+
+    /// Appends lessons, one on each line, to its system prompt.
+    pub fn add_lessons(&mut self, lessons: &str) {
+        if !lessons.is_empty() {
+            self.system.extend(["\n\nLessons from similar tasks:\n", lessons]);
+        }
+    }
 }
 
 /// An earlier turn of a conversation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Earlier {
     /// A prompt from the program.
     Asked(String),
+    /// A prompt with images.
+    Shown {
+        /// The prompt.
+        text: String,
+        /// Images that follow it.
+        images: Vec<Image>,
+    },
     /// A response from the model.
     Replied(String),
+    /// A response that asked for tools.
+    Called {
+        /// Its text.
+        #[serde(default)]
+        text: String,
+        /// Its calls.
+        calls: Vec<RequestedCall>,
+        /// Its state, which only the model endpoint may supply.
+        #[schemars(skip)]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        state: Option<ProviderState>,
+    },
+    /// The result of such a call.
+    Returned {
+        /// The call's id.
+        id: String,
+        /// The result.
+        text: String,
+    },
 }
 
-impl From<Earlier> for Message {
-    fn from(earlier: Earlier) -> Self {
-        match earlier {
-            Earlier::Asked(text) => Self::user(text),
-            Earlier::Replied(text) => Self::Assistant {
-                text,
-                tool_calls: Vec::new(),
-                state: None,
-            },
+/// A tool call that a model asks for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RequestedCall {
+    /// The id that the model gave it.
+    pub id: String,
+    /// Tool name.
+    pub name: String,
+    /// Tool arguments; a string if the model wrote invalid JSON.
+    pub args: Value,
+}
+
+impl From<RequestedCall> for ToolCall {
+    fn from(call: RequestedCall) -> Self {
+        Self {
+            call: call.id,
+            tool: call.name,
+            args: call.args,
         }
     }
+}
+
+/// Work that a program does itself, under the job's policy and in its effect ledger.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct OwnStep {
+    /// The name under which rules and people know it: 1 to 64 of `A-Za-z0-9_-`.
+    pub name: String,
+    /// Tells it from other steps that run at the same time, such as the id of the model's call.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key: String,
+    /// Its arguments.
+    #[serde(default)]
+    pub args: Map<String, Value>,
+    /// Its side effects.
+    #[serde(default)]
+    pub effect: StepEffect,
+    /// The reason for it, shown to an approver.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+/// The side effects of a program's own step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum StepEffect {
+    /// It changes nothing, and may run again.
+    Read,
+    /// It writes, and never runs twice.
+    #[default]
+    Write,
+    /// It writes, and needs approval.
+    Ask,
+}
+
+/// The outcome of a program's own step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StepOutcome {
+    /// The `id` of its `run`.
+    pub id: String,
+    /// Whether it succeeded. If not, it had no effect, unless `unknown` is set.
+    pub ok: bool,
+    /// Its result, or the reason for its failure.
+    #[serde(default)]
+    pub text: String,
+    /// Whether it failed in a way that leaves its effect unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown: bool,
 }
 
 /// A tool call.
@@ -163,6 +292,9 @@ impl From<Earlier> for Message {
 pub struct Call {
     /// Tool name.
     pub name: String,
+    /// Tells it from other calls that are made at the same time.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub key: String,
     /// Tool arguments.
     #[serde(default)]
     pub args: Map<String, Value>,
@@ -187,11 +319,15 @@ pub struct Failure {
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     /// The model's response.
-    Reply {
-        /// Response text.
-        text: String,
-        /// Whether the response is complete rather than truncated.
-        whole: bool,
+    Reply(Box<Reply>),
+    /// The order to run a step now, and to send `done` afterwards.
+    Run {
+        /// The step's id. That of a write is the same after a restart, so it can serve as an idempotency key.
+        id: String,
+        /// The arguments to use, which an approver may have edited.
+        args: Value,
+        /// Whether nothing but `progress` and `fail` is handled before its `done`.
+        exclusive: bool,
     },
     /// The result of a tool call.
     Result {
@@ -206,8 +342,65 @@ pub enum Answer {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         note: Option<String>,
     },
-    /// The result does not match the role's contract; the program may send `finish` again.
+    /// The work does not match the role's contract, or a request is invalid; the program may send another.
     Rejected(Vec<Violation>),
+}
+
+/// A model's response.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Reply {
+    /// Response text.
+    pub text: String,
+    /// Whether the response is complete rather than truncated.
+    pub whole: bool,
+    /// Why the model stopped.
+    pub stop: StopReason,
+    /// The tools that it asks for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<RequestedCall>,
+    /// The tokens that were charged.
+    pub tokens: Tokens,
+    /// What the provider wants back with these calls, for the model endpoint.
+    #[schemars(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<ProviderState>,
+}
+
+/// The tokens of a model call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Tokens {
+    /// Input tokens.
+    #[serde(rename = "in")]
+    pub input: u64,
+    /// Of these, tokens read from the provider's cache.
+    pub cached: u64,
+    /// Output tokens.
+    #[serde(rename = "out")]
+    pub output: u64,
+}
+
+impl From<&ModelReply> for Answer {
+    fn from(reply: &ModelReply) -> Self {
+        let calls = reply.tool_calls.iter().map(|call| RequestedCall {
+            id: call.call.clone(),
+            name: call.tool.clone(),
+            args: call.args.clone(),
+        });
+        Self::Reply(Box::new(Reply {
+            text: reply.text.clone(),
+            whole: matches!(reply.stop, StopReason::End | StopReason::ToolCalls),
+            stop: reply.stop,
+            calls: calls.collect(),
+            tokens: Tokens {
+                input: reply.usage.tokens_in,
+                cached: reply.usage.cached_in,
+                output: reply.usage.tokens_out,
+            },
+            state: reply.state.clone().filter(|_| !reply.tool_calls.is_empty()),
+        }))
+    }
 }
 
 /// Any line of the program protocol.

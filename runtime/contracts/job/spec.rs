@@ -306,6 +306,7 @@ impl WorkSpec {
             reasoning_effort: self.reasoning_effort,
             temperature: self.temperature,
             tool_choice: self.tool_choice.clone(),
+            passed: None,
         }
     }
 }

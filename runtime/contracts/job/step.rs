@@ -40,7 +40,7 @@ pub struct StepRecord {
     pub answer: Digest,
     /// Cost of the step.
     pub cost: Amount,
-    /// Details of a model call; absent if there are none.
+    /// Details of the step; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub details: Option<Box<CallDetails>>,
 }
@@ -63,7 +63,7 @@ impl StepRecord {
     }
 }
 
-/// Details of a model call.
+/// Details of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CallDetails {
     /// Breakdown of the step's cost.
@@ -72,6 +72,9 @@ pub struct CallDetails {
     pub warnings: Vec<ModelWarning>,
     /// Whether the request started a new conversation, because the previous one exceeded `work.context_tokens_max`.
     pub new_conversation: bool,
+    /// How the request differs from the one that a restarted program was expected to repeat.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mismatch: Option<String>,
 }
 
 /// Kind of step.

@@ -72,6 +72,8 @@ pub enum Kind {
     Question,
     /// The model provider is not responding or is not yet accepting more requests.
     Provider,
+    /// Tasks are waiting for a worker.
+    Worker,
     /// The job's agents or their calls are queued.
     Turn,
     /// A task that others depend on has failed.
@@ -101,6 +103,7 @@ impl Kind {
             Self::Approval => "approval",
             Self::Question => "question",
             Self::Provider => "provider",
+            Self::Worker => "worker",
             Self::Turn => "turn",
             Self::Failure => "failure",
             Self::Repair => "repair",

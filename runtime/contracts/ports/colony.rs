@@ -38,6 +38,7 @@ use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Resources;
 use crate::ports::fleet::FleetControl;
+use crate::ports::gateway::Gateway;
 use crate::ports::identity::{Caller, KeyControl};
 use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
 use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
@@ -95,6 +96,12 @@ pub struct PrivatePath {
 pub trait ColonyGate: Send + Sync {
     /// The colony as this caller may use it; refused while its process has none open.
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError>;
+
+    /// The gateway as this caller may use it. Only a daemon has one.
+    fn gateway(&self, caller: &Caller) -> Result<Arc<dyn Gateway>, UserError> {
+        let message = format!("this server has no gateway for {}", caller.name);
+        Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
+    }
 
     /// Waits until a change in flight cannot finish soon, because the cluster's database is unavailable.
     fn outage(&self) -> BoxFuture<'static, UserError> {

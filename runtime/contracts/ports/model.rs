@@ -20,11 +20,13 @@ use crate::trace::TraceParent;
 
 mod billing;
 mod error;
+mod passed;
 mod settings;
 mod warning;
 
 pub use billing::{Billing, Counted, Price, Rates, Usage};
 pub use error::ModelError;
+pub use passed::{ModelApi, PassedFields};
 pub use settings::{Effort, ModelSettings, Temperature, ToolChoice};
 pub use warning::ModelWarning;
 
@@ -170,7 +172,7 @@ impl Message {
 
 /// What a provider wants back with its own answer when the conversation goes on, such as the thoughts that led to a tool
 /// call or a signature of them. Nothing else reads it, and no other provider is sent it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderState {
     /// The provider, by its name in the configuration.
     pub provider: String,
@@ -301,7 +303,7 @@ pub struct Retry {
 }
 
 /// Why a model stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StopReason {
     /// It was done.
@@ -431,6 +433,11 @@ pub trait Provider: Send + Sync {
 
     /// What a model of this provider costs; `None` where it is not written down.
     fn price(&self, model: &ModelName) -> Option<Price>;
+
+    /// Returns the API in which it sends requests to a model, if that is one of `OpenAI`'s.
+    fn api(&self, _model: &ModelName) -> Option<ModelApi> {
+        None
+    }
 
     /// Asks in turn, retries what is worth retrying, and answers within the provider's own time limit. Waiting for turns does
     /// not count for that. A failed try that may be billed ends the call with a reply; see [`AfterFailure`].

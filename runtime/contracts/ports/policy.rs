@@ -14,6 +14,7 @@ use crate::ports::tool::EffectClass;
 
 /// The facts that rules can test.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct CallFacts<'a> {
     /// The job's tenant.
     pub tenant: &'a TenantId,
@@ -37,6 +38,18 @@ pub struct CallFacts<'a> {
     pub is_draft: bool,
     /// Whether the call compensates another one.
     pub is_undo: bool,
+    /// Whether its program runs it, and says itself whether it needs approval.
+    pub is_routine: bool,
+}
+
+impl CallFacts<'_> {
+    /// Returns the ruling for a call that neither a rule nor a policy's default covers.
+    pub fn default_ruling(&self) -> PolicyRuling {
+        if self.is_routine {
+            return PolicyRuling::without_rule(Decision::Allow, "");
+        }
+        PolicyRuling::default_for(self.effect)
+    }
 }
 
 /// A decision with its grounds.
@@ -114,7 +127,7 @@ pub struct NoRules;
 
 impl Rules for NoRules {
     fn decide(&self, facts: &CallFacts<'_>) -> PolicyRuling {
-        PolicyRuling::default_for(facts.effect)
+        facts.default_ruling()
     }
 
     fn may_apply(&self, _: &str) -> bool {

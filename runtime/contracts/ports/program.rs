@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::{Blob, Digest};
 use crate::fault::AgentFailure;
+use crate::ports::gateway::{Asker, ENDPOINT_HOST};
 use crate::secret::SecretRef;
 
 /// A program with its arguments.
@@ -50,7 +51,8 @@ pub struct Program {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Permits {
-    /// Network access: `false`, `true`, or a list of hosts that it may reach through a proxy.
+    /// Network access: `false`, `true`, or a list of hosts that it may reach through a proxy. The entry `model-endpoint` lets
+    /// a role's program call the task's model with an `OpenAI` client.
     pub network: Network,
     /// Additional files and directories that it may read, as absolute paths.
     pub read: Vec<PathBuf>,
@@ -91,6 +93,11 @@ impl Network {
     /// Whether every host can be reached.
     pub const fn is_open(&self) -> bool {
         matches!(self, Self::All(true))
+    }
+
+    /// Whether the list names the model endpoint.
+    pub fn has_endpoint(&self) -> bool {
+        matches!(self, Self::Hosts(hosts) if hosts.iter().any(|host| host == ENDPOINT_HOST))
     }
 
     /// Whether no host can be reached.
@@ -230,6 +237,9 @@ pub trait Process: Send {
 
     /// Restarts the count of its output, so that a server is limited per request and not over its life.
     fn reset_output_count(&mut self) {}
+
+    /// Serves its requests to the model endpoint, if its `may.network` lists that.
+    fn serve_models(&mut self, _asker: Asker) {}
 
     /// Returns advice for a failure that the running program reported, if its confinement may be the cause.
     fn hint(&self, _failure: &str) -> Option<String> {

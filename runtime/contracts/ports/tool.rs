@@ -375,6 +375,9 @@ pub struct ToolOutput {
     /// A remark by the runtime, such as that an approver edited the arguments.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
+    /// Whether it replaces the unknown outcome of the same call, over which an earlier run of its program ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repeat: bool,
 }
 
 impl ToolOutput {
@@ -391,6 +394,7 @@ impl ToolOutput {
             edit: None,
             has_edited: false,
             note: None,
+            is_repeat: false,
         }
     }
 

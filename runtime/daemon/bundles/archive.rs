@@ -53,7 +53,7 @@ pub fn pack(dir: &Path) -> Result<Vec<u8>, UserError> {
     })
 }
 
-fn packed(files: &Files) -> io::Result<Vec<u8>> {
+pub(crate) fn packed(files: &Files) -> io::Result<Vec<u8>> {
     let mut archive = Builder::new(Vec::new());
     for (path, bytes) in files {
         let mut header = Header::new_gnu();

@@ -11,7 +11,7 @@
 //! daemon
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
-//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection
+//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection, gateway
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -52,6 +52,7 @@ use crate::services::cluster::Cluster;
 use crate::services::colony::{LiveGate, LocalGate};
 use crate::services::files::Files;
 use crate::services::fleet::{ClusterFleet, FleetParts, FleetService};
+use crate::services::gateway::{GatewayParts, GatewayService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
 use crate::services::health::{Probed, Vitals};
@@ -197,6 +198,7 @@ pub(super) struct Incarnation {
     own: OwnNode,
     pub(super) jobs: JobService,
     fleet: FleetService,
+    gateway: GatewayService,
     /// How many jobs of earlier ones go on.
     pub(super) open_jobs: usize,
     /// What is done beside the callers' work.
@@ -291,7 +293,9 @@ impl Incarnation {
             cluster: cluster.clone(),
         };
         let knowledge = knowledge(ground, (config, own), (jobs, &fleet));
+        let gateway = gateway(ground, parts, cluster);
         ground.gate.open(LocalGate {
+            gateway: gateway.clone(),
             jobs: jobs.clone(),
             fleet: fleet.clone(),
             knowledge: knowledge.clone(),
@@ -306,6 +310,7 @@ impl Incarnation {
             upkeep: upkeep(ground, parts, &collector),
         });
         let mut services = services(ground, parts, (collector, fleet.clone(), tenants), knowledge);
+        services = services.with("gateway", gateway.clone(), GatewayService::run);
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -319,6 +324,7 @@ impl Incarnation {
             own: own.clone(),
             jobs: jobs.clone(),
             fleet,
+            gateway,
             open_jobs,
             services,
         })
@@ -345,6 +351,7 @@ impl Incarnation {
     /// Lets running calls end for so long, and pauses what is left. Answers how each run ended. Reads are answered until the
     /// incarnation is closed.
     pub(super) async fn drain(&self, patience: Duration) -> Vec<(JobId, JobEnd)> {
+        self.gateway.stop_leasing();
         let giving_up = async {
             sleep(patience).await;
             while !self.give_up_if_cut_off() {
@@ -430,6 +437,18 @@ fn services(
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)
         })
+}
+
+/// Returns the service for workers and the model endpoint.
+fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewayService {
+    GatewayService::new(GatewayParts {
+        queues: Arc::clone(&parts.shares.workers),
+        jobs: parts.jobs.clone(),
+        cluster: cluster.clone(),
+        models: Arc::clone(&parts.own.models),
+        serve: ground.live.clone(),
+        clock: Arc::clone(&parts.own.clock),
+    })
 }
 
 /// Returns the garbage collector.

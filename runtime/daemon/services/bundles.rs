@@ -314,6 +314,11 @@ impl BundleDesk {
                 "the name `{name}` is taken by a bundle that the operator has configured: choose another name"
             ));
         }
+        if crate::bundles::built_in(name).is_some() {
+            return refused(format!(
+                "`{name}` is the name of a built-in bundle: choose another name"
+            ));
+        }
         let known = self.shared.records(Some(&self.tenant)).await?;
         if !known.contains_key(&row_of(&self.tenant, name)) && known.len() >= BUNDLES_MAX {
             return refused(format!(

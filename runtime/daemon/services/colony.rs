@@ -12,7 +12,8 @@ use crate::services::knowledge::KnowledgeService;
 use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::colony::{Colony, ColonyGate};
+use anthill_contracts::ports::colony::{BundleControl, Colony, ColonyGate};
+use anthill_contracts::ports::gateway::Gateway;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
@@ -23,6 +24,7 @@ use crate::config::LiveConfig;
 use crate::services::bundles::{PushedBundles, RunsOn};
 use crate::services::files::Files;
 use crate::services::fleet::FleetService;
+use crate::services::gateway::GatewayService;
 use crate::services::intake;
 use crate::services::keys::Keys;
 use crate::services::private_paths::PrivatePaths;
@@ -47,6 +49,8 @@ pub(crate) struct LocalGate {
     pub(crate) bundles: PushedBundles,
     /// By which callers are known.
     pub(crate) keys: Keys,
+    /// Workers, and calls of the model endpoint.
+    pub(crate) gateway: GatewayService,
     /// Work that is held back.
     pub(crate) holds: HoldService,
     /// What tenants do and spend.
@@ -65,13 +69,17 @@ impl LocalGate {
         self.upkeep.database.as_ref().is_some_and(Database::is_down) || !self.tenants.cluster.is_trusted()
     }
 
-    fn enter(&self, caller: &Caller) -> Colony {
+    fn bundles(&self, caller: &Caller) -> Arc<dyn BundleControl> {
         let jobs = self.jobs.clone();
         let runs_on: RunsOn = Arc::new(move |tenant, bundle| {
             let jobs = jobs.clone();
             Box::pin(async move { jobs.runs_on(&tenant, &bundle).await })
         });
-        let (jobs, bundles) = (self.jobs.reads(caller), self.bundles.control(caller, runs_on));
+        self.bundles.control(caller, runs_on)
+    }
+
+    fn enter(&self, caller: &Caller) -> Colony {
+        let (jobs, bundles) = (self.jobs.reads(caller), self.bundles(caller));
         let holds = NameCheckedHolds {
             holds: self.holds.control(caller),
             caller: caller.clone(),
@@ -124,16 +132,22 @@ impl LiveGate {
 
 impl ColonyGate for LiveGate {
     fn enter(&self, caller: &Caller) -> Result<Colony, UserError> {
-        match self.services() {
-            Some(services) => Ok(services.enter(caller)),
-            None => Err(UserError::new(
-                &codes::SERVER_BUSY,
-                "the daemon is reopening its data directory",
-            )),
-        }
+        Ok(self.services().ok_or_else(reopening)?.enter(caller))
+    }
+
+    fn gateway(&self, caller: &Caller) -> Result<Arc<dyn Gateway>, UserError> {
+        let services = self.services().ok_or_else(reopening)?;
+        Ok(services.gateway.of(caller, services.bundles(caller)))
     }
 
     fn outage(&self) -> BoxFuture<'static, UserError> {
+        // Thousands of long polls would each check every second.
+        if self
+            .services()
+            .is_some_and(|services| services.upkeep.database.is_none())
+        {
+            return Box::pin(std::future::pending());
+        }
         let gate = self.clone();
         Box::pin(async move {
             let is_cut_off = || gate.services().is_some_and(|services| services.is_cut_off());
@@ -148,6 +162,10 @@ impl ColonyGate for LiveGate {
             cut_off("the request may still take effect")
         })
     }
+}
+
+fn reopening() -> UserError {
+    UserError::new(&codes::SERVER_BUSY, "the daemon is reopening its data directory")
 }
 
 fn cut_off(consequence: &str) -> UserError {

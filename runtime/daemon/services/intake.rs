@@ -313,8 +313,9 @@ impl Intake {
     /// The bundle that the operator has listed under a name, else the one that the tenant has pushed.
     fn named_bundle(&self, tenant: &TenantId, name: &Path) -> Result<Option<PathBuf>, UserError> {
         match (self.listed_bundle(tenant, name), name.to_str()) {
-            (None, Some(bundles::LESSONS)) => Ok(Some(bundles::LESSONS_PATH.into())),
-            (None, Some(name)) => (self.pushed)(tenant, name),
+            (None, Some(name)) => {
+                bundles::built_in(name).map_or_else(|| (self.pushed)(tenant, name), |path| Ok(Some(path)))
+            }
             (listed, _) => Ok(listed),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
+    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -67,6 +67,10 @@ impl Provider for Metered {
 
     fn price(&self, model: &ModelName) -> Option<Price> {
         self.inner.price(model)
+    }
+
+    fn api(&self, model: &ModelName) -> Option<ModelApi> {
+        self.inner.api(model)
     }
 
     fn complete(

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use anthill_contracts::ports::model::{Message, ModelRequest};
+use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
@@ -57,12 +57,21 @@ impl Target<'_> {
         }
     }
 
-    /// Builds a request in this dialect.
-    pub(crate) fn outgoing(self, request: &ModelRequest, dialect: &Dialect) -> Outgoing {
-        let kind = match self.config.kind {
+    fn kind(self, dialect: &Dialect) -> ProviderKind {
+        match self.config.kind {
             ProviderKind::Openai if dialect.uses_responses => ProviderKind::Responses,
             kind => kind,
-        };
+        }
+    }
+
+    /// Returns the API of its first request, if that is one of `OpenAI`'s.
+    pub(crate) fn api(self) -> Option<ModelApi> {
+        api_of(self.kind(&self.first_dialect()))
+    }
+
+    /// Builds a request in this dialect.
+    pub(crate) fn outgoing(self, request: &ModelRequest, dialect: &Dialect) -> Outgoing {
+        let kind = self.kind(dialect);
         let wire = self.wire(request, dialect, kind);
         let mut body = match kind {
             ProviderKind::Anthropic => anthropic::body(&wire),
@@ -80,6 +89,9 @@ impl Target<'_> {
             if let Some((place, value)) = body.pointer_mut(pointer).zip(value) {
                 *place = value;
             }
+        }
+        if let Some((passed, api)) = request.settings.passed.as_ref().zip(api_of(kind)) {
+            passed.add_to(api, &mut body);
         }
         let dropped = dialect.prune(kind, &mut body, &mut optional);
         let mut url = self
@@ -159,5 +171,13 @@ impl Outgoing {
             ProviderKind::Openai => Box::<openai::Stream>::default(),
             ProviderKind::Responses => Box::<responses::Stream>::default(),
         }
+    }
+}
+
+const fn api_of(kind: ProviderKind) -> Option<ModelApi> {
+    match kind {
+        ProviderKind::Anthropic => None,
+        ProviderKind::Openai => Some(ModelApi::Chat),
+        ProviderKind::Responses => Some(ModelApi::Responses),
     }
 }

@@ -107,6 +107,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 6, and bundles may have MCP servers, skills and settings of `bash`.
 ",
+    "
+    -- Frames may have event format 7, and bundles may have roles that workers run.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -148,6 +148,7 @@ impl ReadFile {
             question: None,
             edit: None,
             has_edited: false,
+            is_repeat: false,
             note: None,
         }
     }

@@ -61,6 +61,7 @@ impl Capped {
             question: None,
             edit: None,
             has_edited: false,
+            is_repeat: false,
             note: None,
         }
     }

@@ -84,6 +84,7 @@ impl OwnToolRunner {
             question: None,
             edit: None,
             has_edited: false,
+            is_repeat: false,
             note: None,
         }
     }

@@ -98,6 +98,7 @@ impl<B: Bugs> Lead<B> {
         let (_, node) = self.record.job.node_of(key.task_id)?;
         Some(WorkerTask {
             effects: self.done_writes(key.task_id),
+            writes: self.writes_of_run(key.task_id),
             ..self.material().worker_task(key, task, spec, node)
         })
     }

@@ -14,6 +14,7 @@ use anthill_contracts::job::call::{
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Timestamp;
@@ -37,7 +38,10 @@ pub(super) struct Pending<'a> {
 
 impl Pending<'_> {
     fn effect(&self) -> EffectClass {
-        self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect)
+        match self.intent.own_step {
+            Some(StepEffect::Write | StepEffect::Ask) => EffectClass::Irreversible,
+            _ => self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect),
+        }
     }
 }
 
@@ -123,7 +127,8 @@ impl<B: Bugs> Lead<B> {
         let refusal = intent.refusal.clone().or_else(|| excessive_nesting(args));
         let refusal =
             refusal.or_else(|| is_critic.then(|| "only workers may call tools that write".to_owned()));
-        let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| !has_placeholders));
+        let has_schema = !has_placeholders && intent.own_step.is_none();
+        let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| has_schema));
         let writes = call.effect().writes();
         let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
         if let Some(refusal) = refusal {
@@ -219,7 +224,7 @@ impl<B: Bugs> Lead<B> {
         let entry = job.calls.get(call.intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
         let is_counted = entry.is_some_and(|entry| entry.state == CallState::Prepared);
-        self.rules.decide(&CallFacts {
+        let ruling = self.rules.decide(&CallFacts {
             tenant: &spec.tenant,
             bundle: &self.roles.bundle().name,
             role: self.role_of(task_id).map_or("", |role| &role.name),
@@ -231,7 +236,12 @@ impl<B: Bugs> Lead<B> {
             is_untrusted: self.has_read_untrusted(call.from),
             is_draft: spec.draft,
             is_undo: self.undone_by(task_id).is_some(),
-        })
+            is_routine: call.intent.own_step.is_some(),
+        });
+        if call.intent.own_step == Some(StepEffect::Ask) && ruling.decision == Decision::Allow {
+            return PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
+        }
+        ruling
     }
 
     fn terms(&self, call: &Pending<'_>, ruling: &PolicyRuling) -> ApprovalTerms {

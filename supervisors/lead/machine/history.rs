@@ -1,5 +1,6 @@
 //! What a task has done and read so far, as far as its next writes depend on it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_actors::agent::AgentKey;
@@ -113,6 +114,15 @@ impl<B: Bugs> Lead<B> {
         done.collect()
     }
 
+    /// Returns the writes that a task's restarted program has to ask for again, with the names of their tools.
+    pub(super) fn writes_of_run(&self, task_id: TaskId) -> BTreeMap<ToolCallId, String> {
+        let writes = self.record.job.calls.of_task(task_id).filter(|entry| {
+            (entry.is_in_effect() || entry.replays.is_some() || is_approved_write(entry))
+                && self.is_of_run(entry)
+        });
+        writes.map(|entry| (entry.call_id, entry.tool.clone())).collect()
+    }
+
     /// Returns the recorded write that supplies the outcome of this one, if there is one.
     ///
     /// A model that repeats a write has lost track, so it never gets a second effect. A program repeats one on purpose, so each
@@ -137,9 +147,7 @@ impl<B: Bugs> Lead<B> {
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         self.record.job.calls.of_task(task_id).any(|entry| {
-            let is_approved =
-                entry.state == CallState::Allowed && entry.approval.is_some() && entry.effect.writes();
-            let is_open = (entry.is_in_effect() || is_approved) && self.is_orphan(entry, intent);
+            let is_open = (entry.is_in_effect() || is_approved_write(entry)) && self.is_orphan(entry, intent);
             is_open && !self.is_replayed(task_id, entry, intent) && !equal_to(intent)(entry)
         })
     }
@@ -147,10 +155,12 @@ impl<B: Bugs> Lead<B> {
     /// Whether a call of its task's current run never got its step, because the program went another way after a restart.
     fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
         let task = self.record.job.tasks.get(&entry.task_id);
-        let step = task.and_then(|task| task.steps.get(entry.seq as usize));
-        let has_step = step.is_some_and(
-            |step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id),
-        );
+        // Parallel requests may be recorded between the decision on a call and its step.
+        let mut steps = task
+            .into_iter()
+            .flat_map(|task| task.steps.iter().skip(entry.seq as usize));
+        let has_step =
+            steps.any(|step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id));
         !has_step && entry.call_id != intent.call_id && self.is_of_run(entry)
     }
 
@@ -196,6 +206,7 @@ impl<B: Bugs> Lead<B> {
             || deps.any(|dep| carries_output(plan, dep))
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))
             || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
+            || matches!(role, Some(Run::Worker(_)))
             || self.earlier_writes(task_id).next().is_some()
     }
 }
@@ -209,6 +220,10 @@ pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
 fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
     let arguments = arguments_blob(&intent.call.args).digest();
     move |entry| entry.tool == intent.call.tool && [entry.requested, entry.arguments].contains(&arguments)
+}
+
+fn is_approved_write(entry: &LedgerEntry) -> bool {
+    entry.state == CallState::Allowed && entry.approval.is_some() && entry.effect.writes()
 }
 
 fn has_outcome(entry: &LedgerEntry) -> bool {

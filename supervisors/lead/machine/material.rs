@@ -167,6 +167,7 @@ impl<'a> Material<'a> {
             },
             objections: task.objections().cloned().chain(stalls).collect(),
             effects: Vec::new(),
+            writes: BTreeMap::new(),
             refused: refused_work(task).filter(|_| spec.routing.show_failed),
             receipt: self.receipt_of(key),
             change: self

@@ -192,7 +192,8 @@ impl<B: Bugs> Lead<B> {
         let (call_id, is_ambiguous) = (sending.call_id, sending.is_ambiguous);
         let entry = self.record.job.calls.get(call_id);
         let tool = entry.and_then(|entry| self.roles.own_tools().tools.get(&entry.tool));
-        let (Some(tool), Some((step, began))) = (tool, sending.in_flight.take()) else {
+        let (Some(effect), Some((step, began))) = (entry.map(|entry| entry.effect), sending.in_flight.take())
+        else {
             return self.stop(from, None);
         };
         // The next state if the call can go no further, or else the state in which it is tried again.
@@ -225,7 +226,7 @@ impl<B: Bugs> Lead<B> {
                 (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
             }
             (WriteStep::Send, WriteOutcome::NotSent(detail)) if !is_ambiguous => {
-                let is_keyed = tool.effect == EffectClass::IdempotentWrite;
+                let is_keyed = effect == EffectClass::IdempotentWrite;
                 let goes_on = is_keyed && sending.back_off(cx, UNSENT_TRIES_MAX);
                 (either(goes_on, CallState::Allowed, CallState::Failed), detail)
             }
@@ -234,9 +235,9 @@ impl<B: Bugs> Lead<B> {
                 WriteOutcome::NotSent(detail) | WriteOutcome::Unknown(detail) | WriteOutcome::Asks(detail),
             ) => {
                 if step == WriteStep::Send {
-                    sending.lose(cx, Some(tool));
+                    sending.lose(cx, tool.map(|tool| &**tool));
                 }
-                let goes_on = tool.effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
+                let goes_on = effect != EffectClass::Irreversible && sending.back_off(cx, TRIES_MAX);
                 (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
             }
         };

@@ -84,6 +84,7 @@ impl Toolbox for Tools {
                 question: None,
                 edit: None,
                 has_edited: false,
+                is_repeat: false,
                 note: None,
             }
         })

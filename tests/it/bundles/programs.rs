@@ -39,7 +39,7 @@ fn has(program: &str) -> bool {
 }
 
 /// Whether programs in Python can run; a machine with nothing but a compiler must be able to test.
-pub(super) fn has_python() -> bool {
+pub(crate) fn has_python() -> bool {
     let found = has("python3");
     if !found {
         missing("`python3`");

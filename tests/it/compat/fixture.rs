@@ -14,7 +14,7 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 2] = ["393d53f", "a1f324c"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 9] = [
+pub(crate) const FIXTURES: [&str; 10] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -23,6 +23,7 @@ pub(crate) const FIXTURES: [&str; 9] = [
     "journal-7",
     "journal-8",
     "journal-9",
+    "journal-10",
     "knowledge-3",
 ];
 

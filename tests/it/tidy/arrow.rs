@@ -14,7 +14,7 @@ const LAB: &str = "anthill-lab";
 fn rank(package: &str) -> Option<u8> {
     Some(match package {
         "anthill-contracts" => 0,
-        "anthill-text" | "anthill-otp" => 1,
+        "anthill-text" | "anthill-otp" | "anthill-endpoint" => 1,
         "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
         | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules"
         | "anthill-formats" | "anthill-mcp" => 2,

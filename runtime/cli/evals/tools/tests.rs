@@ -28,6 +28,7 @@ fn an_outcome_arrives_as_its_trouble_has_it() {
         question: None,
         edit: None,
         has_edited: false,
+        is_repeat: false,
         note: None,
     };
     let check = |trouble, output: &ToolOutput, expected: (bool, &str, usize, bool)| {

@@ -3,6 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::passed::PassedFields;
+
 /// Sampling and tool settings of a request. An omitted setting is left to the provider.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -16,6 +18,9 @@ pub struct ModelSettings {
     /// Whether the model must, may or must not call a tool.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tool_choice: Option<ToolChoice>,
+    /// Fields that a program passes to the provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub passed: Option<Box<PassedFields>>,
 }
 
 impl ModelSettings {
@@ -26,6 +31,7 @@ impl ModelSettings {
             reasoning_effort: self.reasoning_effort.or(defaults.reasoning_effort),
             temperature: self.temperature.or(defaults.temperature),
             tool_choice: self.tool_choice.clone().or(defaults.tool_choice),
+            passed: self.passed.clone().or(defaults.passed),
         }
     }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anthill_actors::gate::Outlook;
 use anthill_actors::gate::turns::{Awaited, Limit, TurnWait};
 use anthill_actors::gate::under_way::{Phase, Request};
+use anthill_actors::gate::workers::WorkerWait;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
@@ -386,6 +387,10 @@ impl Facts {
             let others = outlook.waits.iter().filter(|wait| !self.is_told(wait));
             reasons.extend(of_requests);
             waiting += requests;
+            for wait in &outlook.workers {
+                waiting += wait.tasks;
+                reasons.push(of_worker(wait));
+            }
             for wait in others {
                 waiting += wait.standing.waiting;
                 reasons.push(self.of_turn(wait));
@@ -679,6 +684,36 @@ fn sooner(key: &str) -> String {
     format!(
         "the job continues automatically, or sooner if an operator raises `{key}` and runs `anthill reload`"
     )
+}
+
+/// The workers that tasks wait for.
+fn of_worker(wait: &WorkerWait) -> Reason {
+    let of_version = |version: &Option<String>| match version {
+        Some(version) => format!("version `{version}`"),
+        None => "no version".to_owned(),
+    };
+    let mut text = format!("waiting for a worker of the role `{}`", wait.demand.role);
+    if wait.demand.version.is_some() {
+        text = format!("{text} with {}", of_version(&wait.demand.version));
+    }
+    if !wait.polling.is_empty() {
+        let versions: Vec<String> = wait.polling.iter().map(of_version).collect();
+        text = format!(
+            "{text}; the connected workers have {}",
+            named(&versions, versions.len() as u64)
+        );
+    }
+    Reason {
+        since: Some(wait.since),
+        remedy: Some(format!(
+            "start such a worker with a key of tenant `{}`, or give one more slots",
+            wait.demand.tenant
+        )),
+        ..told(
+            Kind::Worker,
+            format!("{text}; waiting: {}", counted(wait.tasks, "task")),
+        )
+    }
 }
 
 /// Why requests to a model wait at its provider.

@@ -56,6 +56,7 @@ fn running(tasks: impl IntoIterator<Item = TaskRow>) -> Facts {
     facts.outlook = Some(Outlook {
         hold: None,
         is_short: false,
+        workers: Vec::new(),
         waits: Vec::new(),
         requests: Vec::new(),
     });
@@ -293,6 +294,7 @@ fn a_job_that_has_met_an_obstacle_names_it_until_it_is_gone() {
     let outlook = |hold: Option<Hold>, is_short: bool| Outlook {
         hold,
         is_short,
+        workers: Vec::new(),
         waits: Vec::new(),
         requests: Vec::new(),
     };

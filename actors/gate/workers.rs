@@ -1,0 +1,249 @@
+//! Tasks that wait for a worker, and the long polls of workers that wait for a task.
+//!
+//! A task wakes one poll, which then takes what it has slots for. A poll that ends passes its wake-up on if tasks remain.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::ports::clock::{Clock, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, oneshot};
+
+use crate::inbox::{Inbox, Listener};
+use crate::metrics;
+
+/// The workers that a task can go to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Demand {
+    /// Their tenant.
+    pub tenant: TenantId,
+    /// A role that they run.
+    pub role: String,
+    /// Their version; any if `None`.
+    pub version: Option<String>,
+}
+
+impl Demand {
+    /// Whether a worker of its tenant and role that has this version meets it.
+    pub fn accepts(&self, version: Option<&str>) -> bool {
+        self.version.is_none() || self.version.as_deref() == version
+    }
+}
+
+/// The tasks of one job that wait for the same workers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkerWait {
+    /// Those workers.
+    pub demand: Demand,
+    /// The number of tasks.
+    pub tasks: u64,
+    /// The start of the longest wait.
+    pub since: Timestamp,
+    /// The versions of the workers that poll for the role at this node.
+    pub polling: BTreeSet<Option<String>>,
+}
+
+/// Returns the queue of a job that is one call of the model endpoint. No role has such a name.
+pub fn queue_of_call(job_id: JobId) -> String {
+    format!("call:{job_id}")
+}
+
+/// A tenant, a role, and a number in the order of arrival.
+type Place = (TenantId, String, u64);
+
+fn places(tenant: &TenantId, role: &str) -> RangeInclusive<Place> {
+    (tenant.clone(), role.to_owned(), 0)..=(tenant.clone(), role.to_owned(), u64::MAX)
+}
+
+/// The queues of a node.
+pub struct WorkerQueues {
+    state: Mutex<State>,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+struct State {
+    arrivals: u64,
+    tasks: BTreeMap<Place, WaitingTask>,
+    polls: BTreeMap<Place, Arc<Sleeper>>,
+}
+
+struct WaitingTask {
+    demand: Demand,
+    job_id: JobId,
+    since: Timestamp,
+    worker: oneshot::Sender<Listener>,
+}
+
+struct Sleeper {
+    version: Option<String>,
+    woken: Notify,
+}
+
+impl State {
+    fn wake(&self, demand: &Demand) {
+        let mut polls = self.polls.range(places(&demand.tenant, &demand.role));
+        if let Some((_, poll)) = polls.find(|(_, poll)| demand.accepts(poll.version.as_deref())) {
+            poll.woken.notify_one();
+        }
+    }
+
+    /// Returns the oldest task of a role that a worker of this version can take.
+    fn first(&self, tenant: &TenantId, role: &str, version: Option<&str>) -> Option<(&Place, &WaitingTask)> {
+        let mut tasks = self.tasks.range(places(tenant, role));
+        tasks.find(|(_, task)| task.demand.accepts(version))
+    }
+}
+
+impl WorkerQueues {
+    /// Creates empty queues.
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            state: Mutex::default(),
+            clock,
+        }
+    }
+
+    /// Waits until a worker has leased a task.
+    pub(super) async fn wait(&self, job_id: JobId, demand: Demand) -> Option<Listener> {
+        struct Queued<'a>(&'a WorkerQueues, Place);
+        impl Drop for Queued<'_> {
+            fn drop(&mut self) {
+                self.0.lock().tasks.remove(&self.1);
+                metrics::turns_awaited("worker", -1.0);
+            }
+        }
+        let (worker, leased) = oneshot::channel();
+        let _queued = {
+            let mut state = self.lock();
+            state.arrivals += 1;
+            let place = (demand.tenant.clone(), demand.role.clone(), state.arrivals);
+            state.wake(&demand);
+            let task = WaitingTask {
+                demand,
+                job_id,
+                since: self.clock.now(),
+                worker,
+            };
+            state.tasks.insert(place.clone(), task);
+            metrics::turns_awaited("worker", 1.0);
+            Queued(self, place)
+        };
+        leased.await.ok()
+    }
+
+    /// Registers a worker's poll, until the result is dropped.
+    pub fn poll<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        roles: &'a [String],
+        version: Option<String>,
+    ) -> Poll<'a> {
+        let woken = Notify::new();
+        let (sleeper, mut state) = (Arc::new(Sleeper { version, woken }), self.lock());
+        state.arrivals += 1;
+        let number = state.arrivals;
+        for role in roles {
+            state
+                .polls
+                .insert((tenant.clone(), role.clone(), number), Arc::clone(&sleeper));
+        }
+        Poll {
+            queues: self,
+            tenant,
+            roles,
+            number,
+            sleeper,
+        }
+    }
+
+    /// Wakes a poll for a task that waits at another node.
+    pub fn wake(&self, demand: &Demand) {
+        self.lock().wake(demand);
+    }
+
+    /// Returns the workers that tasks wait for.
+    pub fn demands(&self) -> BTreeSet<Demand> {
+        self.lock()
+            .tasks
+            .values()
+            .map(|task| task.demand.clone())
+            .collect()
+    }
+
+    /// Returns what the tasks of a job wait for.
+    pub(super) fn waits_of(&self, job_id: JobId) -> Vec<WorkerWait> {
+        let (state, mut waits) = (self.lock(), BTreeMap::new());
+        for task in state.tasks.values().filter(|task| task.job_id == job_id) {
+            let polls = state.polls.range(places(&task.demand.tenant, &task.demand.role));
+            let wait = waits.entry(&task.demand).or_insert_with(|| WorkerWait {
+                demand: task.demand.clone(),
+                tasks: 0,
+                since: task.since,
+                polling: polls.map(|(_, poll)| poll.version.clone()).collect(),
+            });
+            wait.tasks += 1;
+        }
+        waits.into_values().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A worker's poll.
+pub struct Poll<'a> {
+    queues: &'a WorkerQueues,
+    tenant: &'a TenantId,
+    roles: &'a [String],
+    number: u64,
+    sleeper: Arc<Sleeper>,
+}
+
+impl Poll<'_> {
+    /// Leases the task that has waited longest, and returns its role and its inbox.
+    pub fn take(&self, lease_time: Duration) -> Option<(String, Arc<Inbox>)> {
+        let (mut state, version) = (self.queues.lock(), self.sleeper.version.as_deref());
+        loop {
+            let firsts = self
+                .roles
+                .iter()
+                .filter_map(|role| state.first(self.tenant, role, version));
+            let place = firsts
+                .map(|(place, _)| place)
+                .min_by_key(|place| place.2)?
+                .clone();
+            let task = state.tasks.remove(&place)?;
+            let listener = Listener::of_worker(lease_time, Arc::clone(&self.queues.clock));
+            let inbox = listener.inbox();
+            if task.worker.send(listener).is_ok() {
+                return Some((task.demand.role, inbox));
+            }
+        }
+    }
+
+    /// Waits until there may be a task.
+    pub async fn woken(&self) {
+        self.sleeper.woken.notified().await;
+    }
+}
+
+impl Drop for Poll<'_> {
+    fn drop(&mut self) {
+        let mut state = self.queues.lock();
+        for role in self.roles {
+            state
+                .polls
+                .remove(&(self.tenant.clone(), role.clone(), self.number));
+        }
+        for role in self.roles {
+            if let Some((_, task)) = state.first(self.tenant, role, self.sleeper.version.as_deref()) {
+                state.wake(&task.demand);
+            }
+        }
+    }
+}

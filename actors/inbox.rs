@@ -1,0 +1,354 @@
+//! The queue through which the concurrent requests of one task reach its agent, which handles one at a time.
+//!
+//! They come from a worker, or from a sandboxed program and its calls of the model endpoint. To the agent the queue is a
+//! [`Process`](anthill_contracts::ports::program::Process). A worker's inbox is also its lease: it closes when the worker has been
+//! silent for too long, and whatever arrives later is refused.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::{Answer, Line, Question, Reply, Word};
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::gateway::PendingReply;
+use anthill_contracts::ports::model::DeltaSink;
+use tokio::sync::{Notify, SetOnce};
+
+use crate::agent::AgentEvent;
+
+mod listener;
+
+pub use listener::Listener;
+pub(crate) use listener::{NOT_UTF8, filtered};
+
+/// Maximum number of requests that wait. The `done` that the others wait for is always accepted.
+const QUEUED_MAX: usize = 64;
+
+/// The size of the waiting requests beyond which no more are accepted.
+const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// How long a postponed request waits for others.
+const POSTPONEMENT: Duration = Duration::from_secs(1);
+
+/// The answer to a request, once there is one: a line or nothing, or the reason why the task has stopped.
+pub type Slot = Arc<SetOnce<Result<Option<Arc<Line>>, UserError>>>;
+
+/// How a worker was lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Loss {
+    /// Before it had received its task.
+    Unstarted,
+    /// Afterwards.
+    AtWork,
+}
+
+/// The requests of one run of a task.
+pub struct Inbox {
+    state: Mutex<State>,
+    arrived: Notify,
+    /// The description of the task.
+    begin: Slot,
+    /// The longest silence of its worker; `None` for a program.
+    lease_time: Option<Duration>,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Request>,
+    /// The request that the agent is handling.
+    current: Option<Request>,
+    /// The id of the step that runs alone.
+    exclusive: Option<String>,
+    /// The number of requests that were answered.
+    answered: u64,
+    /// The time of the worker's last sign of life.
+    seen_at: Duration,
+    has_started: bool,
+    loss: Option<Loss>,
+    end: Option<UserError>,
+}
+
+struct Request {
+    line: Vec<u8>,
+    kind: Kind,
+    deltas: Option<DeltaSink>,
+    slot: Slot,
+    /// The number of answered requests when it was last postponed, and the time until which it waits for another.
+    postponed: Option<(u64, Duration)>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Kind {
+    Done(String),
+    Progress,
+    Fail,
+    Other,
+}
+
+impl State {
+    /// Whether a request may be handled while the exclusive step, if any, is open.
+    fn admits(&self, kind: &Kind) -> bool {
+        match (kind, &self.exclusive) {
+            (Kind::Done(id), Some(open)) => id == open,
+            (Kind::Other, Some(_)) => false,
+            _ => true,
+        }
+    }
+
+    /// Returns the time from which a request is ready.
+    fn ready_at(&self, request: &Request) -> Duration {
+        let postponed = request
+            .postponed
+            .filter(|(answered, _)| *answered == self.answered);
+        postponed.map_or(Duration::ZERO, |(_, until)| until)
+    }
+}
+
+/// The error for a message that comes too late.
+pub fn lease_ended(why: &str) -> UserError {
+    UserError::new(&codes::LEASE_ENDED, format!("the lease has ended: {why}"))
+}
+
+impl Inbox {
+    fn new(lease_time: Option<Duration>, clock: Arc<dyn Clock>) -> Self {
+        let begin = Slot::default();
+        let state = State {
+            current: Some(Request {
+                line: Vec::new(),
+                kind: Kind::Other,
+                deltas: None,
+                slot: Arc::clone(&begin),
+                postponed: None,
+            }),
+            seen_at: clock.mono(),
+            ..State::default()
+        };
+        Self {
+            state: Mutex::new(state),
+            arrived: Notify::new(),
+            begin,
+            lease_time,
+            clock,
+        }
+    }
+
+    /// Returns the slot for the description of the task.
+    pub fn begin(&self) -> Slot {
+        Arc::clone(&self.begin)
+    }
+
+    /// Notes that the worker has received its task.
+    pub fn start(&self) {
+        self.lock().has_started = true;
+    }
+
+    /// Ends the lease at once if the worker has not received its task.
+    pub fn withdraw(&self) {
+        let mut state = self.lock();
+        if !state.has_started && state.end.is_none() {
+            state.loss = Some(Loss::Unstarted);
+            self.close_locked(&mut state, lease_ended("the task was not delivered"));
+        }
+    }
+
+    /// Extends the lease, or returns why it has ended.
+    pub fn renew(&self) -> Result<(), UserError> {
+        let mut state = self.lock_unexpired();
+        state.seen_at = self.clock.mono();
+        state.end.clone().map_or(Ok(()), Err)
+    }
+
+    /// Whether it accepts no more requests.
+    pub fn is_closed(&self) -> bool {
+        self.lock_unexpired().end.is_some()
+    }
+
+    /// Queues a request.
+    pub fn push(&self, word: &Word, deltas: Option<DeltaSink>) -> Result<Slot, UserError> {
+        let line = serde_json::to_vec(word).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        self.push_line(line, Some(word), deltas)
+    }
+
+    fn push_line(
+        &self,
+        line: Vec<u8>,
+        word: Option<&Word>,
+        deltas: Option<DeltaSink>,
+    ) -> Result<Slot, UserError> {
+        let kind = match word {
+            Some(Word::Done(outcome)) => Kind::Done(outcome.id.clone()),
+            Some(Word::Progress(_)) => Kind::Progress,
+            Some(Word::Fail(_)) => Kind::Fail,
+            _ => Kind::Other,
+        };
+        let mut state = self.lock_unexpired();
+        if let Some(end) = &state.end {
+            return Err(end.clone());
+        }
+        let unblocks = state.exclusive.is_some() && kind != Kind::Progress && state.admits(&kind);
+        let bytes: usize = state.queue.iter().map(|request| request.line.len()).sum();
+        if state.queue.len() >= QUEUED_MAX + usize::from(unblocks) || bytes > QUEUED_BYTES_MAX && !unblocks {
+            let message = "the task has too many messages in flight; this one was not accepted";
+            return Err(UserError::new(&codes::SERVER_BUSY, message));
+        }
+        let slot = Slot::default();
+        state.queue.push_back(Request {
+            line,
+            kind,
+            deltas,
+            slot: Arc::clone(&slot),
+            postponed: None,
+        });
+        self.arrived.notify_one();
+        Ok(slot)
+    }
+
+    /// Queues a call of the task's model.
+    pub fn ask(&self, question: Question, deltas: DeltaSink) -> PendingReply {
+        let slot = self.push(&Word::Ask(Box::new(question)), Some(deltas));
+        Box::pin(async move { reply_in(slot?.wait().await.clone()?.as_deref()) })
+    }
+
+    /// Returns the sink for the text of the current request's response.
+    pub(crate) fn deltas(&self) -> Option<DeltaSink> {
+        self.lock().current.as_ref()?.deltas.clone()
+    }
+
+    /// Returns how its worker was lost, if it was.
+    pub(crate) fn loss(&self) -> Option<Loss> {
+        self.lock().loss
+    }
+
+    /// Puts the current request back, unless nothing else was answered since it was last put back.
+    pub(crate) fn postpone(&self) -> bool {
+        let mut state = self.lock();
+        let answered = state.answered;
+        let is_due = |request: &mut Request| request.postponed.is_none_or(|(then, _)| then < answered);
+        let Some(mut request) = state.current.take_if(is_due) else {
+            return false;
+        };
+        request.postponed = Some((answered, self.clock.mono() + POSTPONEMENT));
+        state.queue.push_back(request);
+        true
+    }
+
+    /// Closes it with the reason that follows from its agent's last report.
+    pub(crate) fn close_after(&self, news: &AgentEvent) {
+        self.close(match news {
+            AgentEvent::Held(obstacle) if matches!(**obstacle, Obstacle::Budget(_)) => {
+                UserError::new(&codes::BUDGET_SPENT, obstacle)
+            }
+            AgentEvent::Held(obstacle) => lease_ended(&obstacle.to_string()),
+            AgentEvent::Failed { failure } => match failure.reason {
+                ReasonCode::BudgetExhausted(dimension) => {
+                    let message = format!("the job or its task has reached its limit on {dimension}");
+                    UserError::new(&codes::BUDGET_SPENT, message)
+                }
+                _ => lease_ended(&failure.detail),
+            },
+            _ => lease_ended("the task waits for a person, or starts again"),
+        });
+    }
+
+    fn close(&self, reason: UserError) {
+        self.close_locked(&mut self.lock(), reason);
+    }
+
+    /// Answers every open request. The first reason stays.
+    fn close_locked(&self, state: &mut State, reason: UserError) {
+        let reason = state.end.get_or_insert(reason).clone();
+        if let Some(request) = state.current.take_if(|request| request.kind == Kind::Fail) {
+            let _ = request.slot.set(Ok(None));
+        }
+        for request in state.current.take().into_iter().chain(state.queue.drain(..)) {
+            // Each slot is set once.
+            let _ = request.slot.set(Err(reason.clone()));
+        }
+        self.arrived.notify_one();
+    }
+
+    /// Answers the current request.
+    fn answer(&self, line: Option<Line>) {
+        let mut state = self.lock();
+        let Some(request) = state.current.take() else {
+            return;
+        };
+        match &line {
+            Some(Line::Answer(Answer::Run {
+                id, exclusive: true, ..
+            })) => state.exclusive = Some(id.clone()),
+            Some(_) => state.exclusive = None,
+            None => {}
+        }
+        state.answered += u64::from(line.is_some());
+        let _ = request.slot.set(Ok(line.map(Arc::new)));
+    }
+
+    /// Waits for the next request that may be handled; `None` once it is closed.
+    async fn next(&self) -> Option<Vec<u8>> {
+        loop {
+            let wait = {
+                let (mut state, now) = (self.lock_unexpired(), self.clock.mono());
+                if state.end.is_some() {
+                    return None;
+                }
+                let admitted = state
+                    .queue
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, request)| state.admits(&request.kind));
+                let first = admitted
+                    .map(|(place, request)| (state.ready_at(request), place))
+                    .min();
+                if let Some(request) = first
+                    .filter(|(at, _)| *at <= now)
+                    .and_then(|(_, place)| state.queue.remove(place))
+                {
+                    return Some(state.current.insert(request).line.clone());
+                }
+                let expiry = self.lease_time.map(|time| state.seen_at + time);
+                let wake_at = expiry.into_iter().chain(first.map(|(at, _)| at)).min();
+                wake_at.map_or(Duration::MAX, |at| at.saturating_sub(now))
+            };
+            // Either way the state has to be read again.
+            let _ = tokio::time::timeout(wait, self.arrived.notified()).await;
+        }
+    }
+
+    /// Locks the state, and ends a lease whose time is up.
+    fn lock_unexpired(&self) -> MutexGuard<'_, State> {
+        let mut state = self.lock();
+        let is_up = |time: &Duration| state.end.is_none() && self.clock.mono() >= state.seen_at + *time;
+        if let Some(time) = self.lease_time.filter(is_up) {
+            state.loss = Some(if state.has_started {
+                Loss::AtWork
+            } else {
+                Loss::Unstarted
+            });
+            let why = format!("no message or heartbeat arrived for {} s", time.as_secs());
+            self.close_locked(&mut state, lease_ended(&why));
+        }
+        state
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the reply in the answer to an `ask`.
+pub fn reply_in(answer: Option<&Line>) -> Result<Reply, UserError> {
+    match answer {
+        Some(Line::Answer(Answer::Reply(reply))) => Ok(Reply::clone(reply)),
+        Some(Line::Answer(Answer::Rejected(flaws))) => {
+            let detail = flaws.first().map_or("", |flaw| &flaw.detail);
+            Err(UserError::new(&codes::REQUEST_INVALID, detail))
+        }
+        _ => Err(UserError::new(&codes::DEFECT, "a model call has no reply")),
+    }
+}

@@ -1,0 +1,169 @@
+//! The agent's end of an inbox.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::job::protocol::{Failure, Question, Word};
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
+use futures::future::{BoxFuture, pending};
+use tokio::sync::Mutex;
+
+use super::{Inbox, lease_ended};
+
+/// The failure of a text filter whose output is no text.
+pub(crate) const NOT_UTF8: &str = "invalid output: expected UTF-8";
+
+type Program = Arc<Mutex<Box<dyn Process>>>;
+
+/// An inbox as a process. Dropping it closes the inbox.
+pub struct Listener {
+    inbox: Arc<Inbox>,
+    /// Moves the lines of a sandboxed program to and from the inbox, until the program ends.
+    relay: BoxFuture<'static, Heard>,
+    program: Option<Program>,
+}
+
+impl Listener {
+    /// Creates the inbox of a worker that may be silent for so long.
+    pub fn of_worker(lease_time: Duration, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            inbox: Arc::new(Inbox::new(Some(lease_time), clock)),
+            relay: Box::pin(pending()),
+            program: None,
+        }
+    }
+
+    /// Joins the lines of a program with its calls of the model endpoint. A text filter is given `text`.
+    pub(crate) fn of_program(
+        mut process: Box<dyn Process>,
+        text: Option<String>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let inbox = Arc::new(Inbox::new(None, clock));
+        let asked = Arc::clone(&inbox);
+        process.serve_models(Arc::new(move |question, deltas| {
+            asked.ask(
+                Question {
+                    lessons: true,
+                    ..question
+                },
+                deltas,
+            )
+        }));
+        let program = Arc::new(Mutex::new(process));
+        let process = Arc::clone(&program);
+        let relay: BoxFuture<'static, Heard> = match text {
+            Some(text) => Box::pin(filter(process, text, Arc::clone(&inbox))),
+            None => Box::pin(converse(process, Arc::clone(&inbox))),
+        };
+        Self {
+            inbox,
+            relay,
+            program: Some(program),
+        }
+    }
+
+    /// Returns the other end.
+    pub fn inbox(&self) -> Arc<Inbox> {
+        Arc::clone(&self.inbox)
+    }
+}
+
+async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
+    let mut slot = Ok(inbox.begin());
+    loop {
+        let mut told = Told::default();
+        if let Ok(slot) = &slot
+            && let Ok(Some(line)) = slot.wait().await
+        {
+            told.bytes = serde_json::to_vec(line).expect("lines of the protocol are JSON");
+            told.bytes.push(b'\n');
+        }
+        told.is_last = slot.is_err() || inbox.is_closed();
+        let heard = process.lock().await.exchange(told).await;
+        match heard {
+            Heard::Line(line) => {
+                let word = serde_json::from_slice(&line).ok();
+                slot = inbox.push_line(line, word.as_ref(), None);
+            }
+            end => return end,
+        }
+    }
+}
+
+/// Gives a text filter its input, and returns all that it writes, with its end.
+pub(crate) async fn filtered(process: &mut dyn Process, text: String) -> (Vec<u8>, Heard) {
+    let mut told = Told {
+        bytes: text.into_bytes(),
+        is_last: true,
+    };
+    let mut written = Vec::new();
+    loop {
+        match process.exchange(std::mem::take(&mut told)).await {
+            Heard::Line(line) => {
+                written.extend_from_slice(&line);
+                written.push(b'\n');
+            }
+            end => return (written, end),
+        }
+    }
+}
+
+async fn filter(process: Program, text: String, inbox: Arc<Inbox>) -> Heard {
+    let (written, end) = filtered(&mut **process.lock().await, text).await;
+    let invalid = |_| {
+        let message = NOT_UTF8.to_owned();
+        Word::Fail(Failure {
+            again: false,
+            message,
+        })
+    };
+    let word = String::from_utf8(written).map_or_else(invalid, |work| Word::Finish(work.into()));
+    if matches!(&end, Heard::Ended(exit) if exit.code == Some(0) && !exit.is_cut)
+        && let Ok(slot) = inbox.push(&word, None)
+    {
+        // Whether or not the work is accepted, the program has ended.
+        let _ = slot.wait().await;
+    }
+    end
+}
+
+impl Process for Listener {
+    fn exchange(&mut self, told: Told) -> BoxFuture<'_, Heard> {
+        self.inbox.answer(serde_json::from_slice(&told.bytes).ok());
+        if told.is_last {
+            self.inbox.close(lease_ended("the task has finished"));
+        }
+        Box::pin(async move {
+            let end = tokio::select! {
+                biased;
+                end = &mut self.relay => end,
+                next = self.inbox.next() => match next {
+                    Some(line) => return Heard::Line(line),
+                    None if self.program.is_some() => (&mut self.relay).await,
+                    None => Heard::Ended(Exit::default()),
+                },
+            };
+            self.relay = Box::pin(std::future::ready(end.clone()));
+            end
+        })
+    }
+
+    fn complaint(&mut self) -> String {
+        // It is asked for only when the task ends, so the relay may let go of the program.
+        self.relay = Box::pin(pending());
+        let program = self.program.as_ref().and_then(|program| program.try_lock().ok());
+        program.map(|mut program| program.complaint()).unwrap_or_default()
+    }
+
+    fn hint(&self, failure: &str) -> Option<String> {
+        self.program.as_ref()?.try_lock().ok()?.hint(failure)
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.inbox.close(lease_ended("the task has stopped"));
+    }
+}

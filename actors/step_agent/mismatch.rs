@@ -1,0 +1,140 @@
+//! A request of a restarted program that departs from the record: what differs, and whether the task may go on.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::Blob;
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::model::{Message, ModelRequest};
+use ractor::ActorProcessingErr;
+use serde_json::Value;
+
+use super::state::{AgentMessage, AgentState, Compared, Stage, json_blob};
+use crate::agent::{AgentEvent, AgentFailure};
+use crate::program_loop::{Mismatch, Wanted};
+
+/// Characters of a value that are shown before and after the place where it differs.
+const CONTEXT_CHARS: usize = 30;
+
+/// Returns the body under which a request is recorded.
+pub(super) fn body_of(wanted: &Wanted) -> Result<Blob, ActorProcessingErr> {
+    match wanted {
+        Wanted::Model(request) => Ok(Blob::new(KeptRequest::body(&without_state(request), None)?)),
+        Wanted::Tool { call, .. } => json_blob(&**call),
+    }
+}
+
+/// Returns a request without the state of providers. That is not the program's to repeat, and is recorded with the replies.
+pub(super) fn without_state(request: &Arc<ModelRequest>) -> Arc<ModelRequest> {
+    let mut request = Arc::clone(request);
+    let has_state = |message: &Message| matches!(message, Message::Assistant { state: Some(_), .. });
+    if request.messages.iter().any(has_state) {
+        for message in &mut Arc::make_mut(&mut request).messages {
+            if let Message::Assistant { state, .. } = message {
+                *state = None;
+            }
+        }
+    }
+    request
+}
+
+impl AgentState {
+    pub(super) fn on_mismatch(
+        &mut self,
+        wanted: Wanted,
+        request: Blob,
+        Mismatch { expected, write }: Mismatch,
+    ) -> Result<(), ActorProcessingErr> {
+        // The request for that write may be a parallel one that has not arrived yet.
+        if let Stage::Running(running) = &self.stage
+            && write.is_some()
+            && running.inbox.as_ref().is_some_and(|inbox| inbox.postpone())
+        {
+            return self.tell::<()>(None);
+        }
+        let store = Arc::clone(&self.arguments.ports.store);
+        self.spawn(self.arguments.span.clone(), async move {
+            let difference = match expected {
+                None => "the request is not on record".to_owned(),
+                Some((seq, digest)) => {
+                    let parse = |blob: &Blob| serde_json::from_slice(blob.bytes()).unwrap_or_default();
+                    let old = store.blob(digest).await.map(|blob| parse(&blob));
+                    let place = old.ok().map(|old| difference("", &old, &parse(&request)));
+                    format!("the request differs from step {seq}{}", place.unwrap_or_default())
+                }
+            };
+            AgentMessage::Compared(Box::new(Compared {
+                wanted,
+                difference,
+                write,
+            }))
+        });
+        Ok(())
+    }
+
+    pub(super) fn on_compared(&mut self, compared: Compared) -> Result<(), ActorProcessingErr> {
+        let Some(tool) = compared.write else {
+            if let Stage::Running(running) = &mut self.stage {
+                running.mismatch = Some(compared.difference);
+            }
+            return self.want(compared.wanted);
+        };
+        let detail = format!(
+            "after a restart, the task did not repeat its recorded write `{tool}`: {}; keep the time and random values \
+             inside steps",
+            compared.difference
+        );
+        let failure = AgentFailure {
+            reason: ReasonCode::Diverged,
+            detail,
+            concerns_job: true,
+        };
+        self.say_last(AgentEvent::Failed { failure })
+    }
+}
+
+/// Describes the first place below the JSON pointer `at` where two unequal values differ.
+fn difference(at: &str, old: &Value, new: &Value) -> String {
+    let unequal = match (old, new) {
+        (Value::Object(one), Value::Object(other))
+            if at.is_empty() && one.contains_key("tool") != other.contains_key("tool") =>
+        {
+            let kind = |request: &Value| {
+                request["tool"]
+                    .as_str()
+                    .map_or_else(|| "the model".to_owned(), |name| format!("`{name}`"))
+            };
+            return format!(", which called {} instead of {}", kind(old), kind(new));
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            // A call of another tool has other arguments too.
+            let mut names = std::iter::once("tool").chain(one.keys().chain(other.keys()).map(String::as_str));
+            let name = names.find(|name| old[name] != new[name]);
+            name.map(|name| (name.chars().take(64).collect(), &old[name], &new[name]))
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            let index = (0..one.len().max(other.len())).find(|index| old[index] != new[index]);
+            index.map(|index| (index.to_string(), &old[index], &new[index]))
+        }
+        _ => None,
+    };
+    if let Some((name, old, new)) = unequal {
+        return difference(&format!("{at}/{name}"), old, new);
+    }
+    let (old, new) = (old.to_string(), new.to_string());
+    let common = old
+        .chars()
+        .zip(new.chars())
+        .take_while(|(one, other)| one == other)
+        .count();
+    let near = |text: &str| -> String {
+        text.chars()
+            .skip(common.saturating_sub(CONTEXT_CHARS))
+            .take(2 * CONTEXT_CHARS)
+            .collect()
+    };
+    format!(" at `{at}`: it was `{}` and is now `{}`", near(&old), near(&new))
+}
+
+#[cfg(test)]
+mod tests;

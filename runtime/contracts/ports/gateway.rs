@@ -1,0 +1,160 @@
+//! The gateway: tasks that workers lease over HTTP, and model calls in `OpenAI`'s formats.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::UserError;
+use crate::id::{JobId, ModelName};
+use crate::job::protocol::{Line, Question, Reply, Word};
+use crate::ports::model::DeltaSink;
+
+/// The header that makes a model call a step of a leased task.
+pub const TASK_HEADER: &str = "anthill-task";
+
+/// The entry of `may.network` that lets a sandboxed program reach the model endpoint.
+pub const ENDPOINT_HOST: &str = "model-endpoint";
+
+/// The built-in bundle whose jobs are single calls of the model endpoint. Their worker is the request itself.
+pub const CALL_BUNDLE: &str = "anthill-endpoint";
+
+/// A role that a worker declares.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RoleDeclaration {
+    /// The name of the role, and of the bundle that holds it.
+    pub name: String,
+    /// The worker's version. Jobs that are submitted from now on go only to workers of this version.
+    pub version: Option<String>,
+    /// What the role does.
+    pub description: Option<String>,
+    /// `text` or `json`. Default: `text`.
+    pub output: Option<String>,
+    /// The role's model, instead of the job's.
+    pub model: Option<ModelName>,
+    /// Maximum time that a worker may spend on a task, in seconds. Default: 600.
+    pub seconds_max: Option<u32>,
+}
+
+/// The outcome of a declaration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Declared {
+    /// Whether new jobs use it. If not, a later version or a bundle of the tenant's own is active.
+    pub is_in_use: bool,
+}
+
+/// A worker's request for tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct LeaseRequest {
+    /// The roles that it runs: 1 to 64.
+    pub roles: Vec<String>,
+    /// Its version.
+    pub version: Option<String>,
+    /// Maximum number of tasks: 1 to 1 000.
+    pub slots: usize,
+    /// Maximum wait for a task, in seconds: 0 to 25.
+    pub wait_seconds: u64,
+    /// Time after its last message or heartbeat at which a lease ends, in seconds: 1 to 300.
+    pub lease_seconds: u64,
+}
+
+impl Default for LeaseRequest {
+    fn default() -> Self {
+        Self {
+            roles: Vec::new(),
+            version: None,
+            slots: 1,
+            wait_seconds: 25,
+            lease_seconds: 30,
+        }
+    }
+}
+
+/// The tasks that a worker has leased.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Leased {
+    /// The tasks; empty if none came in time.
+    pub tasks: Vec<LeasedTask>,
+}
+
+/// A leased task.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LeasedTask {
+    /// The token for its messages. It is valid only with the key that leased it.
+    pub token: String,
+    /// Its role.
+    pub role: String,
+    /// The answer to message 0, if it is ready. That message can then be skipped.
+    pub begin: Option<Arc<Line>>,
+}
+
+/// A numbered message of a leased task.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TaskMessage {
+    /// The task's token.
+    pub token: String,
+    /// Its number. A retry has the same number.
+    pub n: u64,
+    /// A line of the program protocol. Message 0 has none, and asks for the task's description.
+    pub message: Option<Word>,
+}
+
+/// The response to a message.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageResponse {
+    /// Whether it has no answer yet, and has to be sent again.
+    pub pending: bool,
+    /// The line that a program would read, if any.
+    pub answer: Option<Arc<Line>>,
+}
+
+/// A worker's sign of life.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Heartbeat {
+    /// The tokens of its tasks: at most 10 000.
+    pub tokens: Vec<String>,
+}
+
+/// The response to a heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LostLeases {
+    /// The tokens whose leases have ended.
+    pub lost: Vec<String>,
+}
+
+/// The reply to a model call. The call is made even if this is dropped.
+pub type PendingReply = BoxFuture<'static, Result<Reply, UserError>>;
+
+/// Makes a model call as a step of one task, and passes its text on as it arrives.
+pub type Asker = Arc<dyn Fn(Question, DeltaSink) -> PendingReply + Send + Sync>;
+
+/// The gateway as one caller may use it.
+pub trait Gateway: Send + Sync {
+    /// Stores a bundle with one role that workers run.
+    fn declare(&self, role: RoleDeclaration) -> BoxFuture<'_, Result<Declared, UserError>>;
+
+    /// Waits for tasks of the caller's tenant.
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<Leased, UserError>>;
+
+    /// Handles a message once, and waits a while for its answer.
+    fn send(&self, message: TaskMessage) -> BoxFuture<'_, Result<MessageResponse, UserError>>;
+
+    /// Extends leases.
+    fn heartbeat(&self, heartbeat: Heartbeat) -> BoxFuture<'_, Result<LostLeases, UserError>>;
+
+    /// Makes a model call as a step of a leased task.
+    fn ask_in_task(&self, token: String, question: Question, deltas: DeltaSink) -> PendingReply;
+
+    /// Makes a model call as a job of its own. `model` may omit the provider.
+    fn ask(
+        &self,
+        model: String,
+        question: Question,
+        deltas: DeltaSink,
+    ) -> BoxFuture<'_, Result<(JobId, PendingReply), UserError>>;
+}

@@ -1,0 +1,83 @@
+//! Fields of a request in one of `OpenAI`'s APIs that reach a provider of the same API unchanged.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+/// One of `OpenAI`'s two APIs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ModelApi {
+    /// Chat completions.
+    Chat,
+    /// Responses.
+    Responses,
+}
+
+/// The fields that mean the same in both APIs.
+const COMMON: [&str; 2] = ["parallel_tool_calls", "top_p"];
+
+const CHAT_ONLY: [&str; 11] = [
+    "chat_template_kwargs",
+    "frequency_penalty",
+    "logit_bias",
+    "min_p",
+    "presence_penalty",
+    "repetition_penalty",
+    "response_format",
+    "seed",
+    "stop",
+    "top_k",
+    "verbosity",
+];
+
+const RESPONSES_ONLY: [&str; 2] = ["text", "truncation"];
+
+impl ModelApi {
+    /// Whether a field may be passed on. It is an allowlist, because an unknown field may raise the price or run a hosted tool.
+    pub fn passes(self, field: &str) -> bool {
+        COMMON.contains(&field)
+            || match self {
+                Self::Chat => CHAT_ONLY.contains(&field),
+                Self::Responses => RESPONSES_ONLY.contains(&field),
+            }
+    }
+}
+
+/// Fields of a request that are sent to the provider unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PassedFields {
+    /// Top-level fields, such as `top_p`. A request is rejected if the provider's API lacks one.
+    pub fields: Map<String, Value>,
+    /// The tools that have `strict` set.
+    pub strict: Vec<String>,
+}
+
+impl PassedFields {
+    /// Returns a field that a provider with this API would not receive.
+    pub fn lost(&self, api: Option<ModelApi>) -> Option<&str> {
+        let mut names = self.fields.keys().map(String::as_str);
+        names.find(|name| !api.is_some_and(|api| api.passes(name)))
+    }
+
+    /// Adds the fields to a request's body. An object is merged with the one that the body has.
+    pub fn add_to(&self, api: ModelApi, body: &mut Value) {
+        for (name, value) in self.fields.iter().filter(|(name, _)| api.passes(name)) {
+            match (&mut body[name], value) {
+                (Value::Object(own), Value::Object(more)) => own.extend(more.clone()),
+                (place, _) => *place = value.clone(),
+            }
+        }
+        let tools = body.get_mut("tools").and_then(Value::as_array_mut);
+        for tool in tools.into_iter().flatten() {
+            let function = match api {
+                ModelApi::Chat => &mut tool["function"],
+                ModelApi::Responses => tool,
+            };
+            if self.strict.iter().any(|name| function["name"] == *name) {
+                function["strict"] = true.into();
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The gateway: leases tasks to workers, passes their messages on, and makes the calls of the model endpoint.
+//!
+//! Leases live in the memory of the node that runs their job. A token names that node, so any node can forward a message.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_actors::gate::workers::WorkerQueues;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, is_name};
+use anthill_contracts::job::protocol::Question;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::colony::{Answer, BundleControl};
+use anthill_contracts::ports::gateway::{
+    Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply,
+    RoleDeclaration, TaskMessage,
+};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::model::DeltaSink;
+use anthill_models::Registry;
+use tokio::sync::SetOnce;
+use tokio::task::JoinSet;
+
+use self::leases::Leases;
+use self::routing::Hints;
+use crate::config::LiveConfig;
+use crate::services::cluster::Cluster;
+use crate::services::jobs::JobService;
+
+mod calls;
+mod leases;
+mod roles;
+mod routing;
+
+/// The time between two sweeps of ended leases and calls.
+const SWEEP: Duration = Duration::from_secs(2);
+
+/// What the gateway stands on.
+pub(crate) struct GatewayParts {
+    pub(crate) queues: Arc<WorkerQueues>,
+    pub(crate) jobs: JobService,
+    pub(crate) cluster: Cluster,
+    pub(crate) models: Arc<Registry>,
+    pub(crate) serve: LiveConfig,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// The gateway of a node. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct GatewayService {
+    shared: Arc<Shared>,
+    /// The calls of the endpoint, which go on without their clients. No task may hold a clone.
+    calls: Arc<Mutex<JoinSet<()>>>,
+}
+
+struct Shared {
+    parts: GatewayParts,
+    leases: Leases,
+    hints: Mutex<Hints>,
+    /// Set when the daemon stops.
+    stopping: SetOnce<()>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl GatewayService {
+    pub(crate) fn new(parts: GatewayParts) -> Self {
+        let shared = Arc::new(Shared {
+            leases: Leases::new(parts.cluster.node_id()),
+            hints: Mutex::new(BTreeMap::new()),
+            stopping: SetOnce::new(),
+            parts,
+        });
+        shared.serve_peers();
+        Self {
+            shared,
+            calls: Arc::default(),
+        }
+    }
+
+    /// Returns the gateway as one caller may use it.
+    pub(crate) fn of(&self, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<dyn Gateway> {
+        Arc::new(Desk {
+            service: self.clone(),
+            caller: caller.clone(),
+            bundles,
+        })
+    }
+
+    /// Ends all polls. Tasks that are leased go on.
+    pub(crate) fn stop_leasing(&self) {
+        // It may be asked twice.
+        let _ = self.shared.stopping.set(());
+    }
+
+    /// Forgets what has ended, and tells other nodes which workers are wanted, for as long as it is polled.
+    pub(crate) async fn run(self) {
+        let sweeping = async {
+            loop {
+                tokio::time::sleep(SWEEP).await;
+                self.shared.leases.sweep();
+                while lock(&self.calls).try_join_next().is_some() {}
+            }
+        };
+        tokio::join!(sweeping, self.shared.keep_advertising());
+    }
+}
+
+struct Desk {
+    service: GatewayService,
+    caller: Caller,
+    bundles: Arc<dyn BundleControl>,
+}
+
+fn check(name: &str, is_valid: bool, expected: &str) -> Result<(), UserError> {
+    let invalid = || {
+        UserError::new(
+            &codes::REQUEST_INVALID,
+            format!("invalid `{name}`: expected {expected}"),
+        )
+    };
+    is_valid.then_some(()).ok_or_else(invalid)
+}
+
+fn check_version(version: Option<&str>) -> Result<(), UserError> {
+    let is_valid = |version: &str| {
+        (1..=100).contains(&version.len()) && version.bytes().all(|byte| byte.is_ascii_graphic())
+    };
+    check(
+        "version",
+        version.is_none_or(is_valid),
+        "1 to 100 visible ASCII characters",
+    )
+}
+
+impl Gateway for Desk {
+    fn declare(&self, role: RoleDeclaration) -> Answer<'_, Declared> {
+        Box::pin(async move {
+            check("name", is_name(&role.name), "1 to 63 of a-z, 0-9, - and _")?;
+            check_version(role.version.as_deref())?;
+            let is_known = |output: &String| ["text", "json"].contains(&output.as_str());
+            check(
+                "output",
+                role.output.as_ref().is_none_or(is_known),
+                "`text` or `json`",
+            )?;
+            roles::declare(&*self.bundles, role).await
+        })
+    }
+
+    fn lease(&self, request: LeaseRequest) -> Answer<'_, Leased> {
+        Box::pin(async move {
+            let are_names = request.roles.iter().all(|role| is_name(role));
+            check(
+                "roles",
+                are_names && (1..=64).contains(&request.roles.len()),
+                "1 to 64 names of roles",
+            )?;
+            check_version(request.version.as_deref())?;
+            check("slots", (1..=1000).contains(&request.slots), "1 to 1000")?;
+            check("wait_seconds", request.wait_seconds <= 25, "0 to 25")?;
+            check(
+                "lease_seconds",
+                (1..=300).contains(&request.lease_seconds),
+                "1 to 300",
+            )?;
+            self.service.shared.lease(&self.caller, &request).await
+        })
+    }
+
+    fn send(&self, message: TaskMessage) -> Answer<'_, MessageResponse> {
+        Box::pin(self.service.shared.send(&self.caller, message))
+    }
+
+    fn heartbeat(&self, heartbeat: Heartbeat) -> Answer<'_, LostLeases> {
+        Box::pin(async move {
+            check("tokens", heartbeat.tokens.len() <= 10_000, "at most 10000")?;
+            let lost = self.service.shared.renew(&self.caller, heartbeat.tokens).await;
+            Ok(LostLeases { lost })
+        })
+    }
+
+    fn ask_in_task(&self, token: String, question: Question, deltas: DeltaSink) -> PendingReply {
+        let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+        Box::pin(async move { shared.ask(&caller, token, question, deltas).await })
+    }
+
+    fn ask(&self, model: String, question: Question, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
+        Box::pin(async move {
+            let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+            let job_id = shared.submit_call(&caller, &model, &question).await?;
+            let (replied, reply) = tokio::sync::oneshot::channel();
+            let call = async move {
+                shared
+                    .make_call((&caller, job_id), question, (deltas, replied))
+                    .await;
+            };
+            lock(&self.service.calls).spawn(call);
+            let stopped = |_| UserError::new(&codes::SERVER_BUSY, "the daemon stopped during the call");
+            Ok((
+                job_id,
+                Box::pin(async move { reply.await.map_err(stopped)? }) as PendingReply,
+            ))
+        })
+    }
+}

@@ -1,0 +1,222 @@
+//! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
+//! budgets, models, turns and holds, and a journal. The request is that job's worker.
+
+use std::time::Duration;
+
+use anthill_actors::gate::workers::queue_of_call;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ModelName};
+use anthill_contracts::job::protocol::{Question, Reply, Word};
+use anthill_contracts::job::run::JobUpdate;
+use anthill_contracts::job::spec::{JobSpec, WorkSpec};
+use anthill_contracts::ports::colony::Submission;
+use anthill_contracts::ports::gateway::{CALL_BUNDLE, LeaseRequest, TaskMessage};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::model::DeltaSink;
+use anthill_contracts::ports::store::JobStatus;
+use anthill_models::PriceConfig;
+use futures::StreamExt as _;
+use serde_json::json;
+use tokio::sync::oneshot;
+use tracing::debug;
+
+use super::Shared;
+use crate::words;
+
+/// The longest wait for a job slot and a turn, in seconds.
+const START_SECONDS_MAX: u64 = 60;
+
+/// The time after which a job that has not started is watched, in case it has stopped.
+const WATCH_AFTER: Duration = Duration::from_millis(20);
+
+/// The length of the lease, in seconds. No heartbeats are sent, and the provider's timeout ends a call sooner.
+const LEASE_SECONDS: u64 = 24 * 60 * 60;
+
+/// The waits for one of the tenant's job slots. The job of a call ends just after its reply, so its client may be back first.
+const SLOT_WAITS_MS: [u64; 4] = [10, 50, 250, 1000];
+
+/// Characters of the prompt that become the job's goal.
+const GOAL_CHARS_MAX: usize = 200;
+
+impl Shared {
+    /// Submits the job of a call.
+    pub(super) async fn submit_call(
+        &self,
+        caller: &Caller,
+        model: &str,
+        question: &Question,
+    ) -> Result<JobId, UserError> {
+        let prompt = question.latest_prompt().trim();
+        let spec = json!({
+            "name": "model-call",
+            "goal": if prompt.is_empty() { "A model call.".to_owned() } else { words::shortened(prompt, GOAL_CHARS_MAX) },
+            "bundle": CALL_BUNDLE,
+            "model": self.model_named(caller, model)?,
+            "knowledge": { "use": false },
+            "work": { "answer_tokens_max": question.answer_tokens_max.unwrap_or(0).max(WorkSpec::default().answer_tokens_max) },
+        });
+        let spec: JobSpec =
+            serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
+        let (control, submission) = (self.parts.jobs.control(caller), Submission { spec, key: None });
+        for wait_ms in SLOT_WAITS_MS {
+            match control.submit(submission.clone()).await {
+                Err(error) if error.code == &codes::TENANT_LIMIT => {
+                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+                }
+                submitted => return submitted,
+            }
+        }
+        control.submit(submission).await
+    }
+
+    /// Returns the model that a client means. Clients of `OpenAI` name no provider.
+    fn model_named(&self, caller: &Caller, name: &str) -> Result<ModelName, UserError> {
+        let models = &self.parts.models;
+        let is_full = |model: &ModelName| models.provider_names().contains(model.provider());
+        if let Some(model) = name
+            .parse()
+            .ok()
+            .filter(is_full)
+            .filter(|model| *model != ModelName::default())
+        {
+            return Ok(model);
+        }
+        let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
+        let at = |provider: &str| format!("{provider}/{name}").parse::<ModelName>().ok();
+        let listed = tenant
+            .models
+            .iter()
+            .filter_map(|entry| at(entry.split('/').next()?));
+        let mut candidates: Vec<_> = listed.filter(|model| tenant.allows(model)).collect();
+        if tenant.models.is_empty() {
+            candidates.extend(
+                models
+                    .configured_providers()
+                    .iter()
+                    .filter_map(|provider| at(provider)),
+            );
+        }
+        candidates.sort();
+        candidates.dedup();
+        if tenant.models.is_empty() && candidates.len() != 1 {
+            candidates = models
+                .providers_with_keys()
+                .iter()
+                .filter_map(|provider| at(provider))
+                .collect();
+            candidates.retain(|model| {
+                models
+                    .facts(model)
+                    .price
+                    .is_some_and(|price| price != PriceConfig::default())
+            });
+        }
+        <[_; 1]>::try_from(candidates).map(|[model]| model).map_err(|_| {
+            let choices = match tenant.models.as_slice() {
+                [] => "PROVIDER/NAME".to_owned(),
+                listed => format!("one that the tenant may use: {}", listed.join(", ")),
+            };
+            let message = format!(
+                "invalid model `{}`: expected {choices}",
+                words::shortened(name, 80)
+            );
+            UserError::new(&codes::MODEL_UNKNOWN, message)
+        })
+    }
+
+    /// Makes the call, sends its reply, and ends its job.
+    pub(super) async fn make_call(
+        &self,
+        (caller, job_id): (&Caller, JobId),
+        question: Question,
+        (deltas, replied): (DeltaSink, oneshot::Sender<Result<Reply, UserError>>),
+    ) {
+        let outcome = self.call((caller, job_id), question, deltas).await;
+        // The job ends without its client too.
+        let _ = replied.send(outcome.clone().map(|(_, reply)| reply));
+        if let Ok((token, reply)) = outcome {
+            let message = Some(Word::Finish(reply.text.into()));
+            if self
+                .send(caller, TaskMessage { token, n: 1, message })
+                .await
+                .is_ok()
+            {
+                return;
+            }
+        }
+        // A paused job would resume when nobody waits for it any more.
+        if let Err(problem) = self.parts.jobs.control(caller).cancel(job_id).await {
+            debug!(%job_id, %problem, "the job of a failed model call was not cancelled");
+        }
+    }
+
+    async fn call(
+        &self,
+        (caller, job_id): (&Caller, JobId),
+        question: Question,
+        deltas: DeltaSink,
+    ) -> Result<(String, Reply), UserError> {
+        let request = LeaseRequest {
+            roles: vec![queue_of_call(job_id)],
+            wait_seconds: START_SECONDS_MAX,
+            lease_seconds: LEASE_SECONDS,
+            ..LeaseRequest::default()
+        };
+        // The task starts again if its model is replaced by a fallback.
+        loop {
+            let task = tokio::select! {
+                leased = self.lease(caller, &request) => leased?.tasks.pop(),
+                stopped = self.stop_of(caller, job_id) => return Err(stopped),
+            };
+            let queued = || {
+                UserError::new(
+                    &codes::SERVER_BUSY,
+                    format!("the call did not start within {START_SECONDS_MAX} s"),
+                )
+            };
+            let token = task.ok_or_else(queued)?.token;
+            match self
+                .ask(caller, token.clone(), question.clone(), deltas.clone())
+                .await
+            {
+                Err(error) if error.code == &codes::LEASE_ENDED => {}
+                // Nobody waits for this job to resume.
+                Err(error) if error.code == &codes::BUDGET_SPENT => {
+                    let message = error.message.replace("the job resumes at", "call again from");
+                    let message = message.split(": the job stays").next().unwrap_or_default();
+                    return Err(UserError::new(error.code, message));
+                }
+                reply => return Ok((token, reply?)),
+            }
+        }
+    }
+
+    /// Waits until a job has ended or paused, and returns why.
+    async fn stop_of(&self, caller: &Caller, job_id: JobId) -> UserError {
+        tokio::time::sleep(WATCH_AFTER).await;
+        let mut updates = match self.parts.jobs.reads(caller).watch(job_id, 1).await {
+            Ok(updates) => updates,
+            Err(problem) => return problem,
+        };
+        while let Some(Ok(update)) = updates.next().await {
+            if let JobUpdate::Ended(end) = update
+                && (end.status != JobStatus::Running || end.problem.is_some())
+            {
+                // The detail of a provider's failure has its code.
+                let coded = end.detail.match_indices("AH").find_map(|(at, _)| {
+                    let (code, message) = end.detail[at..].split_once(": ")?;
+                    Some(UserError::new(codes::find(code)?, message))
+                });
+                let stopped = || {
+                    UserError::new(
+                        &codes::SERVER_BUSY,
+                        format!("the call was stopped: {}", end.detail),
+                    )
+                };
+                return end.problem.clone().or(coded).unwrap_or_else(stopped);
+            }
+        }
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,165 @@
+//! The leases of one node: their tokens, their owners, and the answers to their numbered messages.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_actors::inbox::{Inbox, Slot, lease_ended};
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{NodeId, TenantId};
+use anthill_contracts::job::protocol::Word;
+use anthill_contracts::ports::gateway::{MessageResponse, TaskMessage};
+use anthill_contracts::ports::identity::{Caller, caller_id};
+
+/// The number of answers that a lease keeps for retries.
+const ANSWERS_MAX: usize = 128;
+
+/// How long a request waits for its answer, which is less than proxies allow an idle connection.
+const ANSWER_WAIT: Duration = Duration::from_secs(20);
+
+/// The number of sweeps for which an ended lease still answers retries and says why it ended.
+const SWEEPS_KEPT: u8 = 3;
+
+/// The leases by their tokens.
+pub(super) struct Leases {
+    node_id: NodeId,
+    all: Mutex<BTreeMap<String, Lease>>,
+}
+
+struct Lease {
+    owner: (String, TenantId),
+    inbox: Arc<Inbox>,
+    /// The latest messages by number, each with the digest of its content.
+    messages: BTreeMap<u64, (Digest, Slot)>,
+    /// The highest number whose answer was dropped.
+    forgotten: u64,
+    sweeps_since_end: u8,
+}
+
+/// Returns the node that issued a token.
+pub(super) fn node_of(token: &str) -> Option<NodeId> {
+    token.split_once('.')?.0.parse().ok()
+}
+
+fn owner_of(caller: &Caller) -> (String, TenantId) {
+    (caller_id(&caller.name).to_owned(), caller.acting_tenant())
+}
+
+fn invalid(message: &str) -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, message)
+}
+
+impl Lease {
+    /// Queues a message unless its number is known, and returns the slot for its answer.
+    fn accept(&mut self, n: u64, message: Option<(Digest, &Word)>) -> Result<Slot, UserError> {
+        let renewed = self.inbox.renew();
+        if n > 0 {
+            self.inbox.start();
+        }
+        let (digest, word) = match (n, message) {
+            (0, None) => return renewed.map(|()| self.inbox.begin()),
+            (1.., Some(message)) => message,
+            _ => {
+                return Err(invalid(
+                    "invalid `message`: number 0 has none, and every other number has one",
+                ));
+            }
+        };
+        match self.messages.get(&n) {
+            Some((known, _)) if *known != digest => {
+                return Err(invalid(&format!("number {n} was used for another message")));
+            }
+            // An order to run a step is void once the lease has ended.
+            Some((_, slot)) if matches!(word, Word::Step(_)) => return renewed.map(|()| Arc::clone(slot)),
+            Some((_, slot)) => return Ok(Arc::clone(slot)),
+            None if n <= self.forgotten => {
+                return Err(invalid(&format!("the answer to message {n} is no longer stored")));
+            }
+            None => {}
+        }
+        let slot = self.inbox.push(word, None)?;
+        self.messages.insert(n, (digest, Arc::clone(&slot)));
+        if self.messages.len() > ANSWERS_MAX
+            && let Some((&oldest, _)) = self.messages.iter().find(|(_, (_, slot))| slot.initialized())
+        {
+            self.messages.remove(&oldest);
+            self.forgotten = self.forgotten.max(oldest);
+        }
+        Ok(slot)
+    }
+}
+
+impl Leases {
+    pub(super) fn new(node_id: NodeId) -> Self {
+        Self {
+            node_id,
+            all: Mutex::default(),
+        }
+    }
+
+    /// Gives a task to a caller, and returns its token.
+    pub(super) fn grant(&self, caller: &Caller, inbox: Arc<Inbox>) -> String {
+        let token = format!("{}.{:032x}", self.node_id, crate::entropy::random());
+        let lease = Lease {
+            owner: owner_of(caller),
+            inbox,
+            messages: BTreeMap::new(),
+            forgotten: 0,
+            sweeps_since_end: 0,
+        };
+        self.lock().insert(token.clone(), lease);
+        token
+    }
+
+    fn with<T>(
+        &self,
+        caller: &Caller,
+        token: &str,
+        act: impl FnOnce(&mut Lease) -> Result<T, UserError>,
+    ) -> Result<T, UserError> {
+        let (owner, mut all) = (owner_of(caller), self.lock());
+        let lease = all.get_mut(token).filter(|lease| lease.owner == owner);
+        act(lease.ok_or_else(|| lease_ended("this key holds no task with this token"))?)
+    }
+
+    /// Extends a lease, and returns its inbox.
+    pub(super) fn renew(&self, caller: &Caller, token: &str) -> Result<Arc<Inbox>, UserError> {
+        self.with(caller, token, |lease| {
+            lease.inbox.renew().map(|()| Arc::clone(&lease.inbox))
+        })
+    }
+
+    /// Handles a message once, and waits a while for its answer.
+    pub(super) async fn send(
+        &self,
+        caller: &Caller,
+        message: TaskMessage,
+    ) -> Result<MessageResponse, UserError> {
+        let digest = |word| Digest::of(&serde_json::to_vec(word).unwrap_or_default());
+        let word = message.message.as_ref().map(|word| (digest(word), word));
+        let slot = self.with(caller, &message.token, |lease| lease.accept(message.n, word))?;
+        let TaskMessage { token, n, .. } = { message };
+        let answer = tokio::time::timeout(ANSWER_WAIT, slot.wait()).await.ok().cloned();
+        if n == 0 && answer.is_some() {
+            self.renew(caller, &token)?.start();
+        }
+        Ok(MessageResponse {
+            pending: answer.is_none(),
+            answer: answer.transpose()?.flatten(),
+        })
+    }
+
+    /// Forgets the leases that ended some sweeps ago.
+    pub(super) fn sweep(&self) {
+        self.lock().retain(|_, lease| {
+            lease.sweeps_since_end += u8::from(lease.inbox.is_closed());
+            lease.sweeps_since_end <= SWEEPS_KEPT
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Lease>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,96 @@
+//! Roles that workers declare, each stored as a pushed bundle of the same name.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::{Run, WorkerRun};
+use anthill_contracts::ports::colony::BundleControl;
+use anthill_contracts::ports::gateway::{Declared, RoleDeclaration};
+use serde_json::json;
+
+use crate::bundles::archive::packed;
+
+/// The `version` of a declared bundle, which tells it from one that a person has written.
+const DECLARED: &str = "declared by a worker";
+
+/// The start of its description, which goes on with the latest versions of its workers, oldest first.
+const HISTORY: &str = "Runs in workers. Versions so far:";
+
+const VERSIONS_KEPT: usize = 10;
+
+/// Stores a role. A version that was declared before stays as it is, so an old worker that restarts rolls nothing back.
+pub(super) async fn declare(
+    bundles: &dyn BundleControl,
+    role: RoleDeclaration,
+) -> Result<Declared, UserError> {
+    let name = &role.name;
+    let active = match bundles.show(name.clone()).await {
+        Ok(bundle) if bundle.version != DECLARED => {
+            if bundle
+                .role(name)
+                .is_some_and(|role| matches!(role.run, Run::Worker(_)))
+            {
+                return Ok(Declared { is_in_use: false });
+            }
+            let message =
+                format!("the tenant has another bundle named `{name}`: choose another name for the role");
+            return Err(UserError::new(&codes::BUNDLE_INVALID, message));
+        }
+        Err(error) if error.code != &codes::BUNDLE_NOT_FOUND => return Err(error),
+        found => found.map(|bundle| bundle.description).unwrap_or_default(),
+    };
+    let mut versions: Vec<&str> = active
+        .strip_prefix(HISTORY)
+        .unwrap_or_default()
+        .split_whitespace()
+        .collect();
+    let later = role
+        .version
+        .as_deref()
+        .filter(|version| versions.last() != Some(version));
+    if later.is_some_and(|version| versions.contains(&version)) {
+        return Ok(Declared { is_in_use: false });
+    }
+    versions.extend(later);
+    let history = versions[versions.len().saturating_sub(VERSIONS_KEPT)..].join(" ");
+    let rows = bundles.list().await?;
+    let row = bundles.push(archive(&role, &history)?).await?;
+    // A later version that is stored already has been rolled back.
+    let is_new = later.is_none() || !rows.contains(&row);
+    let row = match row.version.filter(|_| is_new && !row.is_in_use) {
+        Some(version) => bundles.promote(row.name, version.address).await?,
+        None => row,
+    };
+    Ok(Declared {
+        is_in_use: row.is_in_use,
+    })
+}
+
+fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> {
+    let (name, description) = (&role.name, json!(format!("{HISTORY} {history}")));
+    let worker = WorkerRun {
+        version: role.version.clone(),
+        seconds_max: role.seconds_max.unwrap_or(WorkerRun::default().seconds_max),
+    };
+    // JSON is YAML, and keeps the description text.
+    let front = json!({
+        "description": role.description.as_deref().unwrap_or("Runs in a worker."),
+        "anthill": {
+            "run": { "worker": worker },
+            "output": role.output.as_deref().unwrap_or("text"),
+            "models": role.model.as_slice(),
+        },
+    });
+    let files = [
+        (
+            "bundle.toml".to_owned(),
+            format!("name = \"{name}\"\nversion = \"{DECLARED}\"\ndescription = {description}\n"),
+        ),
+        (format!("roles/{name}.md"), format!("---\n{front}\n---\n")),
+        (
+            "plans/default.toml".to_owned(),
+            format!("[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"{name}\"\n"),
+        ),
+    ];
+    let files = files.map(|(path, text)| (path, text.into_bytes()));
+    packed(&files.into()).map_err(|error| UserError::new(&codes::DEFECT, error))
+}

@@ -1,0 +1,288 @@
+//! Polls and messages of workers, handled here or by the node that runs their job.
+//!
+//! An idle poll costs the database nothing: a node whose tasks wait tells the others, and only then do their polls ask it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_actors::gate::workers::{Demand, Poll};
+use anthill_actors::inbox::{Inbox, lease_ended};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::ports::gateway::{LeaseRequest, Leased, LeasedTask, MessageResponse, TaskMessage};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::model::DeltaSink;
+use futures::future::join_all;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+
+use super::leases::node_of;
+use super::{Shared, lock};
+
+const WANTED: &str = "workers wanted";
+const LEASE: &str = "worker lease";
+const MESSAGE: &str = "worker message";
+const HEARTBEAT: &str = "worker heartbeat";
+const ASK: &str = "worker ask";
+
+/// How long a poll waits for the descriptions of its tasks, which saves a request for each.
+const BEGIN_WAIT: Duration = Duration::from_millis(50);
+
+/// How often a node of a cluster looks for waiting tasks, and how often it repeats what it has told the others.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const REPEAT_EVERY: Duration = Duration::from_secs(1);
+
+/// The longest wait for another node, except for the answer to a message.
+const PEER_WAIT: Duration = Duration::from_secs(3);
+
+/// The workers that other nodes want, and when each node said so.
+pub(super) type Hints = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
+
+/// Leases that end at once if their poll is dropped before it responds.
+struct Undelivered(Vec<(String, Arc<Inbox>)>);
+
+impl Drop for Undelivered {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|(_, inbox)| inbox.withdraw());
+    }
+}
+
+impl Shared {
+    /// Waits for tasks of this node or of another.
+    pub(super) async fn lease(&self, caller: &Caller, request: &LeaseRequest) -> Result<Leased, UserError> {
+        let tenant = caller.acting_tenant();
+        let poll = self
+            .parts
+            .queues
+            .poll(&tenant, &request.roles, request.version.clone());
+        let mut deadline = pin!(sleep(Duration::from_secs(request.wait_seconds)));
+        while !self.stopping.initialized() {
+            let mut taken = take(&poll, request);
+            if !taken.0.is_empty() {
+                // The remaining tasks go to other polls meanwhile.
+                drop(poll);
+                return Ok(self.deliver(caller, &mut taken).await);
+            }
+            if let Some(leased) = self.lease_elsewhere(caller, request).await {
+                return Ok(leased);
+            }
+            tokio::select! {
+                () = poll.woken() => {}
+                &() = self.stopping.wait() => {}
+                () = &mut deadline => return Ok(Leased::default()),
+            }
+        }
+        Err(UserError::new(&codes::SERVER_BUSY, "the daemon is stopping"))
+    }
+
+    async fn deliver(&self, caller: &Caller, leases: &mut Undelivered) -> Leased {
+        let slots: Vec<_> = leases.0.iter().map(|(_, inbox)| inbox.begin()).collect();
+        // A description that is late is sent as the answer to message 0.
+        let _ = timeout(BEGIN_WAIT, join_all(slots.iter().map(|slot| slot.wait()))).await;
+        let tasks = leases.0.drain(..).zip(&slots).map(|((role, inbox), slot)| {
+            let begin = slot.get().and_then(|begin| begin.clone().ok()?);
+            if begin.is_some() {
+                inbox.start();
+            }
+            let token = self.leases.grant(caller, inbox);
+            LeasedTask { token, role, begin }
+        });
+        Leased {
+            tasks: tasks.collect(),
+        }
+    }
+
+    /// Asks the nodes that want such a worker, until one has tasks.
+    async fn lease_elsewhere(&self, caller: &Caller, request: &LeaseRequest) -> Option<Leased> {
+        let tenant = caller.acting_tenant();
+        let fits = |demand: &Demand| {
+            demand.tenant == tenant
+                && request.roles.contains(&demand.role)
+                && demand.accepts(request.version.as_deref())
+        };
+        loop {
+            let now = self.parts.clock.mono();
+            let wants = |(_, (demands, at)): &(&NodeId, &(BTreeSet<Demand>, Duration))| {
+                now < *at + 2 * PEER_WAIT && demands.iter().any(fits)
+            };
+            let node = *lock(&self.hints).iter().find(wants)?.0;
+            let asked = timeout(
+                PEER_WAIT,
+                self.forward::<_, Leased>((node, LEASE), caller, request),
+            )
+            .await;
+            match asked {
+                Ok(Ok(leased)) if !leased.tasks.is_empty() => return Some(leased),
+                _ => {
+                    if let Some((demands, _)) = lock(&self.hints).get_mut(&node) {
+                        demands.retain(|demand| !fits(demand));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the other node that holds a lease.
+    fn holder(&self, token: &str) -> Option<NodeId> {
+        let cluster = &self.parts.cluster;
+        node_of(token).filter(|node| cluster.is_shared() && *node != cluster.node_id())
+    }
+
+    async fn forward<Q: Serialize + Sync, A: DeserializeOwned>(
+        &self,
+        (node, topic): (NodeId, &'static str),
+        caller: &Caller,
+        request: &Q,
+    ) -> Result<A, UserError> {
+        match self.parts.cluster.ask(node, topic, &(caller, request)).await {
+            Err(error) if error.code == &codes::OWNER_CHANGED => {
+                Err(lease_ended("its node has left the cluster"))
+            }
+            answer => answer,
+        }
+    }
+
+    pub(super) async fn send(
+        &self,
+        caller: &Caller,
+        message: TaskMessage,
+    ) -> Result<MessageResponse, UserError> {
+        match self.holder(&message.token) {
+            Some(node) => self.forward((node, MESSAGE), caller, &message).await,
+            None => self.leases.send(caller, message).await,
+        }
+    }
+
+    /// Makes a model call as a step of a task. Text arrives early only from this node.
+    pub(super) async fn ask(
+        &self,
+        caller: &Caller,
+        token: String,
+        question: Question,
+        deltas: DeltaSink,
+    ) -> Result<Reply, UserError> {
+        match self.holder(&token) {
+            Some(node) => self.forward((node, ASK), caller, &(token, question)).await,
+            None => self.leases.renew(caller, &token)?.ask(question, deltas).await,
+        }
+    }
+
+    /// Extends leases, and returns the tokens of those that have ended. A node that does not respond may still have its own.
+    pub(super) async fn renew(&self, caller: &Caller, tokens: Vec<String>) -> Vec<String> {
+        let (mut lost, mut elsewhere) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for token in tokens {
+            match self.holder(&token) {
+                Some(node) => elsewhere.entry(node).or_default().push(token),
+                None if self.leases.renew(caller, &token).is_err() => lost.push(token),
+                None => {}
+            }
+        }
+        // Tokens can name any number of nodes that do not exist.
+        let (cards, mut asked) = (self.parts.cluster.cards(), Vec::new());
+        for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {
+            if count > cards.len() && !cards.contains_key(&node) {
+                lost.extend(tokens);
+                continue;
+            }
+            asked.push(async move {
+                match timeout(PEER_WAIT, self.forward((node, HEARTBEAT), caller, &tokens)).await {
+                    Ok(Ok(lost)) => lost,
+                    Ok(Err(error)) if error.code == &codes::LEASE_ENDED => tokens,
+                    _ => Vec::new(),
+                }
+            });
+        }
+        lost.extend(join_all(asked).await.into_iter().flatten());
+        lost
+    }
+
+    /// Handles what other nodes forward.
+    pub(super) fn serve_peers(self: &Arc<Self>) {
+        self.serve(
+            WANTED,
+            |shared, (node, demands): (NodeId, BTreeSet<Demand>)| async move {
+                let (mut hints, now) = (lock(&shared.hints), shared.parts.clock.mono());
+                hints.retain(|_, (_, at)| now < *at + 2 * PEER_WAIT);
+                hints.insert(node, (demands.clone(), now));
+                drop(hints);
+                for demand in &demands {
+                    shared.parts.queues.wake(demand);
+                }
+                Ok(())
+            },
+        );
+        self.serve(
+            LEASE,
+            |shared, (caller, request): (Caller, LeaseRequest)| async move {
+                let tenant = caller.acting_tenant();
+                let mut taken = take(
+                    &shared
+                        .parts
+                        .queues
+                        .poll(&tenant, &request.roles, request.version.clone()),
+                    &request,
+                );
+                Ok(shared.deliver(&caller, &mut taken).await)
+            },
+        );
+        self.serve(MESSAGE, |shared, (caller, message): (Caller, _)| async move {
+            shared.leases.send(&caller, message).await
+        });
+        self.serve(HEARTBEAT, |shared, (caller, tokens): (Caller, _)| async move {
+            Ok(shared.renew(&caller, tokens).await)
+        });
+        self.serve(
+            ASK,
+            |shared, (caller, (token, question)): (Caller, _)| async move {
+                shared.ask(&caller, token, question, Arc::new(drop)).await
+            },
+        );
+    }
+
+    fn serve<Q: DeserializeOwned + 'static, A: Serialize + 'static, F>(
+        self: &Arc<Self>,
+        topic: &'static str,
+        handle: fn(Arc<Self>, Q) -> F,
+    ) where
+        F: Future<Output = Result<A, UserError>> + Send + 'static,
+    {
+        let shared = Arc::clone(self);
+        self.parts.cluster.serve(topic, move |request| {
+            Box::pin(handle(Arc::clone(&shared), request))
+        });
+    }
+
+    /// Tells the other nodes of a cluster which workers this node's tasks wait for.
+    pub(super) async fn keep_advertising(&self) {
+        let (cluster, mut told, mut told_at) = (&self.parts.cluster, BTreeSet::new(), Duration::ZERO);
+        while cluster.is_shared() {
+            sleep(LOOK_EVERY).await;
+            let (demands, now) = (self.parts.queues.demands(), self.parts.clock.mono());
+            if demands.is_empty() || demands.is_subset(&told) && now < told_at + REPEAT_EVERY {
+                continue;
+            }
+            let (cards, wanted) = (cluster.cards(), (cluster.node_id(), &demands));
+            let peers = cards
+                .keys()
+                .filter(|node| **node != cluster.node_id() && cluster.is_responsive(**node));
+            // A node that misses this is told again.
+            join_all(peers.map(|node| timeout(PEER_WAIT, cluster.ask::<_, ()>(*node, WANTED, &wanted))))
+                .await;
+            (told, told_at) = (demands, now);
+        }
+    }
+}
+
+fn take(poll: &Poll<'_>, request: &LeaseRequest) -> Undelivered {
+    let lease_time = Duration::from_secs(request.lease_seconds);
+    Undelivered(
+        std::iter::from_fn(|| poll.take(lease_time))
+            .take(request.slots)
+            .collect(),
+    )
+}

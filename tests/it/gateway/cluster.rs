@@ -1,0 +1,38 @@
+//! A worker may use any node, and its task outlives the node that ran it.
+
+use anthill_kit::cluster::Cluster;
+use anthill_kit::postgres::Postgres;
+
+use super::*;
+
+#[test]
+fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
+    let Some(database) = Postgres::start() else { return };
+    let (model, mut nodes) = (model(), Cluster::start(&database.url(), 0, ""));
+    let config = model.config(Protocol::Openai, "");
+    let owner = Worker::of(nodes.add(anthill_kit::cli::Workplace::default(), &config), "web");
+    let job = owner.submit(NONE, NONE);
+    let worker = owner.at(nodes.add(anthill_kit::cli::Workplace::default(), &config));
+
+    let task = worker.lease(NONE);
+    let header = format!("anthill-task: {}\r\n", task.token);
+    let reply = worker
+        .post_with("/v1/responses", &header, &json!({ "input": "Hi" }))
+        .json();
+    assert_eq!(reply["output"][0]["content"][0]["text"], "Hello.");
+    let write = step("refund", "a", "write");
+    let written = task.done(&task.say(&write), "paid");
+    assert!(!task.is_lost());
+
+    nodes[0].kill();
+    wait_for("the lease to end", || task.is_lost().then_some(()));
+    assert_eq!(task.refused(&finish()), ended());
+    let task = worker.lease(NONE);
+    assert_eq!(
+        (task.say(&ask("Hi"))["reply"]["text"].clone(), task.say(&write)),
+        (json!("Hello."), written)
+    );
+    task.say(&finish());
+    nodes[1].wait_until(&job, "succeeded");
+    assert_eq!(model.calls().len(), 1);
+}

@@ -1,0 +1,223 @@
+//! Model calls in `OpenAI`'s formats, with an ordinary key and with a task's token.
+
+use std::io::Read as _;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use anthill_kit::model_server::{DONE, Response, USAGE_IN, chunk, events};
+
+use super::*;
+
+const CHAT: &str = "/v1/chat/completions";
+const RESPONSES: &str = "/v1/responses";
+
+fn chat(more: &Value) -> Value {
+    merged(
+        json!({ "model": "m", "messages": [{ "role": "user", "content": "Hi" }] }),
+        more,
+    )
+}
+
+fn job_of(reply: &Reply) -> &str {
+    let header = reply.headers.iter().find(|(name, _)| name == "anthill-job");
+    &header.unwrap_or_else(|| panic!("no job: {}", reply.text())).1
+}
+
+#[test]
+fn both_formats_reach_every_kind_of_provider_and_leave_a_record() {
+    for protocol in Protocol::ALL {
+        let model = model();
+        let served = Served::start(&format!(
+            "[serve.tenants.web]\nmodels = [\"fake/*\"]\n{}",
+            model.config(protocol, "")
+        ));
+        let client = Worker::of(&served, "web");
+        let function = json!({ "name": "look", "parameters": { "type": "object" } });
+        let reply = client.post_with(
+            CHAT,
+            "",
+            &chat(&json!({ "tools": [{ "type": "function", "function": function }] })),
+        );
+        let (choice, usage) = (&reply.json()["choices"][0], &reply.json()["usage"]);
+        assert_eq!(
+            (&choice["finish_reason"], &usage["prompt_tokens"]),
+            (&json!("tool_calls"), &json!(USAGE_IN)),
+            "{}",
+            reply.text()
+        );
+        assert_eq!(
+            choice["message"]["tool_calls"][0]["function"]["arguments"],
+            r#"{"at":"ants"}"#
+        );
+        assert_eq!(
+            served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+            1000
+        );
+        assert!(
+            model.calls()[0].body().to_string().contains("16000"),
+            "a missing limit is set"
+        );
+
+        let streamed = client
+            .post_with(
+                RESPONSES,
+                "",
+                &json!({ "model": "fake/m", "input": "Hi", "stream": true }),
+            )
+            .text();
+        assert!(
+            streamed.contains(r#""text":"Hello.""#) && streamed.contains("event: response.completed"),
+            "{streamed}"
+        );
+
+        let passed = client.post_with(CHAT, "", &chat(&json!({ "seed": 7, "max_tokens": 9 })));
+        if protocol == Protocol::Openai {
+            let sent = model.calls()[2].body().clone();
+            assert_eq!(
+                (passed.status, &sent["seed"], &sent["max_tokens"]),
+                (200, &json!(7), &json!(9))
+            );
+        } else {
+            assert!(
+                passed.status == 400 && passed.text().contains("`seed`"),
+                "{}",
+                passed.text()
+            );
+            served.wait_until(job_of(&passed), "cancelled");
+        }
+        let other = client.post_with(CHAT, "", &chat(&json!({ "model": "openai/gpt-5" })));
+        assert!(
+            other.status == 400 && other.text().contains("fake/*"),
+            "{}",
+            other.text()
+        );
+    }
+}
+
+#[test]
+fn budgets_holds_and_failures_of_the_provider_have_their_status() {
+    let model = ModelServer::start(|call| match call.user().as_str() {
+        "Wrong" => Response::json(400, &json!({ "error": { "message": "not like that" } })),
+        _ => call.says("Hello."),
+    });
+    let served = daemon(&model, "[serve.tenants.poor]\nbudget.day = { usd = 0.0025 }");
+    let (poor, client) = (Worker::of(&served, "poor"), Worker::of(&served, "web"));
+    let small = chat(&json!({ "model": "fake/m", "max_tokens": 100, "stream": true }));
+    let replies = [(); 3].map(|()| poor.post_with(CHAT, "", &small));
+    assert_eq!(
+        (replies.each_ref().map(|reply| reply.status), model.calls().len()),
+        ([200, 200, 402], 2)
+    );
+    assert_eq!(replies[2].json()["error"]["code"], "AH0722");
+    served.wait_until(job_of(&replies[2]), "cancelled");
+
+    let say = |text: &str| client.post_with(RESPONSES, "", &json!({ "model": "fake/m", "input": text }));
+    let wrong = say("Wrong");
+    assert!(
+        wrong.status == 400 && wrong.text().contains("not like that"),
+        "{}",
+        wrong.text()
+    );
+    served.place.run(["pause", "provider:fake"]).ok();
+    let held = say("Hi");
+    assert_eq!(held.status, 503, "{}", held.text());
+    served.wait_until(job_of(&held), "cancelled");
+}
+
+#[test]
+fn text_is_streamed_before_the_provider_has_finished() {
+    let model = ModelServer::start(|_| {
+        let first = events(&[chunk(&json!({ "content": "Early" }), NONE, NONE)]);
+        Response::stream(first)
+            .then_pause(Duration::from_mins(2))
+            .then(DONE)
+    });
+    let served = daemon(&model, "");
+    let body = chat(&json!({ "model": "fake/m", "stream": true })).to_string();
+    let mut stream = TcpStream::connect(&served.http).expect("the daemon listens");
+    let head = format!(
+        "Authorization: Bearer {}\r\nContent-Length: {}",
+        served.admin_key,
+        body.len()
+    );
+    let request = format!("POST {CHAT} HTTP/1.1\r\nHost: a\r\n{head}\r\n\r\n{body}");
+    std::io::Write::write_all(&mut stream, request.as_bytes()).expect("it is sent");
+    let mut read = Vec::new();
+    while !String::from_utf8_lossy(&read).contains("Early") {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).expect("the stream goes on");
+        read.extend(byte);
+    }
+    assert_eq!(rows(&served, "/v1/jobs")[0]["spent"]["steps"], 0);
+}
+
+#[test]
+fn calls_with_a_token_are_steps_of_the_task() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    let call = |task: &Task, path, body: &Value| {
+        worker.post_with(path, &format!("anthill-task: {}\r\n", task.token), body)
+    };
+    let first = worker.lease(NONE);
+    let reply = call(&first, CHAT, &chat(&json!({ "model": "any", "user": "one" }))).json();
+    assert_eq!(reply["choices"][0]["message"]["content"], "Hello.");
+    first.say(&json!({ "fail": { "message": "crashed", "again": true } }));
+    let second = worker.lease(NONE);
+    assert_eq!(call(&first, CHAT, &chat(NONE)).status, 409);
+    let replayed = call(
+        &second,
+        RESPONSES,
+        &json!({ "input": "Hi", "stream": true, "user": "two" }),
+    )
+    .text();
+    assert!(replayed.contains(r#""delta":"Hello.""#), "{replayed}");
+    assert_eq!((model.calls().len(), rows(&served, "/v1/jobs").len()), (1, 1));
+    assert_eq!(rows(&served, &format!("/v1/jobs/{job}/steps")).len(), 1);
+}
+
+#[test]
+fn lessons_are_added_on_request_and_the_response_id_is_their_receipt() {
+    let model = model();
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    let respond = || {
+        client
+            .post_with(
+                CHAT,
+                "anthill-lessons: billing\r\n",
+                &chat(&json!({ "model": "fake/m" })),
+            )
+            .json()
+    };
+    let receipt = respond()["id"].clone();
+    let lesson = "Greet the customer by name when they say hi.";
+    client.post(
+        "/v1/knowledge/propose",
+        &json!({ "receipt": receipt, "polarity": "do", "text": lesson }),
+    );
+    client.post(
+        "/v1/knowledge/outcome",
+        &json!({ "receipt": receipt, "score": 1 }),
+    );
+    // Some calls belong to the control group.
+    wait_for("the lesson in a prompt", || {
+        respond();
+        model.calls().last()?.system().contains(lesson).then_some(())
+    });
+}
+
+#[test]
+fn sequential_calls_fit_one_job_slot_also_with_large_bodies() {
+    let model = model();
+    let served = daemon(&model, "[serve.tenants.web]\njobs_max = 1");
+    let client = Worker::of(&served, "web");
+    for size in [1, 1, 1, 1, 1, 1, 400_000, 400_000] {
+        let reply = client.post(
+            RESPONSES,
+            &json!({ "model": "fake/m", "input": "a".repeat(size) }),
+        );
+        assert_eq!(reply["status"], "completed");
+    }
+}

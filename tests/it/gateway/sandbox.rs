@@ -1,0 +1,68 @@
+//! A sandboxed program reaches the model endpoint, and nothing else.
+
+use anthill_kit::cli::Workplace;
+
+use super::*;
+
+/// Calls the model through the endpoint, and then tries the provider itself.
+const AGENT: &str = r#"
+import json, os, sys, urllib.request
+
+def post(url):
+    body = json.dumps({"model": "any", "messages": [{"role": "user", "content": "Hi"}]}).encode()
+    return json.load(urllib.request.urlopen(url + "/chat/completions", body))["choices"][0]["message"]["content"]
+
+speaks_json = sys.argv[2] == "json"
+task = sys.stdin.readline()
+said = post(os.environ["OPENAI_BASE_URL"])
+try:
+    said += post(sys.argv[1] + "/v1")
+except OSError:
+    said += " Confined."
+if speaks_json:
+    print(json.dumps({"ask": {"prompt": "More"}}), flush=True)
+    print(json.dumps({"finish": said + " " + json.loads(sys.stdin.readline())["reply"]["text"]}))
+else:
+    print(said)
+"#;
+
+#[test]
+#[cfg(target_os = "linux")]
+fn its_calls_are_steps_whether_it_speaks_json_or_text() {
+    if !crate::bundles::programs::has_python() {
+        return;
+    }
+    for (speaks, expected, calls) in [
+        ("text", "Hello. Confined.", 1),
+        ("json", "Hello. Confined. Hello.", 2),
+    ] {
+        let (model, place) = (model(), Workplace::default());
+        model.configure(&place, Protocol::Openai, "");
+        let run = format!(
+            "{{program: [python3, programs/agent.py, '{}', {speaks}], speaks: {speaks}, may: {{network: [model-endpoint]}}}}",
+            model.url()
+        );
+        place.write("own/bundle.toml", "name = \"own\"\n");
+        place.write("own/programs/agent.py", AGENT);
+        place.write(
+            "own/roles/agent.md",
+            format!("---\ndescription: Helps.\nanthill:\n  run: {run}\n---\n"),
+        );
+        place.write(
+            "own/plans/default.toml",
+            "[[nodes]]\nid = \"a\"\nkind = \"agent\"\nrole = \"agent\"\n",
+        );
+        place.write(
+            "job.toml",
+            "name = \"a\"\ngoal = \"Help.\"\nbundle = \"own\"\nmodel = \"fake/m\"\n",
+        );
+        place.run(["--config", "anthill.toml", "run", "job.toml"]).ok();
+        let output = place.read("anthill-out/a/a.md");
+        assert!(output.contains(expected), "{output}");
+        let job = place.run(["job", "list", "--json"]).json();
+        assert_eq!(
+            (model.calls().len(), &job["jobs"][0]["spent"]["steps"]),
+            (calls, &json!(calls))
+        );
+    }
+}
