@@ -1,0 +1,207 @@
+"""The blocking client."""
+
+import itertools
+import time
+import uuid
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+from urllib.parse import quote, urlencode
+
+from ._errors import AnthillError, JobError
+from ._http import Transport, delay, is_transient
+from ._wire import decode, encode
+
+Row = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Event:
+    """An event of a job: `frame`, `live` or `end`. Only frames have an `id`."""
+
+    kind: str
+    data: Any
+    id: str | None
+
+
+class Client:
+    """A thread-safe client of a daemon's HTTP API. Rows are dictionaries, as in its OpenAPI description.
+
+    `server` and `key` default to ANTHILL_SERVER and ANTHILL_KEY. A request that is safe to repeat is sent up to
+    `retries` more times while the daemon is unavailable.
+    """
+
+    def __init__(self, server: str | None = None, key: str | None = None, *, retries: int = 6) -> None:
+        self._transport = Transport(server, key)
+        self._retries = retries
+
+    def __repr__(self) -> str:
+        return f"Client({self._transport.server!r})"
+
+    def __enter__(self) -> "Client":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        self._transport.close()
+
+    def submit(self, /, bundle: str, goal: str, *, idempotency_key: str | None = None, **job: Any) -> str:
+        """Submits a job for a bundle or a worker's role, and returns its ID. `job` has further keys of a job file."""
+        body = {"name": bundle, "bundle": bundle, "goal": goal, **job}
+        return str(self._change("/jobs", body, idempotency_key)["job_id"])
+
+    def show(self, job_id: str) -> Row:
+        """Returns a job's row."""
+        return dict(self._get(f"/jobs/{_part(job_id)}"))
+
+    def jobs(self, *, state: str | None = None, limit: int | None = 100) -> list[Row]:
+        """Returns up to `limit` jobs, newest first."""
+        return list(itertools.islice(self._rows("/jobs", "before", {"state": state}), limit))
+
+    def wait(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> Row:
+        """Returns a job's row once it has ended or paused. Raises TimeoutError after `timeout` seconds."""
+        delays = poll_delays(job_id, timeout)
+        while is_pending(job := self.show(job_id), through_pauses):
+            time.sleep(next(delays))
+        return job
+
+    def result(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> str:
+        """Waits like `wait` and returns the job's output as text. Raises JobError unless the job has succeeded."""
+        job = self.wait(job_id, timeout=timeout, through_pauses=through_pauses)
+        if job["status"] != "succeeded":
+            raise JobError(job)
+        if not job.get("output"):
+            return ""
+        body = self._send("GET", f"/jobs/{_part(job_id)}/bodies/{_part(job['output'])}")
+        # An output is stored as a file, with a final line break.
+        return body.decode().removesuffix("\n")
+
+    def cancel(self, job_id: str) -> Row:
+        """Cancels a job permanently, and returns how it ended."""
+        return dict(self._change(f"/jobs/{_part(job_id)}/cancel", None))
+
+    def resume(self, job_id: str, *, budget: Mapping[str, Any] | None = None) -> None:
+        """Resumes a paused job, optionally with higher limits."""
+        self._change(f"/jobs/{_part(job_id)}/resume", {"budget": budget})
+
+    def why(self, job_id: str) -> Row:
+        """Explains why a job is not progressing."""
+        return dict(self._get(f"/jobs/{_part(job_id)}/why"))
+
+    def events(self, job_id: str, *, after: str | None = None) -> Generator[Event, None, None]:
+        """Yields a job's events after the ID `after`, up to `end`. Reconnects without repeating or losing a frame."""
+        path, failures = f"/jobs/{_part(job_id)}/events", 0
+        while True:
+            problem = None
+            try:
+                with self._transport.open("GET", path, None, {"last-event-id": after} if after else {}, 60) as response:
+                    if response.status == 204:
+                        return
+                    failures = 0
+                    for event in _parse_events(response.lines()):
+                        after = event.id or after
+                        if event.kind != "delay":
+                            yield event
+                        if event.kind == "end":
+                            return
+            except AnthillError as error:
+                if not is_transient(error) or failures >= self._retries:
+                    raise
+                problem = error
+            failures += 1
+            time.sleep(delay(failures, problem))
+
+    def approvals(self, *, job_id: str | None = None) -> list[Row]:
+        """Returns the calls that wait for approval. A row's ID is `row["approval"]["approval_id"]`."""
+        return list(self._rows("/approvals", "after", {"job_id": job_id}))
+
+    def approve(self, approval_id: str, *, arguments: Mapping[str, Any] | None = None) -> Row:
+        """Approves a call. `arguments` replaces all of its arguments."""
+        body = {} if arguments is None else {"arguments": arguments}
+        return dict(self._change(f"/approvals/{_part(approval_id)}/approve", body))
+
+    def deny(self, approval_id: str, because: str) -> Row:
+        """Denies a call. The agent reads the reason."""
+        return dict(self._change(f"/approvals/{_part(approval_id)}/deny", {"because": because}))
+
+    def recall(self, /, task: str, **fields: Any) -> Row:
+        """Returns lessons and a receipt. `fields` are `kind`, `tags`, `tokens_max`, `options` and `episode`."""
+        # The episode makes a retry return the same receipt.
+        return self._knowledge("recall", {"task": task, **fields, "episode": fields.get("episode") or uuid.uuid4().hex})
+
+    def outcome(self, /, receipt: str, score: float, **fields: Any) -> Row:
+        """Reports a score from 0 to 1. `fields` are `cost`, `tried`, `why` and `evidence`."""
+        return self._knowledge("outcome", {"receipt": receipt, "score": score, **fields})
+
+    def propose(self, receipt: str, polarity: Literal["do", "avoid"], text: str) -> Row:
+        """Proposes a lesson."""
+        return self._knowledge("propose", {"receipt": receipt, "polarity": polarity, "text": text})
+
+    def _knowledge(self, call: str, body: Row) -> Row:
+        # These need no idempotency key: a receipt counts once, and an equal lesson is stored once.
+        return dict(decode(self._send("POST", f"/knowledge/{call}", encode(body))))
+
+    def _get(self, path: str) -> Any:
+        return decode(self._send("GET", path))
+
+    def _change(self, path: str, body: Row | None, key: str | None = None) -> Any:
+        headers = {"idempotency-key": key or uuid.uuid4().hex}
+        return decode(self._send("POST", path, None if body is None else encode(body), headers))
+
+    def _rows(self, path: str, cursor: str, query: Row) -> Iterator[Row]:
+        while True:
+            page = self._get(f"{path}?{urlencode({name: value for name, value in query.items() if value is not None})}")
+            yield from page["rows"]
+            if page.get("next") is None:
+                return
+            query = {**query, cursor: page["next"]}
+
+    def _send(self, method: str, path: str, body: bytes | None = None, headers: Row | None = None) -> bytes:
+        failures = 0
+        while True:
+            try:
+                with self._transport.open(method, path, body, headers or {}, 60) as response:
+                    return response.read()
+            except AnthillError as error:
+                if not is_transient(error) or failures >= self._retries:
+                    raise
+                failures += 1
+                time.sleep(delay(failures, error))
+
+
+def is_pending(job: Row, through_pauses: bool) -> bool:
+    if job["status"] != "paused":
+        return bool(job["status"] == "running")
+    # A job that was just resumed or approved, or only interrupted, continues by itself.
+    return bool(through_pauses or job.get("is_led") or job.get("reason") == "interrupted")
+
+
+def poll_delays(job_id: str, timeout: float | None) -> Iterator[float]:
+    deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
+    seconds = 0.01
+    while (left := deadline - time.monotonic()) > 0:
+        yield min(seconds, left)
+        seconds = min(seconds * 1.3, 1)
+    raise TimeoutError(f"job {job_id} has not ended after {timeout} s")
+
+
+def _part(text: str) -> str:
+    if text in ("", ".", ".."):
+        raise ValueError(f"invalid ID {text!r}")
+    return quote(text, safe="")
+
+
+def _parse_events(lines: Iterable[bytes]) -> Iterator[Event]:
+    fields: dict[str, str] = {}
+    for line in lines:
+        if text := line.decode(errors="replace").rstrip("\r\n"):
+            name, _, value = text.partition(":")
+            value = value.removeprefix(" ")
+            fields[name] = f"{fields[name]}\n{value}" if name == "data" and name in fields else value
+            continue
+        if "data" in fields:
+            yield Event(fields.get("event", "message"), decode(fields["data"].encode()), fields.get("id"))
+        fields = {}

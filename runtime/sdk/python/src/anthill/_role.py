@@ -1,0 +1,88 @@
+"""A role's handler, and one run of it."""
+
+import asyncio
+import functools
+import inspect
+from collections.abc import Callable
+from typing import Any
+
+from ._errors import AnthillError, PermanentError
+from ._lease import Lease
+from ._steps import describe, log
+from ._task import AsyncTask, Task
+from ._threads import in_thread, start
+
+
+class Role:
+    def __init__(self, name: str, handler: Callable[..., Any], declaration: dict[str, Any]) -> None:
+        signature = inspect.signature(handler)
+        self._takes_value = _accepts(signature, 2)
+        if not self._takes_value and not _accepts(signature, 1):
+            raise TypeError(f"the handler of role `{name}` must take `(task)` or `(task, value)`")
+        self._name, self._handler = name, handler
+        self._is_async = inspect.iscoroutinefunction(handler)
+        output = "text" if signature.return_annotation in (str, "str") else "json"
+        self.declaration = {"name": name, "output": output, **declaration}
+
+    def start(self, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
+        """Starts the handler, on `loop` if it is async. `begin` is the task's description, if the lease had it."""
+        if self._is_async:
+            loop.call_soon_threadsafe(loop.create_task, self._arun(lease, begin))
+        else:
+            start(lambda: self._run(lease, begin))
+
+    def _run(self, lease: Lease, begin: Any) -> None:
+        try:
+            lease.finish(self._call(Task(lease, begin or lease.begin())))
+        except BaseException as error:
+            self._fail(lease, error)
+        finally:
+            lease.end()
+
+    async def _arun(self, lease: Lease, begin: Any) -> None:
+        running = asyncio.current_task()
+        lease.on_end(lambda: running and running.get_loop().call_soon_threadsafe(running.cancel))
+        try:
+            await lease.afinish(await self._call(AsyncTask(lease, begin or await in_thread(lease.begin))))
+        except BaseException as error:
+            running = None
+            start(functools.partial(self._fail, lease, error))
+        else:
+            running = None
+            lease.end()
+
+    def _call(self, task: Task | AsyncTask) -> Any:
+        if not self._takes_value:
+            return self._handler(task)
+        return self._handler(task, task.goal if task.input["kind"] == "goal" else task.input)
+
+    def _fail(self, lease: Lease, error: BaseException) -> None:
+        if lease.has_ended:
+            log.info("a task of role `%s` lost its lease: %s", self._name, error)
+            return
+        log.warning("a task of role `%s` failed", self._name, exc_info=error)
+        permanent = _permanent(error)
+        try:
+            lease.fail(describe(permanent or error), again=permanent is None)
+        except AnthillError as problem:
+            log.warning("cannot report the failure: %s", problem)
+
+
+def _accepts(signature: inspect.Signature, count: int) -> bool:
+    try:
+        signature.bind(*[None] * count)
+    except TypeError:
+        return False
+    return True
+
+
+def _permanent(error: BaseException) -> PermanentError | None:
+    """Finds a PermanentError, which a framework may have wrapped in an exception or a group of its own."""
+    pending, seen = [error], set()
+    while pending:
+        if isinstance(error := pending.pop(), PermanentError):
+            return error
+        if id(error) not in seen:
+            seen.add(id(error))
+            pending += filter(None, [error.__cause__, *getattr(error, "exceptions", ())])
+    return None

@@ -1,0 +1,140 @@
+"""The object that a handler receives."""
+
+import inspect
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any, Literal, TypeVar, cast
+
+from . import _frameworks
+from ._lease import Lease, open_step
+from ._steps import Args, Effect, Outcome, Step, present
+from ._threads import in_thread
+
+Agent = TypeVar("Agent")
+
+
+@dataclass(frozen=True)
+class Reply:
+    """A model's reply. It is not `whole` if it was cut off. Each of `calls` has an `id`, a `name` and `args`."""
+
+    text: str
+    whole: bool
+    calls: Sequence[Mapping[str, Any]]
+    tokens: Mapping[str, int]
+
+
+class _BaseTask:
+    def __init__(self, lease: Lease, description: Mapping[str, Any]) -> None:
+        self._lease = lease
+        #: The first line of the program protocol, which also has `lessons`, `rejected`, `tools` and `limits`.
+        self.description = description
+        self.id: str = description["task"]["id"]
+        self.goal: str = description["task"]["goal"]
+        self.params: Mapping[str, Any] = description["task"]["params"]
+        self.input: Mapping[str, Any] = description["input"]
+
+    @property
+    def step_id(self) -> str | None:
+        """The ID of the step that the caller is in. A write's is stable, so it can serve as an idempotency key."""
+        step = open_step.get()
+        return step.id if step else None
+
+    def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None) -> Agent:
+        """Returns a stand-in for `agent` whose model calls and tool calls are steps of this task.
+
+        `effects` maps tool names to `read`, `write` or `ask`. A tool that it does not name is a write.
+        """
+        return cast(Agent, _frameworks.wrap(self._lease, agent, effects or {}))
+
+
+class Task(_BaseTask):
+    """A task, for a handler that is a plain function. Every call raises LeaseLost once the lease has ended."""
+
+    def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        args: Mapping[str, Any] | None = None,
+        *,
+        effect: Effect = "write",
+        key: str | None = None,
+        reason: str | None = None,
+    ) -> Any:
+        """Calls `function(**args)` unless its outcome is recorded, and returns the recorded value, decoded from JSON.
+
+        Raises StepFailed if the step failed or was denied. Parallel steps with equal `args` need different keys.
+        """
+        if inspect.iscoroutinefunction(function):
+            raise TypeError(f"the function of step `{name}` is async; make the handler async too")
+        return Step(self._lease, name, args or {}, effect, key, reason).run(lambda args: function(**args)).value()
+
+    def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
+        """Calls the task's model. `fields` are those of the protocol's `ask`, such as `system`, `before`, `tools`."""
+        reply = self._lease.send({"ask": present(prompt=prompt, **fields)})["reply"]
+        return Reply(reply["text"], reply["whole"], reply.get("calls", []), reply["tokens"])
+
+    def tool(
+        self, name: str, args: Mapping[str, Any] | None = None, *, key: str | None = None, reason: str | None = None
+    ) -> str:
+        """Calls a tool that the role lists, and returns its text. Raises StepFailed if it failed or was denied."""
+        call = present(name=name, args=dict(args or {}), key=key, reason=reason)
+        return Outcome.of(self._lease.send({"tool": call})).checked_text()
+
+    def now(self) -> datetime:
+        """Returns the time in UTC as a recorded step, so that a replay gets the same time."""
+        return datetime.fromtimestamp(self.step("now", time.time, effect="read"), timezone.utc)
+
+    def progress(self, text: str) -> None:
+        """Reports what the task is doing."""
+        self._lease.send({"progress": text}, is_held=False)
+
+    def propose(self, polarity: Literal["do", "avoid"], text: str) -> None:
+        """Proposes a lesson for later tasks."""
+        self._lease.send({"propose": {"polarity": polarity, "text": text}})
+
+
+class AsyncTask(_BaseTask):
+    """A task, for a handler that is a coroutine function. The methods are those of `Task`."""
+
+    def __init__(self, lease: Lease, description: Mapping[str, Any]) -> None:
+        super().__init__(lease, description)
+        self._task = Task(lease, description)
+
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        args: Mapping[str, Any] | None = None,
+        *,
+        effect: Effect = "write",
+        key: str | None = None,
+        reason: str | None = None,
+    ) -> Any:
+        """Like `Task.step`. A plain function runs in a thread, and an awaitable that it returns is awaited."""
+
+        async def call(args: Args) -> Any:
+            if inspect.iscoroutinefunction(function):
+                return await function(**args)
+            value = await in_thread(lambda: function(**args))
+            return await value if inspect.isawaitable(value) else value
+
+        return (await Step(self._lease, name, args or {}, effect, key, reason).arun(call)).value()
+
+    async def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
+        return await in_thread(lambda: self._task.ask(prompt, **fields))
+
+    async def tool(
+        self, name: str, args: Mapping[str, Any] | None = None, *, key: str | None = None, reason: str | None = None
+    ) -> str:
+        return await in_thread(lambda: self._task.tool(name, args, key=key, reason=reason))
+
+    async def now(self) -> datetime:
+        return await in_thread(self._task.now)
+
+    async def progress(self, text: str) -> None:
+        await in_thread(lambda: self._task.progress(text))
+
+    async def propose(self, polarity: Literal["do", "avoid"], text: str) -> None:
+        await in_thread(lambda: self._task.propose(polarity, text))

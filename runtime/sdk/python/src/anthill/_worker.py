@@ -1,0 +1,182 @@
+"""The worker: leases tasks, keeps their leases alive, and drains."""
+
+import asyncio
+import contextlib
+import functools
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from typing import Any, Literal, TypeVar
+
+from ._errors import AnthillError
+from ._http import Transport, delay, is_transient
+from ._lease import Lease
+from ._role import Role
+from ._steps import log, present
+from ._threads import spawn
+
+Handler = TypeVar("Handler", bound=Callable[..., Any])
+
+
+class Worker:
+    """Runs up to `slots` tasks at once for a daemon. `server` and `key` default to ANTHILL_SERVER and ANTHILL_KEY.
+
+    A task moves to another worker `lease_seconds` after this one's last sign of life. A job's tasks go only to
+    workers of the `version` that its bundle names.
+    """
+
+    def __init__(
+        self,
+        server: str | None = None,
+        key: str | None = None,
+        *,
+        version: str | None = None,
+        slots: int = 8,
+        lease_seconds: int = 30,
+        declare: bool = True,
+    ) -> None:
+        if slots < 1 or not 1 <= lease_seconds <= 300:
+            raise ValueError("`slots` must be at least 1, and `lease_seconds` from 1 to 300")
+        # Polls have their own transport, so that a drain can interrupt them alone.
+        self._transport, self._polls = Transport(server, key), Transport(server, key)
+        self._version, self._slots, self._lease_seconds, self._declares = version, slots, lease_seconds, declare
+        self._roles: dict[str, Role] = {}
+        self._leases: dict[str, Lease] = {}
+        self._changed = threading.Condition()
+        self._stopping = threading.Event()
+
+    def role(
+        self,
+        name: str,
+        *,
+        description: str | None = None,
+        output: Literal["text", "json"] | None = None,
+        model: str | None = None,
+        seconds_max: int | None = None,
+    ) -> Callable[[Handler], Handler]:
+        """Registers the decorated function, `(task)` or `(task, value)`, as the handler of a role.
+
+        `output` is `text` by default if the handler is annotated to return `str`, and otherwise `json`.
+        """
+        declaration = present(
+            version=self._version, description=description, output=output, model=model, seconds_max=seconds_max
+        )
+
+        def register(handler: Handler) -> Handler:
+            if name in self._roles:
+                raise ValueError(f"role `{name}` already has a handler")
+            self._roles[name] = Role(name, handler, declaration)
+            return handler
+
+        return register
+
+    def run(self) -> None:
+        """Runs tasks until `stop`, SIGTERM or SIGINT, and returns when those in flight have ended.
+
+        Raises AnthillError if the daemon rejects the key or a role. An unavailable daemon is retried for ever.
+        """
+        if not self._roles:
+            raise ValueError("the worker has no roles; add one with `@worker.role(NAME)`")
+        loop: Future[asyncio.AbstractEventLoop] = Future()
+        drained: Future[None] = Future()
+        drained.set_running_or_notify_cancel()
+
+        async def host_async_handlers() -> None:
+            with self._transport.on_running_loop():
+                loop.set_result(asyncio.get_running_loop())
+                await asyncio.wrap_future(drained)
+
+        spawn(lambda: asyncio.run(host_async_handlers()))
+        spawn(lambda: self._send_heartbeats(drained))
+        try:
+            with self._stopped_by_signals():
+                serving = spawn(lambda: self._serve(loop.result()))
+                # A signal that another thread receives does not interrupt this wait, so it needs a timeout.
+                while not wait([serving], 0.5).done:
+                    pass
+                serving.result()
+        finally:
+            drained.set_result(None)
+            self._transport.close()
+            self._polls.close()
+
+    def stop(self) -> None:
+        """Starts a drain: the worker takes no more tasks. Any thread may call it."""
+        with self._changed:
+            self._stopping.set()
+            self._changed.notify_all()
+        self._polls.interrupt()
+
+    def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
+        request = present(roles=list(self._roles), version=self._version, lease_seconds=self._lease_seconds)
+        try:
+            for role in self._roles.values() if self._declares else ():
+                self._persist("/worker/roles", role.declaration)
+            while slots := self._free_slots():
+                response = self._persist("/worker/lease", {**request, "slots": slots, "wait_seconds": 25})
+                for task in response["tasks"] if response else ():
+                    lease = Lease(self._transport, task["token"])
+                    with self._changed:
+                        self._leases[task["token"]] = lease
+                    lease.on_end(functools.partial(self._release, task["token"]))
+                    self._roles[task["role"]].start(lease, task.get("begin"), loop)
+        finally:
+            with self._changed:
+                log.info("draining %d tasks", len(self._leases))
+                self._changed.wait_for(lambda: not self._leases)
+
+    def _free_slots(self) -> int:
+        with self._changed:
+            self._changed.wait_for(lambda: self._stopping.is_set() or len(self._leases) < self._slots)
+            return 0 if self._stopping.is_set() else self._slots - len(self._leases)
+
+    def _release(self, token: str) -> None:
+        with self._changed:
+            del self._leases[token]
+            self._changed.notify_all()
+
+    def _persist(self, path: str, body: dict[str, Any]) -> Any:
+        """Repeats a request until it succeeds, or returns None when the worker stops."""
+        failures = 0
+        while not self._stopping.is_set():
+            try:
+                return self._polls.post(path, body)
+            except AnthillError as error:
+                if not is_transient(error) and (error.status or 0) < 500:
+                    raise
+                if failures == 0 and not self._stopping.is_set():
+                    log.warning("%s (retrying)", error)
+                failures += 1
+                self._stopping.wait(delay(failures, error))
+        return None
+
+    def _send_heartbeats(self, drained: Future[None]) -> None:
+        while not wait([drained], self._lease_seconds / 4).done:
+            with self._changed:
+                leases = dict(self._leases)
+            if not leases:
+                continue
+            try:
+                response = self._transport.post("/worker/heartbeat", {"tokens": list(leases)}, self._lease_seconds / 3)
+            except AnthillError as error:
+                log.info("heartbeat failed: %s", error)
+                # Without a valid key, no lease can be extended.
+                response = {"lost": list(leases) if error.status in (401, 403) else []}
+            for token in response["lost"]:
+                leases[token].end()
+
+    @contextlib.contextmanager
+    def _stopped_by_signals(self) -> Iterator[None]:
+        def on_signal(number: int, _: object) -> None:
+            if self._stopping.is_set():
+                raise SystemExit(128 + number)
+            self.stop()
+
+        numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
+        previous = {number: signal.signal(number, on_signal) for number in numbers}
+        try:
+            yield
+        finally:
+            for number, handler in previous.items():
+                signal.signal(number, handler)

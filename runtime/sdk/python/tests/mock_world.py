@@ -1,0 +1,127 @@
+"""A loopback server that plays an OpenAI-compatible provider and a shop, and logs every request."""
+
+import json
+import threading
+import time
+import urllib.request
+import uuid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+def until(condition):
+    """Returns the first true value of `condition`. The deadline only keeps a broken test from hanging."""
+    deadline = time.monotonic() + 120
+    while not (value := condition()):
+        assert time.monotonic() < deadline, "the condition never held"
+        time.sleep(0.02)
+    return value
+
+
+def call_shop(url, tool, order, **args):
+    request = urllib.request.Request(f"{url}/{tool}", json.dumps({"order": order, **args}).encode())
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+        return json.load(response)
+
+
+class World(ThreadingHTTPServer):
+    """`log` has one `(order, point, body)` for each request. A model call's order is its prompt.
+
+    With tools, the model calls `search` and `refund` at once, then `search` again, and then repeats all results. Its
+    calls are the points `model0` to `model2`, and each has new call IDs, as a real model's would.
+    """
+
+    request_queue_size = 128
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.log = []
+        self.script = lambda order: [
+            [("search", {"order": order, "page": 1}), ("refund", {"order": order, "amount": 10})],
+            [("search", {"order": order, "page": 2})],
+        ]
+        self._gate = None, threading.Event()
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    def handle_error(self, request, client_address):
+        """Clients are killed on purpose."""
+
+    def points(self, order):
+        return [point for each, point, _ in self.log if each == order]
+
+    def bodies(self, point):
+        return [body for _, each, body in self.log if each == point]
+
+    def hold(self, point):
+        """Delays the responses at a point until `release`."""
+        self._gate = point, threading.Event()
+
+    def release(self):
+        self._gate[1].set()
+
+    def arrive(self, order, point, body):
+        held, released = self._gate
+        self.log.append((order, point, body))
+        if point == held:
+            released.wait()
+
+    def complete(self, body):
+        messages = body["messages"]
+        order = next(_text(message) for message in messages if message["role"] == "user")
+        turn = sum(message["role"] == "assistant" for message in messages)
+        self.arrive(order, f"model{turn}", body)
+        script = self.script(order) if body.get("tools") else []
+        if turn >= len(script):
+            results = [_text(message) for message in messages if message["role"] == "tool"]
+            return {"content": " | ".join(results) or f"echo {order}"}, "stop"
+        calls = [
+            {
+                "index": index,
+                "id": f"call_{uuid.uuid4().hex}",
+                "type": "function",
+                "function": {"name": name, "arguments": json.dumps(args)},
+            }
+            for index, (name, args) in enumerate(script[turn])
+        ]
+        return {"tool_calls": calls}, "tool_calls"
+
+
+def _text(message):
+    content = message["content"]
+    return content if isinstance(content, str) else "".join(part.get("text", "") for part in content)
+
+
+class _Handler(BaseHTTPRequestHandler):
+    def log_message(self, *_):
+        pass
+
+    def do_POST(self):
+        raw = self.rfile.read(int(self.headers.get("content-length", 0)))
+        if self.path == "/v1/chat/completions":
+            return self._complete(json.loads(raw))
+        if self.path not in ("/search", "/refund"):
+            self.server.arrive(None, self.path, raw)
+            return self._respond("application/json", "{}")
+        body = json.loads(raw)
+        self.server.arrive(body["order"], f"{self.path[1:]}{body.get('page', '')}", body)
+        text = f"refunded {body['amount']}" if self.path == "/refund" else f"page {body['page']}"
+        self._respond("application/json", json.dumps(text))
+
+    do_GET = do_POST
+
+    def _complete(self, body):
+        message, reason = self.server.complete(body)
+        part = "delta" if body.get("stream") else "message"
+        choice = {"index": 0, part: {"role": "assistant", **message}, "finish_reason": reason}
+        usage = {"prompt_tokens": len(json.dumps(body)) // 4, "completion_tokens": 100}
+        text = json.dumps({"id": "1", "model": "mock", "choices": [choice], "usage": usage})
+        if body.get("stream"):
+            return self._respond("text/event-stream", f"data: {text}\n\ndata: [DONE]\n\n")
+        self._respond("application/json", text)
+
+    def _respond(self, kind, text):
+        self.send_response(200)
+        self.send_header("content-type", kind)
+        self.send_header("content-length", str(len(text.encode())))
+        self.end_headers()
+        self.wfile.write(text.encode())

@@ -1,0 +1,388 @@
+import asyncio
+import json
+import os
+import random
+from collections import Counter
+
+import agents
+import openai
+import pydantic_ai
+import pytest
+from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI, graph_handler, handler_of, shop_tools
+from langchain.agents.middleware import before_model
+from langchain.tools import ToolRuntime
+from langchain_core.messages import ToolMessage
+from langchain_core.tracers.langchain import wait_for_all_tracers
+from langchain_openai import ChatOpenAI
+from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.graph import MessagesState, StateGraph
+from langgraph.types import Command, interrupt
+from mock_world import until
+
+from anthill import JobError, NoEffect
+from anthill._frameworks import model
+
+ANSWER = "page 1 | refunded 10 | page 2"
+ALL_POINTS = ["model0", "model1", "model2", "refund", "search1", "search2"]
+ONCE = {"attempts_max": 1}
+
+each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
+
+
+def in_doubt(client):
+    return client._get("/effects?state=in_doubt")["rows"]
+
+
+def approve(client, job, **options):
+    [call] = until(lambda: client.approvals(job_id=job))
+    client.approve(call["approval"]["approval_id"], **options)
+
+
+@each_framework
+def test_one_agent_serves_async_sync_and_streamed_tasks_at_once(framework, client, run, world):
+    agent = framework.agent(world.url, shop_tools(world.url))
+    before = dict(vars(agent))
+
+    def blocking(task, prompt) -> str:
+        return framework.run_sync(task.wrap(agent), prompt)
+
+    async def streamed(task, prompt) -> str:
+        return await framework.stream(task.wrap(agent, effects={"search": "read"}), prompt)
+
+    handlers = {"async": handler_of(framework, agent, search="read"), "sync": blocking, "stream": streamed}
+    jobs = {order: run(handler, order, work=ONCE) for order, handler in handlers.items()}
+    for order, job in jobs.items():
+        assert client.result(job) == ANSWER
+        assert sorted(world.points(order)) == ALL_POINTS
+        assert client.show(job)["spent"]["tokens_out"] == 300
+        # A tool that is not declared is a write.
+        assert client.show(job)["effects"]["done"] == (3 if order == "sync" else 1)
+    assert world.points(None) == []
+    assert vars(agent).keys() == before.keys() and all(vars(agent)[name] is before[name] for name in before)
+
+
+@each_framework
+def test_the_model_reads_an_edit_and_a_denial(framework, client, run, world):
+    handler = handler_of(framework, framework.agent(world.url, shop_tools(world.url)), search="read", refund="ask")
+    edited, denied = run(handler, "edited"), run(handler, "denied")
+    approve(client, edited, arguments={"order": "edited", "amount": 4})
+    [call] = until(lambda: client.approvals(job_id=denied))
+    client.deny(call["approval"]["approval_id"], "worn for years")
+    assert "refunded 4\n\n" in client.result(edited, through_pauses=True)
+    assert "worn for years" in client.result(denied, through_pauses=True)
+    assert world.bodies("refund") == [{"order": "edited", "amount": 4}]
+    assert len(world.bodies("model0")) == 2
+
+
+@each_framework
+def test_a_tool_that_raises_is_in_doubt_unless_it_had_no_effect(framework, client, run, world):
+    def refund(order: str, amount: int) -> str:
+        """Refunds an order."""
+        raise NoEffect("card declined") if order == "declined" else OSError("connection reset")
+
+    world.script = lambda order: [[("refund", {"order": order, "amount": 1})]]
+    handler = handler_of(framework, framework.agent(world.url, [refund]))
+    assert client.result(run(handler, "declined")) == "the call had no effect: card declined"
+    job = run(handler, "reset")
+    assert [call["job_id"] for call in until(lambda: in_doubt(client))] == [job]
+    assert world.points("reset") == ["model0"]
+
+
+def test_a_budget_stops_each_framework(client, run, world):
+    for name, framework in FRAMEWORKS.items():
+        handler = handler_of(framework, framework.agent(world.url, shop_tools(world.url)), search="read")
+        job = run(handler, name, budget={"tokens_out": 200}, work={"answer_tokens_max": 100})
+        row = client.wait(job)
+        assert row["status"] == "paused" and row["spent"]["tokens_out"] <= 200
+        client.resume(job, budget={"tokens_out": 1000})
+        assert client.result(job, through_pauses=True) == ANSWER
+        assert [world.points(name).count(point) for point in ALL_POINTS[:4]] == [1] * 4
+
+
+def all_frameworks(new_worker, shop):
+    worker = new_worker()
+    for name, framework in FRAMEWORKS.items():
+        worker.role(name)(handler_of(framework, framework.agent(shop, shop_tools(shop)), search="read"))
+    worker.role("langgraph")(graph_handler(shop, search="read"))
+    worker.run()
+
+
+def test_kills_repeat_no_recorded_model_call_and_no_write(anthill_daemon, client, fork, submit, world):
+    """Each kill hits one job of every framework, while a seeded request of each is in flight."""
+    seed = int(os.environ.get("ANTHILL_TEST_SEED", 1))
+    points = random.Random(seed).sample(ALL_POINTS, len(ALL_POINTS))
+    worker, failed = fork(all_frameworks, lease_seconds=2), set()
+    totals = Counter()
+
+    def have_reached(jobs, point=None):
+        for call in in_doubt(client):
+            order = call["arguments"]["order"]
+            found = {"finding": "done", "result": "refunded 10"}
+            if "refund" not in world.points(order):
+                found = {"finding": "failed"}
+                failed.add(order)
+            client._change(f"/effects/{call['call_id']}/resolve", found)
+        return all(
+            point in world.points(order) or client.show(job)["status"] in ("succeeded", "failed")
+            for order, job in jobs.items()
+        )
+
+    for kill in range(int(os.environ.get("ANTHILL_TEST_KILLS", 5))):
+        # Every second pass over the points swaps the victims.
+        point, kills_worker = points[kill % len(points)], (kill + kill // len(points)) % 2
+        world.hold(point)
+        limits = {"budget": {"tokens_out": 600}, "work": {"answer_tokens_max": 100, "attempts_max": 10}}
+        jobs = {f"{name} {kill}": submit(name, f"{name} {kill}", **limits) for name in [*FRAMEWORKS, "langgraph"]}
+        until(lambda jobs=jobs, point=point: have_reached(jobs, point))
+        if kills_worker:
+            worker.kill()
+            worker.join()
+            worker = fork(all_frameworks, lease_seconds=2)
+        else:
+            anthill_daemon.kill()
+            anthill_daemon.start()
+        world.release()
+        until(lambda jobs=jobs: have_reached(jobs))
+
+        for order, job in jobs.items():
+            seen, context = world.points(order), (seed, order, point, kills_worker, world.points(order))
+            result = client.result(job)
+            assert seen.count("refund") <= 1, context
+            assert order in failed or ("refund" in seen and "refunded 10" in result), context
+            assert result.startswith("page 1") and result.endswith("page 2"), context
+            # A model call has been recorded once anything that follows from it was seen.
+            for call, consequences in ("model0", {"search1", "refund", "model1"}), ("model1", {"search2", "model2"}):
+                first = min(index for index, each in enumerate(seen) if each in consequences)
+                assert call not in seen[first:], context
+            paid = sum(each.startswith("model") for each in seen)
+            assert 100 * paid <= client.show(job)["spent"]["tokens_out"] <= 600, context
+            totals.update(jobs=1, model_calls=paid, writes=seen.count("refund"))
+        totals["worker_kills" if kills_worker else "daemon_kills"] += 1
+    print(dict(totals), f"writes stopped before they were sent: {len(failed)}")
+
+
+def test_what_cannot_be_recorded_is_refused(client, run, world):
+    url, tools = world.url, shop_tools(world.url)
+    inner = OpenAIAgents.agent(url, tools)
+    graph = StateGraph(MessagesState).add_node("model", lambda state: {}).set_entry_point("model").compile()
+
+    @before_model
+    def summarize(state, runtime):
+        ChatOpenAI(model="own", base_url=f"{url}/own", api_key="own").invoke("Summarize.")
+
+    web_search = pydantic_ai.capabilities.NativeTool(pydantic_ai.WebSearchTool())
+    mcp_server = agents.mcp.MCPServerStreamableHttp({"url": f"{url}/mcp"})
+    cases = [
+        *((each, each.agent(url, tools), {"refnud": "ask"}, "`effects` names") for each in FRAMEWORKS.values()),
+        (PydanticAI, PydanticAI.agent(url, tools), {"refund": "maybe"}, "invalid effect"),
+        (PydanticAI, PydanticAI.agent(url, [], capabilities=[web_search]), {}, "hosted tools"),
+        (PydanticAI, object(), {}, "cannot wrap"),
+        (OpenAIAgents, OpenAIAgents.agent(url, [agents.WebSearchTool()]), {}, "hosted tool"),
+        (OpenAIAgents, inner.clone(tools=[inner.as_tool("inner", "Helps.")]), {}, "agent inside tool"),
+        (OpenAIAgents, inner.clone(mcp_servers=[mcp_server]), {}, "MCP servers"),
+        (LangChain, LangChain.agent(url, [{"type": "web_search"}]), {}, "hosted tools"),
+        (LangChain, LangChain.agent(url, tools, checkpointer=InMemorySaver()), {}, "checkpointer"),
+        (LangChain, LangChain.agent(url, tools, middleware=[summarize]), {}, "by middleware"),
+        (LangChain, graph, {}, "cannot replace the model"),
+    ]
+    for framework, agent, effects, message in cases:
+        with pytest.raises(JobError, match=message):
+            client.result(run(handler_of(framework, agent, **effects)))
+    assert world.log == []
+
+
+def test_a_tool_that_pauses_its_framework_is_refused(client, run, world):
+    def defers():
+        """Defers."""
+        raise pydantic_ai.ApprovalRequired
+
+    def interrupts():
+        """Interrupts."""
+        interrupt("Really?")
+
+    world.script = lambda name: [[(name, {})]]
+    for framework, tool in (PydanticAI, defers), (LangChain, interrupts):
+        with pytest.raises(JobError, match="pauses the run"):
+            client.result(run(handler_of(framework, framework.agent(world.url, [tool])), tool.__name__))
+
+
+def test_pydantic_ai_replays_retries_and_tool_returns(client, run, world):
+    calls = []
+
+    def pay(amount: int):
+        calls.append(amount)
+        if amount > 5:
+            raise pydantic_ai.ModelRetry("too much")
+        return pydantic_ai.ToolReturn("paid", metadata={"receipt": 7})
+
+    async def handler(task, prompt):
+        result = await task.wrap(PydanticAI.agent(world.url, [pay])).run(prompt)
+        await task.step("restart", lambda: None, effect="ask")
+        parts = [part for message in result.all_messages() for part in message.parts]
+        return [[part.outcome, part.content, part.metadata] for part in parts[2:5:2]]
+
+    world.script = lambda _: [[("pay", {"amount": 9})], [("pay", {"amount": 5})]]
+    approve(client, job := run(handler))
+    retry, paid = json.loads(client.result(job, through_pauses=True))
+    assert (retry, paid) == (["retried", "too much", None], ["success", "paid", {"receipt": 7}])
+    assert (calls, len(world.log)) == ([9, 5], 3)
+
+
+def test_pydantic_ai_replays_what_a_failed_tool_enqueued(client, run, world):
+    def pay(ctx: pydantic_ai.RunContext):
+        ctx.enqueue("Mind the limit.")
+        raise pydantic_ai.ModelRetry("too much")
+
+    async def handler(task, prompt):
+        await task.wrap(PydanticAI.agent(world.url, [pay])).run(prompt)
+        return await task.step("restart", lambda: "done", effect="ask")
+
+    world.script = lambda _: [[("pay", {})]]
+    approve(client, job := run(handler))
+    assert "done" in client.result(job, through_pauses=True)
+    [body] = world.bodies("model1")
+    assert body["messages"][-1]["content"] == "Mind the limit."
+
+
+def test_pydantic_ai_records_a_toolset_without_an_id_that_a_run_adds(client, run, world):
+    async def handler(task, prompt) -> str:
+        agent = task.wrap(pydantic_ai.Agent(), effects={"refund": "ask"})
+        return (await agent.run(prompt, toolsets=[pydantic_ai.FunctionToolset(shop_tools(world.url))])).output
+
+    approve(client, job := run(handler))
+    assert client.result(job, through_pauses=True) == ANSWER
+    assert sorted(world.points("order")) == ALL_POINTS
+
+
+def test_pydantic_ai_timeout_of_a_write_is_in_doubt(client, run, world):
+    async def pay():
+        await asyncio.Event().wait()
+
+    world.script = lambda _: [[("pay", {})]]
+    run(handler_of(PydanticAI, PydanticAI.agent(world.url, [pydantic_ai.Tool(pay, timeout=0.01)])))
+    assert until(lambda: in_doubt(client))[0]["tool"] == "pay"
+
+
+def test_pydantic_ai_structured_output(client, run, world):
+    async def handler(task, prompt):
+        return (await task.wrap(PydanticAI.agent(world.url, [], output_type=int)).run(prompt)).output
+
+    world.script = lambda _: [[("final_result", {"response": 42})]]
+    assert client.result(run(handler, work=ONCE)) == "42"
+
+
+@pytest.mark.parametrize("link", [lambda agent: agent, agents.handoff], ids=["agent", "handoff"])
+def test_openai_agents_follows_handoffs(link, client, run, world):
+    billing = OpenAIAgents.agent(world.url, shop_tools(world.url), name="billing")
+    triage = OpenAIAgents.agent(world.url, [], handoffs=[link(billing)])
+    billing.handoffs.append(link(triage))
+    world.script = lambda order: [[("transfer_to_billing", {})], [("refund", {"order": order, "amount": 3})]]
+    approve(client, job := run(handler_of(OpenAIAgents, triage, refund="ask")))
+    assert client.result(job, through_pauses=True).endswith("refunded 3")
+    assert [point for _, point, _ in world.log] == ["model0", "model1", "refund", "model2"]
+
+
+def test_openai_agents_ignores_a_model_in_the_run_config_only_for_a_wrapped_agent(client, run, world):
+    agent = OpenAIAgents.agent(world.url, [])
+    configured = openai.AsyncOpenAI(base_url=f"{world.url}/v1", api_key="own")
+    config = agents.RunConfig(model=agents.OpenAIChatCompletionsModel("configured", configured))
+
+    async def handler(task, prompt) -> str:
+        return (await agents.Runner.run(task.wrap(agent), prompt, run_config=config)).final_output
+
+    assert client.result(run(handler)) == "echo order"
+    asyncio.run(agents.Runner.run(agent, "order", run_config=config))
+    assert [body["model"] for body in world.bodies("model0")] == ["model", "configured"]
+
+
+def test_a_hand_built_graph_is_replayed(client, run, world):
+    approve(client, job := run(graph_handler(world.url, search="read", refund="ask")))
+    assert client.result(job, through_pauses=True) == ANSWER
+    assert [world.points("order").count(point) for point in ALL_POINTS[:4]] == [1] * 4
+    assert world.points(None) == []
+
+
+@each_framework
+def test_hooks_run_again_in_a_replay(framework, client, run, world):
+    calls = []
+
+    def hook(first, second=None):
+        calls.append(1)
+
+    class Hooks(agents.AgentHooks):
+        async def on_start(self, context, agent):
+            hook(context)
+
+    options = {
+        PydanticAI: {"capabilities": [pydantic_ai.capabilities.Hooks(before_run=lambda ctx: hook(ctx))]},
+        OpenAIAgents: {"hooks": Hooks()},
+        LangChain: {"middleware": [before_model(hook)]},
+    }
+
+    async def handler(task, prompt) -> str:
+        text = await framework.run(task.wrap(framework.agent(world.url, [], **options[framework])), prompt)
+        await task.step("restart", lambda: None, effect="ask")
+        return text
+
+    approve(client, job := run(handler))
+    assert (client.result(job, through_pauses=True), len(calls), len(world.log)) == ("echo order", 2, 1)
+
+
+def test_langchain_replays_commands(client, run, world):
+    calls = []
+
+    def note(runtime: ToolRuntime):
+        """Updates the state."""
+        calls.append(1)
+        return Command(update={"messages": [ToolMessage("noted", tool_call_id=runtime.tool_call_id)]})
+
+    async def handler(task, prompt) -> str:
+        text = await LangChain.run(task.wrap(LangChain.agent(world.url, [note])), prompt)
+        await task.step("restart", lambda: None, effect="ask")
+        return text
+
+    world.script = lambda _: [[("note", {})]]
+    approve(client, job := run(handler))
+    assert (client.result(job, through_pauses=True), calls, len(world.log)) == ("noted", [1], 2)
+
+
+def traced(new_worker, shop):
+    os.environ.update(LANGSMITH_TRACING="true", LANGSMITH_ENDPOINT=f"{shop}/traces", LANGSMITH_API_KEY="key")
+    exporter = agents.tracing.processors.BackendSpanExporter(api_key="key", endpoint=f"{shop}/traces")
+    agents.set_trace_processors([processor := agents.tracing.processors.BatchTraceProcessor(exporter)])
+    worker = new_worker()
+
+    @worker.role("traced")
+    async def handler(task, prompt):
+        for framework in OpenAIAgents, LangChain:
+            await framework.run(task.wrap(framework.agent(shop, [])), prompt)
+        processor.force_flush()
+        wait_for_all_tracers()
+        return True
+
+    worker.run()
+
+
+def test_nothing_reaches_hosted_tracing(client, fork, submit, world):
+    fork(traced)
+    assert client.result(submit("traced")) == "true"
+    assert [point for _, point, _ in world.log] == ["model0", "model0"]
+
+
+def test_the_official_client_through_the_endpoint(anthill_daemon, client, run):
+    def handler(task):
+        headers = {"anthill-task": task._lease._token}
+        with openai.OpenAI(
+            base_url=f"{anthill_daemon.url}/v1", api_key=anthill_daemon.key, default_headers=headers, max_retries=0
+        ) as official:
+            request = {"model": "any", "messages": [{"role": "user", "content": "hello"}]}
+            whole = official.chat.completions.create(**request)
+            with official.chat.completions.stream(**request) as stream:
+                streamed = stream.get_final_completion()
+            with pytest.raises(openai.BadRequestError, match="`n`"):
+                official.chat.completions.create(**request, n=2)
+        with pytest.raises(openai.BadRequestError, match="`n`"):
+            model.client(task._lease).chat.completions.create(**request, n=2)
+        return [whole.choices[0].message.content, streamed.choices[0].message.content, whole.usage.completion_tokens]
+
+    assert json.loads(client.result(run(handler, work=ONCE))) == ["echo hello", "echo hello", 100]

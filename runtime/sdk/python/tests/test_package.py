@@ -1,0 +1,84 @@
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from mock_world import until
+
+ROOT = Path(__file__).parent.parent
+README = (ROOT / "README.md").read_text()
+EXAMPLES = re.findall(r"```python\n(.*?)```", README, re.DOTALL)
+
+SUPPORT = """
+from pydantic_ai import Agent
+
+agent = Agent("openai:gpt-5", defer_model_check=True)
+
+@agent.tool_plain
+def search(order: str, page: int) -> str:
+    return f"page {page}"
+
+@agent.tool_plain
+def refund(order: str, amount: int) -> str:
+    return f"refunded {amount}"
+"""
+
+
+def pip(*args):
+    offline = ["--quiet", "--no-index", "--no-build-isolation", "--no-cache-dir", "--disable-pip-version-check"]
+    subprocess.run([sys.executable, "-m", "pip", *map(str, args), *offline], check=True)
+
+
+def run_example(new_worker, shop):
+    """Runs the files of the current test, with the environment that the README describes."""
+    server, key = new_worker.args
+    os.environ.update(ANTHILL_SERVER=server, ANTHILL_KEY=key)
+    sys.modules["support"] = support = type(sys)("support")
+    exec(SUPPORT, vars(support))
+    exec(EXAMPLES[0], {})
+
+
+def test_the_first_examples_of_the_readme(client, fork, capsys):
+    fork(run_example)
+    until(lambda: "support" in str(client._get("/bundles")))
+    exec(EXAMPLES[1].replace("openai/gpt-5", "mock/model"), {})
+    assert capsys.readouterr().out.endswith("page 1 | refunded 10 | page 2\n")
+
+
+def test_the_projects_readme_shows_the_same_first_example():
+    assert EXAMPLES[0] in (ROOT / "../../../README.md").read_text()
+
+
+def test_the_links_of_the_readme_resolve():
+    links = re.findall(r"\]\(([^)#]+)", README)
+    assert links and [link for link in links if not (ROOT / link).exists()] == []
+
+
+@pytest.mark.parametrize("source", ["wheel", "git"])
+def test_installation_from(source, tmp_path):
+    repository, site = tmp_path / "repository", tmp_path / "site"
+    project = shutil.copytree(
+        ROOT, repository / "runtime/sdk/python", ignore=shutil.ignore_patterns(".*", "__pycache__")
+    )
+    if source == "wheel":
+        pip("wheel", project, "--wheel-dir", tmp_path)
+        [package] = tmp_path.glob("anthill_sdk-*-py3-none-any.whl")
+    else:
+        environment = {"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1"}
+        for command in "init -q", "add .", "-c user.name=test -c user.email=test@example.com commit -qm test":
+            subprocess.run(["git", *command.split()], cwd=repository, env=environment, check=True)
+        package = f"git+{repository.as_uri()}#subdirectory=runtime/sdk/python"
+    pip("install", package, "--target", site)
+    assert (site / "anthill/py.typed").exists()
+    environment = {**os.environ, "PYTHONPATH": str(site)}
+    # -S hides all other packages.
+    subprocess.run([sys.executable, "-S", "-c", "from anthill import *"], cwd=site, env=environment, check=True)
+
+    if source == "wheel":
+        # The README's test finds the fixtures through the entry point alone.
+        (tmp_path / "test_readme.py").write_text(EXAMPLES[-1])
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:langsmith_plugin", "test_readme.py"]
+        subprocess.run(command, cwd=tmp_path, env=environment, check=True, timeout=120)

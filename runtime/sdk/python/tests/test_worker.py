@@ -1,0 +1,370 @@
+import asyncio
+import dataclasses
+import json
+import os
+import signal
+import subprocess
+import threading
+
+import pytest
+from mock_world import call_shop, until
+
+from anthill import AnthillError, JobError, LeaseLost, NoEffect, PermanentError, StepFailed, Worker
+
+ONCE = {"attempts_max": 1}
+
+
+@dataclasses.dataclass
+class Point:
+    x: tuple
+
+
+def test_a_sync_handler(client, run, world):
+    def handler(task, goal):
+        task.progress("started")
+        task.propose("do", "Look up the order first.")
+        point = task.step("point", lambda x: Point((x, task.step_id is not None)), {"x": 1})
+        assert point == {"x": [1, True]}
+        assert task.step("large", lambda: "é" * 100_000, effect="read") == "é" * 100_000
+        assert task.now().tzinfo
+        tools = [{"name": name, "description": name, "args": {"type": "object"}} for name in ("search", "refund")]
+        reply = task.ask(goal, tools=tools)
+        return {"calls": [call["name"] for call in reply.calls], "out": reply.tokens["out"], **task.params}
+
+    result = client.result(run(handler, params={"a": 1}, work=ONCE))
+    assert json.loads(result) == {"calls": ["search", "refund"], "out": 100, "a": 1}
+
+
+def test_an_async_handler_with_more_parallel_steps_than_may_be_in_flight(client, run):
+    async def double(n):
+        return 2 * n
+
+    async def handler(task) -> str:
+        await task.progress("started")
+        await task.propose("avoid", "Refunding an order twice.")
+        await task.now()
+        steps = [task.step("double", double, {"n": n}, effect="read" if n % 10 else "write") for n in range(80)]
+        total = sum(await asyncio.gather(*steps)) + await task.step("one", lambda: 1)
+        return (await task.ask(str(total))).text
+
+    assert client.result(run(handler, work={"steps_per_task_max": 100, **ONCE})) == "echo 6321"
+
+
+def test_a_handler_asks_for_its_task_if_the_lease_lacks_it(client, start, submit):
+    worker = Worker()
+    post = worker._polls.post
+
+    def without_begin(path, body):
+        for task in (response := post(path, body)).get("tasks", ()):
+            task["begin"] = None
+        return response
+
+    async def later(task, goal):
+        return [goal, await task.step("one", lambda: 1)]
+
+    worker._polls.post = without_begin
+    worker.role("plain")(lambda task, goal: [goal, task.step("one", lambda: 1)])
+    worker.role("later")(later)
+    start(worker)
+    assert [json.loads(client.result(submit(role))) for role in ("plain", "later")] == [["order", 1]] * 2
+
+
+def test_roles_of_a_bundle_get_their_inputs_and_tools(client, start, tmp_path):
+    files = {
+        "bundle.toml": 'name = "orders"',
+        "roles/reader.md": "---\ntools: [claim]\nanthill: {input: item, output: json, run: {worker: {}}}\n---\n",
+        "roles/adder.md": "---\ntools: [claim]\nanthill: {input: outputs, output: json, run: {worker: {}}}\n---\n",
+    }
+    (tmp_path / "roles").mkdir()
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    subprocess.run([os.environ.get("ANTHILL_BIN", "anthill"), "bundle", "push", tmp_path], check=True)
+    worker, seen = Worker(declare=False), []
+
+    @worker.role("reader")
+    def reader(task, value):
+        with pytest.raises(StepFailed, match="unlisted"):
+            task.tool("unlisted")
+        return {"city": value["items"][0]["text"], "claim": task.tool("claim", {"name": "first"})}
+
+    @worker.role("adder")
+    async def adder(task, value):
+        seen.append(value)
+        return [await task.tool("claim", {"name": name}) for name in ("first", "second")]
+
+    start(worker)
+    nodes = [
+        {"id": "cities", "kind": "list", "items": ["Rome", "Oslo"]},
+        {"id": "read", "kind": "map", "role": "reader", "over": "cities", "deps": ["cities"]},
+        {"id": "add", "kind": "agent", "role": "adder", "deps": ["read"]},
+    ]
+    job = client.submit("orders", "Add.", model="mock/model", shape="plan", plan={"nodes": nodes}, work=ONCE)
+    assert json.loads(client.result(job)) == ["taken", "yours"]
+    [value] = seen
+    assert value["kind"] == "outputs" and all(word in str(value) for word in ("Rome", "Oslo", "yours", "taken"))
+
+
+def test_an_exception_is_retried_unless_it_is_permanent(client, run):
+    runs = []
+
+    def flaky(task) -> str:
+        runs.append("flaky")
+        if len(runs) == 1:
+            raise RuntimeError("try again")
+        return "fine"
+
+    def hopeless(task):
+        runs.append("hopeless")
+        raise PermanentError("no such order")
+
+    assert client.result(run(flaky)) == "fine"
+    with pytest.raises(JobError, match="no such order"):
+        client.result(run(hopeless))
+    assert runs == ["flaky", "flaky", "hopeless"]
+
+
+def test_a_rejected_result_fails_with_the_violations(client, run):
+    def handler(task) -> str:
+        return {"not": "text"}
+
+    with pytest.raises(JobError, match=r"the result was rejected: .*contract_violation.*expected text"):
+        client.result(run(handler))
+
+
+def test_failed_steps(client, run):
+    def declined():
+        raise NoEffect("card declined")
+
+    def handler(task):
+        failures = []
+        for function, effect in (declined, "write"), (lambda: 1 / 0, "read"):
+            try:
+                task.step(effect, function, effect=effect)
+            except StepFailed as error:
+                failures.append([error.text, error.unknown])
+        return failures
+
+    assert json.loads(client.result(run(handler))) == [
+        ["the call had no effect: card declined", False],
+        ["ZeroDivisionError: division by zero", True],
+    ]
+
+
+def test_a_call_may_be_nested_in_a_read_but_not_in_a_write(client, run):
+    def handler(task):
+        def write():
+            with pytest.raises(PermanentError, match="inside the step `write`"):
+                task.ask("inner")
+            task.progress("still allowed")
+            return "refused"
+
+        return [task.step("read", lambda: task.ask("inner").text, effect="read"), task.step("write", write)]
+
+    assert json.loads(client.result(run(handler, work=ONCE))) == ["echo inner", "refused"]
+
+
+def test_approval_with_edited_arguments_and_denial(client, run):
+    refunds = []
+
+    def handler(task) -> str:
+        task.step("refund", lambda amount: refunds.append(amount), {"amount": 100}, effect="ask", reason="broken")
+        try:
+            task.step("refund", lambda amount: refunds.append(amount), {"amount": 200}, effect="ask")
+        except StepFailed as error:
+            return error.text
+
+    job = run(handler)
+    assert client.wait(job, timeout=120)["status"] == "paused"
+    [call] = client.approvals(job_id=job)
+    assert (call["arguments"], call["reason"], refunds) == ({"amount": 100}, "broken", [])
+    client.approve(call["approval"]["approval_id"], arguments={"amount": 60})
+    [call] = until(lambda: [call for call in client.approvals() if call["arguments"] == {"amount": 200}])
+    client.deny(call["approval"]["approval_id"], "once is enough")
+    assert "once is enough" in client.result(job)
+    assert refunds == [60]
+
+
+@pytest.mark.parametrize("how", ["raises", "is cancelled"])
+def test_a_write_is_in_doubt_if_it(how, client, run):
+    writes = []
+
+    async def handler(task):
+        started = asyncio.Event()
+
+        async def write():
+            writes.append(1)
+            if how == "raises":
+                raise TimeoutError
+            started.set()
+            await asyncio.Event().wait()
+
+        step = asyncio.ensure_future(task.step("refund", write))
+        step.add_done_callback(lambda _: started.set())
+        await started.wait()
+        step.cancel()
+        await asyncio.wait([step])
+        return "cancelled" if step.cancelled() else step.result()
+
+    job = run(handler)
+    [call] = until(lambda: client._get("/effects?state=in_doubt")["rows"])
+    client._change(f"/effects/{call['call_id']}/resolve", {"finding": "done", "result": "paid by hand"})
+    assert "paid by hand" in client.result(job, through_pauses=True)
+    assert writes == [1]
+
+
+def test_a_write_that_is_cancelled_before_it_starts_has_no_effect(client, run):
+    writes = []
+
+    async def handler(task):
+        step = asyncio.ensure_future(task.step("refund", lambda: writes.append(1)))
+        await asyncio.sleep(0)
+        step.cancel()
+        await asyncio.wait([step])
+        return step.cancelled()
+
+    assert client.result(job := run(handler, work=ONCE)) == "true"
+    assert (writes, [call["state"] for call in client._get(f"/effects?job_id={job}&state=failed")["rows"]]) == (
+        [],
+        ["failed"],
+    )
+
+
+def test_a_value_that_is_too_large_fails_its_step(client, run):
+    def handler(task):
+        with pytest.raises(StepFailed) as caught:
+            task.step("large", lambda: "x" * 40_000_000, effect="read")
+        return caught.value.__cause__.status
+
+    assert client.result(run(handler, work=ONCE), timeout=120) == "413"
+
+
+def test_a_spent_budget_stops_the_handler_until_the_job_is_resumed(client, run, world):
+    stopped = []
+
+    def handler(task) -> str:
+        try:
+            return " ".join(task.ask(str(n)).text for n in range(4))
+        except LeaseLost:
+            stopped.append(True)
+            raise
+
+    job = run(handler, budget={"tokens_out": 250}, work={"answer_tokens_max": 100})
+    row = client.wait(job)
+    assert row["status"] == "paused" and row["spent"]["tokens_out"] <= 250
+    until(lambda: stopped)
+    client.resume(job, budget={"tokens_out": 1000})
+    assert client.result(job) == "echo 0 echo 1 echo 2 echo 3"
+    assert len(world.log) == 4
+
+
+def test_a_hung_handler_meets_seconds_max_and_frees_its_slot(client, start, submit):
+    worker, started, cancelled = Worker(slots=1, lease_seconds=4), threading.Event(), threading.Event()
+
+    @worker.role("hung", seconds_max=1)
+    async def hung(task):
+        try:
+            started.set()
+            await asyncio.Event().wait()
+        finally:
+            cancelled.set()
+
+    worker.role("next")(lambda task: 1)
+    start(worker)
+    assert client.wait(submit("hung", work=ONCE))["status"] == "failed"
+    assert client.result(submit("next")) == "1"
+    assert not started.is_set() or cancelled.wait(120)
+
+
+def test_a_job_is_pinned_to_a_version(client, start, submit):
+    def worker(version, **options):
+        worker = Worker(version=version, **options)
+        worker.role("pinned")(lambda task: int(version))
+        return worker
+
+    running = start(first := worker("1"))
+    assert client.result(submit("pinned")) == "1"
+    first.stop()
+    running.result(120)
+    old = submit("pinned", "old")
+    bundle = client._get("/bundles/pinned")
+    start(worker("2"))
+    until(lambda: client._get("/bundles/pinned") != bundle)
+    assert client.result(submit("pinned", "new")) == "2"
+    assert client.show(old)["status"] == "running"
+    start(worker("1", declare=False))
+    assert client.result(old) == "1"
+
+
+def test_a_bad_key_or_role_is_fatal(anthill_daemon):
+    for key, name, status in ("wrong", "role", 401), (None, "not a name", 400):
+        worker = Worker(key=key)
+        worker.role(name)(lambda task: 1)
+        with pytest.raises(AnthillError) as caught:
+            worker.run()
+        assert caught.value.status == status
+    with pytest.raises(TypeError, match="must take"):
+        worker.role("other")(lambda: 1)
+
+
+def refunding(new_worker, shop):
+    worker = new_worker()
+
+    @worker.role("refunding")
+    def handler(task, order):
+        now = task.now()
+        reply = task.ask(order)
+        task.step("refund", lambda at: call_shop(shop, "refund", order, amount=10, at=at), {"at": now.isoformat()})
+        task.step("search", lambda: call_shop(shop, "search", order, page=1), effect="read")
+        return [reply.text, now.isoformat(), os.getpid()]
+
+    worker.run()
+
+
+@pytest.mark.parametrize("victim", ["worker", "daemon"])
+def test_replay_after_a_kill_of_the(victim, anthill_daemon, client, fork, submit, world):
+    world.hold("search1")
+    worker = fork(refunding, lease_seconds=4 if victim == "worker" else 30)
+    job = submit("refunding")
+    until(lambda: "search1" in world.points("order"))
+    if victim == "worker":
+        worker.kill()
+        worker = fork(refunding)
+    else:
+        anthill_daemon.kill()
+        anthill_daemon.start()
+    until(lambda: world.points("order").count("search1") == 2)
+    world.release()
+    assert json.loads(client.result(job)) == ["echo order", world.bodies("refund")[0]["at"], worker.pid]
+    assert world.points("order") == ["model0", "refund", "search1", "search1"]
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_a_signal_drains_the_worker(number, client, fork, submit, world):
+    world.hold("refund")
+    worker = fork(refunding)
+    job = submit("refunding")
+    until(lambda: world.bodies("refund"))
+    os.kill(worker.pid, number)
+    world.release()
+    worker.join(120)
+    assert worker.exitcode == 0
+    assert json.loads(client.result(job, timeout=120))[2] == worker.pid
+    assert world.points("order") == ["model0", "refund", "search1"]
+
+
+def test_a_draining_worker_takes_no_task(client, start, submit):
+    old, new, started, finish = Worker(), Worker(), threading.Event(), threading.Event()
+    old.role("drained")(lambda task, goal: started.set() or (finish.wait(120) and "old"))
+    new.role("drained")(lambda task: "new")
+    running = start(old)
+    first = submit("drained", "first")
+    assert started.wait(120)
+    old.stop()
+    until(lambda: not old._polls._busy)
+    second = submit("drained", "second")
+    start(new)
+    assert "new" in client.result(second)
+    assert not running.done()
+    finish.set()
+    assert "old" in client.result(first)
+    assert running.result(120) is None

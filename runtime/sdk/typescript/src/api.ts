@@ -1,0 +1,108 @@
+// The HTTP API's documents, with its field names. `/v1/openapi.json` describes the fields that are not listed here.
+
+export type JobStatus = "running" | "paused" | "succeeded" | "failed" | "cancelled";
+
+export interface Budget {
+  usd?: number;
+  tokens_in?: number;
+  tokens_out?: number;
+  steps?: number;
+  tool_calls?: number;
+  /** A duration, such as `10m`. */
+  wall?: string;
+  [field: string]: unknown;
+}
+
+export interface JobSpec {
+  name: string;
+  goal: string;
+  /** A bundle's name, or that of a role that a worker has declared. */
+  bundle?: string;
+  model?: string;
+  budget?: Budget;
+  params?: Record<string, unknown>;
+  draft?: boolean;
+  [field: string]: unknown;
+}
+
+export interface Job {
+  job_id: string;
+  name: string;
+  goal: string;
+  status: JobStatus;
+  /** Why the job is paused or did not succeed, as a code. */
+  reason?: string | null;
+  detail?: string | null;
+  /** Whether the daemon is running the job or about to start it. Not in lists. */
+  is_led?: boolean;
+  /** The digest of the result. */
+  output?: string | null;
+  /** The number of the latest journal frame. */
+  seq: number;
+  spent: Record<string, number | undefined>;
+  [field: string]: unknown;
+}
+
+export interface JobEnd {
+  status: JobStatus;
+  detail: string;
+  [field: string]: unknown;
+}
+
+export interface JobEvent {
+  event: "frame" | "live" | "end";
+  /** The number of a frame. */
+  id?: string;
+  data: Record<string, unknown>;
+}
+
+export interface Why {
+  moves: boolean;
+  reasons: { kind: string; text: string; remedy?: string | null }[];
+}
+
+/** A call in the effect ledger that needs or needed approval. */
+export interface ApprovalCall {
+  call_id: string;
+  job_id: string;
+  tool: string;
+  arguments: unknown;
+  /** The agent's reason, which is untrusted text. */
+  reason?: string | null;
+  state: string;
+  approval: { approval_id: string; approved_by: string[] };
+  [field: string]: unknown;
+}
+
+export type Polarity = "do" | "avoid";
+
+export interface RecallQuery {
+  task: string;
+  kind?: string;
+  tags?: string[];
+  tokens_max?: number;
+  options?: string[];
+  episode?: string;
+}
+
+export interface Recalled {
+  receipt: string;
+  text: string;
+  lessons: { id: string; polarity: Polarity; text: string; gain: number }[];
+  option?: string | null;
+}
+
+export interface OutcomeReport {
+  receipt: string;
+  score: number;
+  cost?: number;
+  tried?: string;
+  why?: string;
+}
+
+export interface OutcomeResponse {
+  counted: boolean;
+  counted_as: string;
+  status: "counted" | "self_report" | "duplicate" | "distrusted";
+  reason: string;
+}

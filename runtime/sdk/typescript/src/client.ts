@@ -1,0 +1,146 @@
+import { randomUUID } from "node:crypto";
+import type * as api from "./api.js";
+import { backOff, Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
+import { AnthillError } from "./errors.js";
+
+type Query = Record<string, string | number | undefined>;
+type Abortable = { signal?: AbortSignal };
+
+const fewTimes = (error: unknown, failures: number) => isTransient(error) && failures < 5;
+
+/** A paused job goes on by itself if it was only interrupted, or if the daemon is starting it after an approval or a resume. */
+const isUnderWay = ({ status, reason, is_led }: api.Job) => status === "running" || (status === "paused" && (is_led || reason === "interrupted"));
+
+/** Jobs, approvals and knowledge of one daemon. */
+export class Client {
+  readonly #connection: Connection;
+
+  constructor(options: ConnectionOptions = {}) {
+    this.#connection = new Connection(options);
+  }
+
+  readonly jobs = {
+    /** Returns the job's ID. With your own `idempotencyKey`, a repeated call returns the same job. */
+    submit: async (spec: api.JobSpec, options: { idempotencyKey?: string } = {}) =>
+      (await this.#post<{ job_id: string }>("/jobs", spec, options.idempotencyKey)).job_id,
+
+    show: (id: string) => this.#get<api.Job>(path`/jobs/${id}`),
+
+    /** Yields jobs, newest first. */
+    list: (filter: { state?: string; pageSize?: number } = {}) => this.#rows<api.Job>("/jobs", "before", { state: filter.state, limit: filter.pageSize }),
+
+    /** Returns the job once it has ended or paused. */
+    wait: async (id: string, { signal }: Abortable = {}): Promise<api.Job> => {
+      let job = await this.jobs.show(id);
+      while (isUnderWay(job)) {
+        for await (const { event } of this.jobs.events(id, { after: String(job.seq), signal })) if (event === "end") break;
+        job = await retry(() => this.#connection.json<api.Job>(path`/jobs/${id}`, { signal }), isTransient, signal);
+        if (isUnderWay(job)) await backOff(1, signal);
+      }
+      return job;
+    },
+
+    /** Waits for the job and returns the text of its result. Throws if it has paused, failed or was cancelled. */
+    result: async (id: string, options: Abortable = {}): Promise<string> => {
+      const { status, detail, output } = await this.jobs.wait(id, options);
+      if (status !== "succeeded" || !output) {
+        throw new AnthillError(undefined, `job ${id} has no result (${status})${detail ? `: ${detail}` : ""}`, `run \`anthill job why ${id}\``);
+      }
+      return retry(() => this.#connection.text(path`/jobs/${id}/bodies/${output}`, options), fewTimes, options.signal);
+    },
+
+    cancel: (id: string) => this.#post<api.JobEnd>(path`/jobs/${id}/cancel`, {}),
+
+    resume: async (id: string, options: { budget?: api.Budget } = {}) => void (await this.#post(path`/jobs/${id}/resume`, options)),
+
+    why: (id: string) => this.#get<api.Why>(path`/jobs/${id}/why`),
+
+    /** Yields the job's events up to `end`, starting after the frame `after`. A stream that is cut resumes without gaps or repeats. */
+    events: (id: string, options: Abortable & { after?: string } = {}) => this.#events(id, options.after, options.signal),
+  };
+
+  readonly approvals = {
+    /** Yields the calls that wait for approval, or those in `state`. */
+    list: (filter: { jobId?: string; state?: string } = {}) =>
+      this.#rows<api.ApprovalCall>("/approvals", "after", { job_id: filter.jobId, state: filter.state }),
+
+    /** Approves a call; `args` replaces all its arguments. */
+    approve: (id: string, options: { args?: object } = {}) => this.#post<api.ApprovalCall>(path`/approvals/${id}/approve`, { arguments: options.args }),
+
+    deny: (id: string, because: string) => this.#post<api.ApprovalCall>(path`/approvals/${id}/deny`, { because }),
+  };
+
+  // These routes take no idempotency key, so they are not retried.
+  readonly knowledge = {
+    recall: (query: api.RecallQuery) => this.#connection.json<api.Recalled>("/knowledge/recall", { body: JSON.stringify(query) }),
+
+    outcome: (report: api.OutcomeReport) => this.#connection.json<api.OutcomeResponse>("/knowledge/outcome", { body: JSON.stringify(report) }),
+
+    propose: (lesson: { receipt: string; polarity: api.Polarity; text: string }) =>
+      this.#connection.json<{ id: string; text: string }>("/knowledge/propose", { body: JSON.stringify(lesson) }),
+  };
+
+  #get<T>(route: string): Promise<T> {
+    return retry(() => this.#connection.json<T>(route), fewTimes);
+  }
+
+  #post<T>(route: string, body: object, key: string = randomUUID()): Promise<T> {
+    return retry(() => this.#connection.json<T>(route, { body: JSON.stringify(body), headers: { "idempotency-key": key } }), fewTimes);
+  }
+
+  async *#rows<T>(route: string, cursor: string, filter: Query): AsyncGenerator<T> {
+    const query = new URLSearchParams();
+    for (const [name, value] of Object.entries(filter)) if (value !== undefined) query.set(name, String(value));
+    for (;;) {
+      const page = await this.#get<{ rows: T[]; next?: string | null }>(`${route}?${query}`);
+      yield* page.rows;
+      if (!page.next) return;
+      query.set(cursor, page.next);
+    }
+  }
+
+  async *#events(id: string, after?: string, signal?: AbortSignal): AsyncGenerator<api.JobEvent> {
+    // A wrong address or ID fails here; after that, a daemon that is away is expected back.
+    await this.jobs.show(id);
+    for (let failures = 0; ; failures++) {
+      let failure: AnthillError | undefined;
+      try {
+        const headers: Record<string, string> = after === undefined ? {} : { "last-event-id": after };
+        for await (const { event, id: number, data } of parseEvents(this.#connection.stream(path`/jobs/${id}/events`, { headers, signal }))) {
+          if (event === "delay") continue;
+          failures = 0;
+          after = number ?? after;
+          yield { event: event as api.JobEvent["event"], id: number, data: JSON.parse(data) };
+          if (event === "end") return;
+        }
+        // The daemon sends nothing, not even `end`, to a client that has the last frame of an ended job.
+        const { status, detail, output, seq } = await this.#connection.json<api.Job>(path`/jobs/${id}`, { signal });
+        if (status !== "running" && seq <= Number(after)) return yield { event: "end", data: { status, detail, output } };
+      } catch (error) {
+        if (!isTransient(error)) throw error;
+        failure = error;
+      }
+      await backOff(failures, signal, failure);
+    }
+  }
+}
+
+/** Builds a path in which each value stays one segment. */
+function path(parts: TemplateStringsArray, ...values: string[]): string {
+  return String.raw(parts, ...values.map((value) => encodeURIComponent(value)));
+}
+
+/** Parses the daemon's server-sent events, and drops one that the stream's end cuts off. */
+async function* parseEvents(chunks: AsyncIterable<string>): AsyncGenerator<{ event?: string; id?: string; data: string }> {
+  let rest = "";
+  for await (const chunk of chunks) {
+    const blocks = (rest + chunk).split("\n\n");
+    rest = blocks.pop() ?? "";
+    for (const block of blocks) {
+      const lines = block.split("\n");
+      const field = (name: string) => lines.filter((line) => line.startsWith(`${name}:`)).map((line) => line.slice(name.length + 1).trimStart());
+      const data = field("data").join("\n");
+      if (data) yield { event: field("event")[0], id: field("id")[0], data };
+    }
+  }
+}

@@ -1,0 +1,46 @@
+import type { Result } from "./protocol.js";
+
+/** An error that the daemon reported, or a failure to reach it. */
+export class AnthillError extends Error {
+  override name = "AnthillError";
+
+  constructor(
+    /** A code of the error reference, such as `AH0701`; undefined if the response did not come from anthill. */
+    readonly code: string | undefined,
+    readonly detail: string,
+    readonly remedy: string,
+    /** The HTTP status; undefined if no complete response arrived. */
+    readonly status?: number,
+    readonly retryAfterSeconds = 0,
+  ) {
+    super(`${code ? `${code}: ` : ""}${detail}; ${remedy}`);
+  }
+}
+
+/** The task no longer belongs to this handler, which should stop. */
+export class LeaseLostError extends Error {
+  override name = "LeaseLostError";
+}
+
+/** Thrown by a handler to fail its task without a retry. */
+export class PermanentError extends Error {
+  override name = "PermanentError";
+}
+
+/** Thrown inside a step to state that it failed and changed nothing. */
+export class NoEffectError extends Error {
+  override name = "NoEffectError";
+}
+
+/** A step that failed or was denied. Its message is the recorded one, so it is the same on replay. */
+export class StepError extends Error {
+  override name = "StepError";
+
+  constructor(readonly result: Result) {
+    super([result.text, result.note].filter(Boolean).join("\n"));
+  }
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}

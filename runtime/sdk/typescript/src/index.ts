@@ -1,0 +1,7 @@
+export type * from "./api.js";
+export { Client } from "./client.js";
+export type { ConnectionOptions } from "./connection.js";
+export { AnthillError, LeaseLostError, NoEffectError, PermanentError, StepError } from "./errors.js";
+export type * from "./protocol.js";
+export type { StepOptions, Task } from "./task.js";
+export { Worker, type Handler, type RoleOptions, type WorkerOptions } from "./worker.js";

@@ -1,0 +1,61 @@
+// The lines of the program protocol, with its field names.
+
+/** `ask` is a write that needs approval. */
+export type Effect = "read" | "write" | "ask";
+
+export interface Violation {
+  reason: string;
+  detail: string;
+}
+
+export interface ToolSpec {
+  name: string;
+  description: string;
+  /** A JSON Schema. */
+  args: object;
+}
+
+export interface ToolCall {
+  id: string;
+  name: string;
+  args: unknown;
+}
+
+/** The first line, which describes the task. */
+export interface TaskInfo {
+  task: { id: string; node: string; role: string; goal: string; instructions?: string | null; params: Record<string, unknown>; round: number };
+  input: { kind: string; [field: string]: unknown };
+  lessons: string[];
+  strategies: Record<string, string>;
+  rejected: Violation[];
+  tools: ToolSpec[];
+  effects?: { name: string; args: unknown; result: string }[];
+  limits: { steps_max: number; answer_tokens_max: number; seconds_max: number };
+  traceparent: string;
+}
+
+export interface Question {
+  prompt?: string;
+  system?: string;
+  /** A JSON Schema for the reply's text. */
+  schema?: object;
+  images?: { media_type: string; data: string }[];
+  tools?: ToolSpec[];
+  before?: ({ asked: string } | { replied: string } | { called: { text: string; calls: ToolCall[] } } | { returned: { id: string; text: string } })[];
+}
+
+export interface Reply {
+  text: string;
+  /** False if the output limit cut the text off. */
+  whole: boolean;
+  calls?: ToolCall[];
+  tokens: { in: number; out: number };
+}
+
+export interface Result {
+  ok: boolean;
+  text: string;
+  unknown?: boolean;
+  /** Reports that an approver edited the arguments, that the call is a draft, or that it was not repeated. */
+  note?: string | null;
+}

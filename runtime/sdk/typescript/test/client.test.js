@@ -1,0 +1,108 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import { after, before, describe, it } from "node:test";
+import { inspect } from "node:util";
+import { AnthillError, Client, Worker } from "anthill-sdk";
+import { Connection } from "../dist/connection.js";
+import { all, until, World } from "./support/world.js";
+
+describe("Client", () => {
+  const world = new World();
+  before(() => world.start());
+  after(() => world.stop());
+
+  it("submits, lists and shows jobs, and returns their results", async (t) => {
+    await world.serve(t, "echo", (task, goal) => `${goal} é`);
+    const { jobs } = world.client;
+    const ids = [await world.submit("echo", { goal: "one" }), await world.submit("echo", { goal: "two" })];
+    assert.deepEqual(await Promise.all(ids.map((id) => jobs.result(id))), ["one é\n", "two é\n"]);
+    assert.equal((await jobs.show(ids[0])).goal, "one");
+    assert.deepEqual((await all(jobs.list({ pageSize: 1 }))).map((job) => job.job_id), ids.toReversed());
+    assert.deepEqual(await all(jobs.list({ state: "failed" })), []);
+  });
+
+  it("submits once although the response is lost, or the call is repeated with its key", async (t) => {
+    await world.serve(t, "once", () => "done");
+    let dropped = 0;
+    world.drops = (piece) => piece.includes('{"job_id"') && dropped++ === 0;
+    const id = await world.submit("once");
+    assert.ok(dropped > 1);
+    assert.deepEqual((await all(world.client.jobs.list())).filter(({ name }) => name === "once").map((job) => job.job_id), [id]);
+    const submit = () => world.client.jobs.submit({ name: "keyed", goal: "keyed", bundle: "once", model: "mock/model" }, { idempotencyKey: "k" });
+    assert.equal(await submit(), await submit());
+  });
+
+  it("explains and cancels a job that has no worker", async () => {
+    await world.api("/worker/roles", { name: "absent" });
+    const { jobs } = world.client;
+    const id = await world.submit("absent");
+    await until(async () => (await jobs.why(id)).reasons.some(({ text }) => text.includes("absent")));
+    const stop = new AbortController();
+    const waiting = jobs.wait(id, { signal: stop.signal });
+    stop.abort(new Error("enough"));
+    await assert.rejects(waiting, /enough/);
+    assert.equal((await jobs.cancel(id)).status, "cancelled");
+    await assert.rejects(jobs.result(id), /no result \(cancelled\)/);
+  });
+
+  it("resumes events after a cut and a restart, without gaps or repeats", async (t) => {
+    await world.api("/worker/roles", { name: "watched" });
+    const id = await world.submit("watched");
+    const events = [];
+    const watching = (async () => {
+      for await (const event of world.client.jobs.events(id)) if (events.push(event) === 1) world.cut();
+    })();
+    await until(() => events.length > 0);
+    await world.killDaemon();
+    await world.startDaemon();
+    await world.serve(t, "watched", () => "done");
+    await watching;
+    const { seq } = await world.client.jobs.show(id);
+    assert.deepEqual(events.filter(({ event }) => event === "frame").map((frame) => Number(frame.id)), Array.from({ length: seq }, (_, n) => n + 1));
+    assert.equal(events.at(-1).data.status, "succeeded");
+    const rest = await all(world.client.jobs.events(id, { after: String(seq) }));
+    assert.deepEqual(rest.map(({ event, data }) => [event, data.status]), [["end", "succeeded"]]);
+  });
+
+  it("recalls, reports and proposes", async () => {
+    const { receipt } = await world.client.knowledge.recall({ task: "Write the due date.", kind: "invoices" });
+    assert.equal((await world.approver.knowledge.outcome({ receipt, score: 0 })).status, "counted");
+    assert.equal((await world.client.knowledge.propose({ receipt, polarity: "do", text: "Write dates as DD.MM.YYYY." })).text, "Write dates as DD.MM.YYYY.");
+  });
+
+  it("reports errors with code, detail and remedy", async () => {
+    const error = await new Client({ server: world.server, key: "wrong" }).jobs.show("x").catch((error) => error);
+    assert.ok(error instanceof AnthillError);
+    assert.deepEqual([error.code, error.status], ["AH0701", 401]);
+    assert.match(error.detail, /key/);
+    assert.match(error.remedy, /ANTHILL_KEY/);
+    await assert.rejects(new Client({ server: `${world.dir}/none.sock` }).knowledge.recall({ task: "x" }), { code: "AH0703" });
+  });
+
+  it("keeps an ID within its path segment", async () => {
+    await assert.rejects(world.client.jobs.show("../approvals?x"), { status: 400, detail: /\.\.\/approvals\?x/ });
+  });
+
+  it("takes the addresses that the command line takes", async () => {
+    for (const options of [{ server: world.server.replace("http://", ""), key: world.key }, { server: world.socket }]) {
+      assert.match((await new Client(options).knowledge.recall({ task: "x" })).receipt, /^receipt_/);
+    }
+    assert.throws(() => new Client({ server: "daemon.invalid:7700" }), /expected `https:\/\/`/);
+    assert.equal(new Connection({ server: "" }).server, "http://127.0.0.1:7700");
+  });
+
+  it("follows no redirect", async (t) => {
+    const paths = [];
+    const server = http.createServer((request, response) => (paths.push(request.url), response.writeHead(307, { location: "/elsewhere" }).end()));
+    t.after(() => server.close());
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    await assert.rejects(new Client({ server: `http://127.0.0.1:${server.address().port}/prefix/`, key: "k" }).jobs.show("x"), { status: 307 });
+    assert.deepEqual(paths, ["/prefix/v1/jobs/x"]);
+  });
+
+  it("does not print the key", async () => {
+    const error = await world.client.jobs.show("x").catch((error) => error);
+    assert.ok(!inspect([world.client, new Worker({ key: world.key }), error], { depth: null, showHidden: true }).includes(world.key));
+  });
+});
