@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::{Answer, Line, Question, Reply, Word};
 use anthill_contracts::job::task::ReasonCode;
@@ -245,6 +246,10 @@ impl Inbox {
             }
             AgentEvent::Held(obstacle) => lease_ended(&obstacle.to_string()),
             AgentEvent::Failed { failure } => match failure.reason {
+                ReasonCode::BudgetExhausted(Dimension::Steps) => UserError::new(
+                    &codes::BUDGET_SPENT,
+                    "the task has reached `work.steps_per_task_max`, or its job its budget of steps",
+                ),
                 ReasonCode::BudgetExhausted(dimension) => {
                     let message = format!("the job or its task has reached its limit on {dimension}");
                     UserError::new(&codes::BUDGET_SPENT, message)

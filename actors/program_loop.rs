@@ -7,11 +7,12 @@
 //! Repeated calls are no sign that a program has stalled: it may look the same thing up for each row of a table. Its budget and
 //! its time bound its calls, and it has stalled only if it submits the same rejected work again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
+use anthill_contracts::job::call::arguments_blob;
 use anthill_contracts::job::protocol::Answer;
 use anthill_contracts::ports::model::ModelRequest;
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
@@ -49,6 +50,9 @@ pub struct RecordedCall {
     pub label: String,
 }
 
+/// Writes by their ids, each with its tool's name and the digest of the arguments that were asked for.
+pub type Writes = BTreeMap<ToolCallId, (String, Digest)>;
+
 /// What earlier runs of a program have done in this round.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Record {
@@ -58,8 +62,8 @@ pub struct Record {
     pub answers: Vec<Answered>,
     /// The requests whose unknown outcomes are not replayed.
     pub repeats: Vec<Digest>,
-    /// The writes that took effect or were approved, with the names of their tools. The last one may have no step yet.
-    pub writes: BTreeMap<ToolCallId, String>,
+    /// The writes that took effect or were approved. The last one may have no step yet.
+    pub writes: Writes,
 }
 
 /// A program's request.
@@ -107,9 +111,9 @@ pub struct ProgramLoop {
     by_request: BTreeMap<Digest, VecDeque<u32>>,
     repeats: Vec<Digest>,
     /// The writes that have not been asked for again.
-    writes: BTreeMap<ToolCallId, String>,
-    /// How often each labelled call has been asked for.
-    counts: BTreeMap<Digest, u32>,
+    writes: Writes,
+    /// The calls that have been asked for.
+    asked: BTreeSet<ToolCallId>,
     /// The step after the latest that was replayed.
     replayed_to: u32,
     has_mismatched: bool,
@@ -137,7 +141,7 @@ impl ProgramLoop {
             by_request,
             repeats: record.repeats,
             writes: record.writes,
-            counts: BTreeMap::new(),
+            asked: BTreeSet::new(),
             replayed_to: 0,
             has_mismatched: false,
             step: None,
@@ -151,7 +155,7 @@ impl ProgramLoop {
         if let Some(known) = seq.and_then(|seq| self.past.remove(&seq)) {
             self.replayed_to = self.replayed_to.max(known.seq + 1);
             if let Some(call) = &known.call {
-                self.count(call.id, &call.label, request);
+                self.note(call.id);
             }
             return Reaction::Tell(known.answer);
         }
@@ -164,8 +168,8 @@ impl ProgramLoop {
             self.has_mismatched |= mismatch.write.is_none();
             return Reaction::Mismatch(mismatch);
         }
-        if let Action::Run(call, id) = &action {
-            self.count(*id, &call.call, request);
+        if let Action::Run(_, id) = &action {
+            self.note(*id);
         }
         Reaction::Take(action)
     }
@@ -176,16 +180,33 @@ impl ProgramLoop {
         if call.call.is_empty() {
             return ToolCallId::derive(self.next_id(), &call.tool, &canonical_json(&call.args));
         }
-        let nth = self.counts.get(&request).copied().unwrap_or(0);
         let round = StepId::derive(self.task_id, self.first_seq);
-        ToolCallId::derive(round, &call.tool, &format!("{request} {nth}"))
+        let mut ids = (0..=self.asked.len())
+            .map(|nth| ToolCallId::derive(round, &call.tool, &format!("{request} {nth}")));
+        let id = ids
+            .find(|id| !self.asked.contains(id))
+            .expect("there are more candidates than calls");
+        if !self.has_mismatched || self.writes.contains_key(&id) {
+            return id;
+        }
+        // A model that was asked again gives its call another id. It is still the write that a person approved or resolved.
+        let write = (call.tool.clone(), arguments_blob(&call.args).digest());
+        let has_step = |id| {
+            self.past
+                .values()
+                .any(|known| known.call.as_ref().is_some_and(|call| call.id == id))
+        };
+        let mut equal = self
+            .writes
+            .iter()
+            .filter(|(_, known)| **known == write)
+            .map(|(id, _)| *id);
+        equal.find(|id| !has_step(*id)).unwrap_or(id)
     }
 
-    fn count(&mut self, id: ToolCallId, label: &str, request: Digest) {
+    fn note(&mut self, id: ToolCallId) {
         self.writes.remove(&id);
-        if !label.is_empty() {
-            *self.counts.entry(request).or_default() += 1;
-        }
+        self.asked.insert(id);
     }
 
     /// Returns how a request that is not on record departs from it. Only the first harmless mismatch is reported.
@@ -217,7 +238,7 @@ impl ProgramLoop {
         };
         (write.is_some() || expected.is_some() && !self.has_mismatched).then(|| Mismatch {
             expected: expected.map(|known| (known.seq, known.request)),
-            write: write.cloned(),
+            write: write.map(|(tool, _)| tool.clone()),
         })
     }
 

@@ -37,6 +37,7 @@ use crate::answer;
 use crate::gate::Origin;
 use crate::inbox::Listener;
 use crate::plain::composer_of;
+use crate::program_loop::Writes;
 use crate::prompts::WorkOrder;
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, POST_ARTIFACT, Past, Prepared, replay};
 use crate::step_loop::Ending;
@@ -84,8 +85,8 @@ pub struct WorkerTask {
     pub objections: Vec<Violation>,
     /// Writes that earlier attempts have made, oldest first.
     pub effects: Vec<DoneWrite>,
-    /// The writes of this round that a restarted program has to ask for again, with the names of their tools.
-    pub writes: BTreeMap<ToolCallId, String>,
+    /// The writes of this round that a restarted program has to ask for again.
+    pub writes: Writes,
     /// The refused work of the model before, where the job shows it to the one that has taken the task over.
     pub refused: Option<RefusedWork>,
     /// What it is shown of what others have learned.

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::job::protocol::{Failure, Question, Word};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::protocol::{Failure, Word};
 use anthill_contracts::ports::clock::Clock;
-use anthill_contracts::ports::program::{Exit, Heard, Process, Told};
+use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Process, Told};
+use anthill_endpoint::{CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
 
@@ -41,16 +44,7 @@ impl Listener {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let inbox = Arc::new(Inbox::new(None, clock));
-        let asked = Arc::clone(&inbox);
-        process.serve_models(Arc::new(move |question, deltas| {
-            asked.ask(
-                Question {
-                    lessons: true,
-                    ..question
-                },
-                deltas,
-            )
-        }));
+        process.serve_models(endpoint_of(Arc::clone(&inbox)));
         let program = Arc::new(Mutex::new(process));
         let process = Arc::clone(&program);
         let relay: BoxFuture<'static, Heard> = match text {
@@ -68,6 +62,23 @@ impl Listener {
     pub fn inbox(&self) -> Arc<Inbox> {
         Arc::clone(&self.inbox)
     }
+}
+
+/// Returns the model endpoint whose calls are steps of an inbox's task.
+fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
+    let memory = Memory::default();
+    Arc::new(move |path, body| {
+        let message = || format!("no such route: expected {CHAT_PATH} or {RESPONSES_PATH}");
+        let api = api_at(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
+        match api.and_then(|api| anthill_endpoint::read(api, body, memory.of(""))) {
+            Ok((call, mut question)) => {
+                let (text, deltas) = LiveText::new();
+                question.lessons = true;
+                Box::pin(call.respond(inbox.ask(question, deltas), text, inbox.clock.now()))
+            }
+            Err(error) => Box::pin(std::future::ready(refusal(&error))),
+        }
+    })
 }
 
 async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {

@@ -63,9 +63,12 @@ fn record(requests: &[Wanted]) -> Record {
             }),
         };
         let write = call.iter().filter(|call| call.tool == "refund");
-        record
-            .writes
-            .extend(write.map(|call| (call.id, call.tool.clone())));
+        record.writes.extend(write.map(|call| {
+            (
+                call.id,
+                (call.tool.clone(), arguments_blob(&json!({ "of": "x" })).digest()),
+            )
+        }));
         record.first_seq = Some(0);
         record.answers.push(Answered {
             seq,
@@ -162,7 +165,7 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
     let mut known = record(&[model("a"), write.clone()]);
     let id = known.answers.pop().and_then(|last| last.call).expect("a call").id;
     known.answers = record(&[model("a"), tool("step:2", "x", false)]).answers;
-    let mut machine = restarted(known);
+    let (mut machine, mut other) = (restarted(known.clone()), restarted(known));
     assert!(stops(&want(&mut machine, &tool("step:1", "y", true))));
     let id_of = |reaction| match reaction {
         Reaction::Take(Action::Run(_, id)) => id,
@@ -174,6 +177,16 @@ fn a_write_without_a_step_keeps_its_id_wherever_it_is_asked_for() {
         id,
         "a second one is another write"
     );
+
+    let renamed = tool("step:9", "x", true);
+    assert!(stops(&want(&mut other, &renamed)), "it may be a parallel one");
+    assert!(matches!(want(&mut other, &model("b")), Reaction::Mismatch(_)));
+    assert_eq!(
+        id_of(want(&mut other, &renamed)),
+        id,
+        "the model has renamed its call"
+    );
+    assert_ne!(id_of(want(&mut other, &write)), id);
 }
 
 #[test]

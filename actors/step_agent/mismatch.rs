@@ -80,8 +80,8 @@ impl AgentState {
             return self.want(compared.wanted);
         };
         let detail = format!(
-            "after a restart, the task did not repeat its recorded write `{tool}`: {}; keep the time and random values \
-             inside steps",
+            "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {}; restore the code \
+             that asked for it, or cancel the job, and keep the time and random values inside steps",
             compared.difference
         );
         let failure = AgentFailure {

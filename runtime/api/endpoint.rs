@@ -12,17 +12,18 @@ use anthill_contracts::ports::colony::ColonyGate;
 use anthill_contracts::ports::gateway::TASK_HEADER;
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::model::{DeltaSink, ModelApi};
-use anthill_endpoint::{BODY_BYTES_MAX, CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
+use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse};
+use anthill_endpoint::{CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::extract::{BodyShare, InBytes, Session, header};
-use crate::problem::outwards;
+use crate::problem::{PROBLEM_JSON, outwards};
 use crate::route::Route;
 use crate::wire::EVENT_STREAM;
 
@@ -59,7 +60,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 LESSONS_HEADER,
                 "A kind of task, whose lessons are added. The response's id is then their receipt.",
             )
-            .takes_bytes("application/json", BODY_BYTES_MAX)
+            .takes_bytes("application/json", ENDPOINT_BYTES_MAX)
             .answers::<Map<String, Value>>()
     });
     routes.into()
@@ -129,11 +130,35 @@ async fn add_lessons(session: &Session, kind: &str, question: &mut Question) -> 
     Ok(recalled.receipt.to_string())
 }
 
-fn in_http(response: anthill_endpoint::Response) -> Response {
+/// Adds the field in which `OpenAI`'s clients look for the reason to a problem document, such as that of a wrong key.
+pub(crate) async fn for_openai_clients(response: Response) -> Response {
+    if response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_none_or(|kind| kind != PROBLEM_JSON)
+    {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let mut problem: Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
+    let error =
+        json!({ "message": problem.get("detail"), "code": problem.get("code"), "type": "anthill_error" });
+    problem.entry("error").or_insert(error);
+    head.headers.remove(CONTENT_LENGTH);
+    Response::from_parts(head, Value::from(problem).to_string().into())
+}
+
+fn in_http(response: EndpointResponse) -> Response {
     match response {
-        anthill_endpoint::Response::Json(status, json) => {
+        EndpointResponse::Json(status, json) => {
             let status = StatusCode::from_u16(status).unwrap_or_default();
-            let mut response = (status, [(CONTENT_TYPE, "application/json")], json).into_response();
+            let kind = if status.is_success() {
+                "application/json"
+            } else {
+                PROBLEM_JSON
+            };
+            let mut response = (status, [(CONTENT_TYPE, kind)], json).into_response();
             if status == StatusCode::CONFLICT {
                 // OpenAI's clients would retry this status.
                 response
@@ -142,7 +167,7 @@ fn in_http(response: anthill_endpoint::Response) -> Response {
             }
             response
         }
-        anthill_endpoint::Response::Events(events) => (
+        EndpointResponse::Events(events) => (
             [(CONTENT_TYPE, EVENT_STREAM)],
             Body::from_stream(events.map(Ok::<_, Infallible>)),
         )

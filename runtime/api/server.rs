@@ -19,7 +19,8 @@ use anthill_contracts::ports::answers::GivenAnswers;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{ColonyGate, TENANT_HEADER, speaking_for};
 use anthill_contracts::ports::identity::{Caller, Credential, Identities, Role};
-use anthill_endpoint::{BODY_BYTES_MAX, Memory, api_at};
+use anthill_contracts::ports::program::ENDPOINT_BYTES_MAX;
+use anthill_endpoint::{Memory, api_at};
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -269,7 +270,8 @@ fn shown(uri: &Uri) -> String {
 /// Answers every request, also one that takes too long or meets a defect, and counts it.
 async fn answer_in_time(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
     // A model call ends within its provider's timeout.
-    let may_take_long = request.uri().path() == UPLOADS || api_at(request.uri().path()).is_some();
+    let is_model_call = api_at(request.uri().path()).is_some();
+    let may_take_long = request.uri().path() == UPLOADS || is_model_call;
     let answering = async {
         if may_take_long {
             let is_small = request
@@ -297,6 +299,9 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
         });
     let status = response.status().as_str().to_owned();
     ::metrics::counter!(metrics::REQUESTS, "status" => status).increment(1);
+    if is_model_call {
+        return endpoint::for_openai_clients(response).await;
+    }
     response
 }
 
@@ -380,10 +385,11 @@ fn holds_large_bodies(request: &Request) -> bool {
 /// bodies.
 async fn buffered(request: Request, share: Arc<Semaphore>) -> Result<Request, Problem> {
     let (mut head, body) = request.into_parts();
-    let bytes = axum::body::to_bytes(body, BODY_BYTES_MAX)
+    let bytes = axum::body::to_bytes(body, ENDPOINT_BYTES_MAX)
         .await
         .map_err(|error| {
-            let message = format!("cannot read the request, which may have {BODY_BYTES_MAX} bytes: {error}");
+            let message =
+                format!("cannot read the request, which may have {ENDPOINT_BYTES_MAX} bytes: {error}");
             Problem::refused(StatusCode::PAYLOAD_TOO_LARGE, &message)
         })?;
     let taken = share.try_acquire_many_owned(u32::try_from(bytes.len()).unwrap_or(u32::MAX));

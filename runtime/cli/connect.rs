@@ -134,6 +134,23 @@ pub(crate) struct Workplace {
     host: Host,
 }
 
+/// Lets a job file name a bundle that only the daemon has, such as the role of a worker.
+pub(crate) fn borrow_bundle(setting: &Setting, job: Option<&Path>) -> Result<(), Failure> {
+    let Some(name) = job.and_then(crate::job_file::missing_bundle) else {
+        return Ok(());
+    };
+    crate::blocking::block_on(async {
+        let Some(Found { client, .. }) = find(setting).await? else {
+            return Ok(());
+        };
+        match client.colony(None).bundles.show(name.clone()).await {
+            // The missing directory is reported later.
+            Err(problem) if problem.code == &codes::BUNDLE_NOT_FOUND => Ok(()),
+            shown => Ok(crate::bundles::borrow(name.into(), shown?)?),
+        }
+    })
+}
+
 /// Which process carries jobs out.
 enum Host {
     /// This one.
@@ -206,8 +223,11 @@ impl Workplace {
         spec: JobSpec,
         (bundle, data_dir): (&Bundle, &Path),
     ) -> Result<JobSpec, UserError> {
+        let is_named =
+            matches!(&spec.bundle, Some(BundleRef::Folder(name)) if crate::bundles::borrowed(name).is_some());
         let uploads = match &self.host {
             Host::Own { .. } => return Ok(spec),
+            Host::Beside if is_named => return Ok(spec),
             Host::Beside => {
                 let folder = spec.bundle.map(|named| match named {
                     BundleRef::Folder(path) => BundleRef::Folder(std::path::absolute(&path).unwrap_or(path)),
@@ -236,7 +256,13 @@ impl Workplace {
         }
         Ok(JobSpec {
             inputs,
-            bundle: spec.bundle.map(|_| BundleRef::Folder((&bundle.name).into())),
+            bundle: spec.bundle.map(|named| {
+                if is_named {
+                    named
+                } else {
+                    BundleRef::Folder((&bundle.name).into())
+                }
+            }),
             ..spec
         })
     }

@@ -10,6 +10,7 @@ use anthill_bundle::written::nearest;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::ModelName;
+use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::{Dimension, Limits, Millis, Usd};
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::spec::{InputSpec, JobSpec};
@@ -140,6 +141,13 @@ pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, Use
     ready(spec, (Path::new(""), "the command line"), flags)
 }
 
+/// Returns the name of a job file's bundle, if nothing beside the file has that name.
+pub(crate) fn missing_bundle(path: &Path) -> Option<String> {
+    let spec: JobSpec = document::load(path.is_file().then_some(path)?, &codes::SPEC_MISSING).ok()?;
+    let name = String::from(spec.bundle?);
+    (is_name(&name) && !path.with_file_name(&name).exists()).then_some(name)
+}
+
 /// Makes the job that runs one agent file.
 fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     if !path.is_file() {
@@ -195,7 +203,9 @@ pub fn ready(
     (folder, name): (&Path, &str),
     flags: JobFlags,
 ) -> Result<JobSpec, UserError> {
-    if let Some(BundleRef::Folder(bundle)) = &mut spec.bundle {
+    if let Some(BundleRef::Folder(bundle)) = &mut spec.bundle
+        && bundles::borrowed(bundle).is_none()
+    {
         *bundle = folder.join(&*bundle);
     }
     place_inputs(&mut spec, folder, flags.inputs)?;

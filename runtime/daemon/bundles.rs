@@ -161,7 +161,7 @@ pub fn own() -> &'static Arc<Roles> {
 /// The roles that work on a job, which is yet to be submitted.
 pub fn of_job(spec: &JobSpec) -> Result<Arc<Roles>, UserError> {
     match &spec.bundle {
-        Some(BundleRef::Folder(path)) => open(path),
+        Some(BundleRef::Folder(path)) => borrowed(path).cloned().map_or_else(|| open(path), Ok),
         Some(BundleRef::Kept { .. }) | None => Ok(Arc::clone(own())),
     }
 }
@@ -186,6 +186,25 @@ fn built_in_files(name: &str) -> Option<&'static [(&'static str, &'static str)]>
 /// Returns the path that stands for the built-in bundle with this name, if there is one.
 pub(crate) fn built_in(name: &str) -> Option<PathBuf> {
     built_in_files(name).map(|_| Path::new(BUILT_IN).join(name))
+}
+
+/// A daemon's bundle, under the name by which the job of this command refers to it.
+static BORROWED: OnceLock<(PathBuf, Arc<Roles>)> = OnceLock::new();
+
+/// Makes a daemon's bundle known to a command under its name, so that the command can check a job and write its result.
+pub fn borrow(name: PathBuf, bundle: Bundle) -> Result<(), UserError> {
+    let roles =
+        Roles::new(Arc::new(bundle)).map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))?;
+    BORROWED.get_or_init(|| (name, Arc::new(roles.with_node_tools(node_tools()))));
+    Ok(())
+}
+
+/// Returns the daemon's bundle that was made known under this name.
+pub fn borrowed(name: &Path) -> Option<&'static Arc<Roles>> {
+    BORROWED
+        .get()
+        .filter(|(known, _)| known == name)
+        .map(|(_, roles)| roles)
 }
 
 /// The bundle of a folder, or one that was pushed; refused with the first thing that is wrong with it.

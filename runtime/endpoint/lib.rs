@@ -1,6 +1,6 @@
 //! The model endpoint: requests in `OpenAI`'s two formats as questions, and their replies as responses.
 //!
-//! It opens no socket. The daemon's server and the proxy of a sandboxed program both serve it.
+//! It opens no socket. The daemon's server and the agent of a sandboxed program both serve it.
 
 use std::sync::Arc;
 
@@ -10,8 +10,9 @@ use anthill_contracts::job::protocol::Question;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::gateway::PendingReply;
 use anthill_contracts::ports::model::ModelApi;
+use anthill_contracts::ports::program::EndpointResponse as Response;
 use futures::StreamExt as _;
-use futures::stream::{self, BoxStream};
+use futures::stream;
 use serde_json::json;
 
 use self::form::{Form, Head};
@@ -26,9 +27,6 @@ mod responses;
 
 pub use live::LiveText;
 pub use memory::{Memory, ScopedMemory};
-
-/// Maximum size of a request, which may hold images.
-pub const BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The path of chat completions.
 pub const CHAT_PATH: &str = "/v1/chat/completions";
@@ -55,14 +53,6 @@ pub struct Call {
     streams: bool,
     streams_usage: bool,
     memory: ScopedMemory,
-}
-
-/// An HTTP response.
-pub enum Response {
-    /// A status and a JSON body.
-    Json(u16, String),
-    /// Server-sent events, with status 200.
-    Events(BoxStream<'static, String>),
 }
 
 /// Reads a request. A field that cannot be honoured is rejected by name.
@@ -126,7 +116,7 @@ impl Call {
     }
 }
 
-/// Returns the response to a call that failed, in a form that clients of both `OpenAI` and anthill read.
+/// Returns the response to a call that failed, as a problem document with the field that `OpenAI`'s clients read.
 pub fn refusal(error: &UserError) -> Response {
     let is = |others: &[&codes::Code]| others.contains(&error.code);
     let status = match error.code.exit {
@@ -141,6 +131,14 @@ pub fn refusal(error: &UserError) -> Response {
     };
     let body = json!({
         "error": error_of(error),
+        "type": format!("urn:anthill:{}", error.code.id),
+        "title": error.code.title,
+        "status": status,
+        "source": match (error.code.exit, status) {
+            (5, _) => "provider",
+            (_, ..500) => "request",
+            _ => "anthill",
+        },
         "code": error.code.id,
         "detail": error.message,
         "remedy": error.code.remedy,

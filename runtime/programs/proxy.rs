@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use anthill_contracts::ports::gateway::ENDPOINT_HOST;
+use anthill_contracts::ports::program::ENDPOINT_HOST;
 use futures::future::{self, BoxFuture, Either, FutureExt as _};
 use futures::stream::{self, StreamExt as _};
 use http_body_util::combinators::UnsyncBoxBody;

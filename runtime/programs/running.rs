@@ -10,8 +10,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_contracts::ports::gateway::Asker;
-use anthill_contracts::ports::program::{Exit, Heard, Permits, Process, Told};
+use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Permits, Process, Told};
 use anthill_text::redact::Redactor;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -437,14 +436,14 @@ impl Process for Running {
         })
     }
 
-    fn serve_models(&mut self, asker: Asker) {
+    fn serve_models(&mut self, models: ModelEndpoint) {
         if let Some(endpoint) = self
             .group
             .proxy
             .as_ref()
             .and_then(|proxy| proxy.endpoint.as_ref())
         {
-            endpoint.connect(asker);
+            endpoint.connect(models);
         }
     }
 

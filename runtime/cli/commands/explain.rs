@@ -149,7 +149,7 @@ fn meaning(reason: ReasonCode) -> String {
             "The model provider rejected the request or failed permanently; the task's detail has the provider's error."
         }
         ReasonCode::Poison => {
-            "The same input repeatedly crashed its worker, or the same job repeatedly crashed the daemon, so it was quarantined; retry with `anthill job resume JOB`."
+            "The same input repeatedly crashed its worker or made its handler raise an error, or the same job repeatedly crashed the daemon; retry a failed task with `anthill job invalidate`, and a paused job with `anthill job resume JOB`."
         }
         ReasonCode::Cancelled => "The job was cancelled with `anthill job cancel`.",
         ReasonCode::Interrupted => "The process was interrupted; resume with `anthill job resume JOB`.",
@@ -203,7 +203,7 @@ fn meaning(reason: ReasonCode) -> String {
             "The task made an irreversible write, so it is not retried automatically; review `anthill effect list --job JOB`, then retry with `anthill job invalidate`."
         }
         ReasonCode::Diverged => {
-            "A restarted program or worker did not repeat a write that it had made, and could make it twice; restore the code that made it and run `anthill job resume JOB`, or cancel the job."
+            "A restarted program or worker did not ask again for a write that was made or approved; restore the code that asked for it and run `anthill job resume JOB`, or else `anthill job cancel JOB`."
         }
         ReasonCode::PlanInvalid => "No plan passed validation; see why with `anthill job events JOB`.",
         ReasonCode::Defect => "An internal error occurred in the runtime; report the bug with the log.",

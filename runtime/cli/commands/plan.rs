@@ -26,6 +26,7 @@ pub(super) fn plan(common: &Common, arguments: PlanArguments, console: &mut Cons
         budget: arguments.budget,
         workspace: None,
     };
+    connect::borrow_bundle(&setting, arguments.job.job.as_deref())?;
     let spec = job_file::load_or_make(arguments.job.job.as_deref(), flags)?;
     let forecast = blocking::block_on(Box::pin(forecast_of(&setting, spec)))?;
     if console.is_json() {

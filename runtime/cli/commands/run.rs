@@ -81,6 +81,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
             ..WorkspaceSpec::default()
         }),
     };
+    connect::borrow_bundle(&setting, job.as_deref())?;
     let mut spec = job_file::load_or_make(job.as_deref(), flags)?;
     spec.trace = config::traceparent();
     spec.draft |= draft;

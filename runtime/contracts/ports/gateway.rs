@@ -14,9 +14,6 @@ use crate::ports::model::DeltaSink;
 /// The header that makes a model call a step of a leased task.
 pub const TASK_HEADER: &str = "anthill-task";
 
-/// The entry of `may.network` that lets a sandboxed program reach the model endpoint.
-pub const ENDPOINT_HOST: &str = "model-endpoint";
-
 /// The built-in bundle whose jobs are single calls of the model endpoint. Their worker is the request itself.
 pub const CALL_BUNDLE: &str = "anthill-endpoint";
 
@@ -129,9 +126,6 @@ pub struct LostLeases {
 
 /// The reply to a model call. The call is made even if this is dropped.
 pub type PendingReply = BoxFuture<'static, Result<Reply, UserError>>;
-
-/// Makes a model call as a step of one task, and passes its text on as it arrives.
-pub type Asker = Arc<dyn Fn(Question, DeltaSink) -> PendingReply + Send + Sync>;
 
 /// The gateway as one caller may use it.
 pub trait Gateway: Send + Sync {

@@ -6,14 +6,15 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use futures::stream::BoxStream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{Blob, Digest};
 use crate::fault::AgentFailure;
-use crate::ports::gateway::{Asker, ENDPOINT_HOST};
 use crate::secret::SecretRef;
 
 /// A program with its arguments.
@@ -74,6 +75,23 @@ pub struct Permits {
     /// effect.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub attributes: bool,
+}
+
+/// The entry of `may.network` that lets a program reach the model endpoint.
+pub const ENDPOINT_HOST: &str = "model-endpoint";
+
+/// Maximum size of a request to the model endpoint, which may hold images.
+pub const ENDPOINT_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Answers a program's request to the model endpoint, given its path and its body.
+pub type ModelEndpoint = Arc<dyn Fn(&str, &[u8]) -> BoxFuture<'static, EndpointResponse> + Send + Sync>;
+
+/// An HTTP response of the model endpoint.
+pub enum EndpointResponse {
+    /// A status and a JSON body.
+    Json(u16, String),
+    /// Server-sent events, with status 200.
+    Events(BoxStream<'static, String>),
 }
 
 /// The network access of a program.
@@ -239,7 +257,7 @@ pub trait Process: Send {
     fn reset_output_count(&mut self) {}
 
     /// Serves its requests to the model endpoint, if its `may.network` lists that.
-    fn serve_models(&mut self, _asker: Asker) {}
+    fn serve_models(&mut self, _endpoint: ModelEndpoint) {}
 
     /// Returns advice for a failure that the running program reported, if its confinement may be the cause.
     fn hint(&self, _failure: &str) -> Option<String> {

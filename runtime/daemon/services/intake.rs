@@ -291,7 +291,7 @@ impl Intake {
         let serve = self.serve.now();
         let refused = |name: &Path| {
             let message = format!(
-                "invalid bundle `{}`: expected one that the tenant has pushed, or one of these: {}",
+                "invalid bundle `{}`: expected one that the tenant has pushed or its worker has declared (see `anthill bundle list`), or one of these: {}",
                 shown(name),
                 listed(&serve.bundles, tenant)
             );

@@ -3,11 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use anthill_contracts::codes;
-use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::clock::{Clock as _, SystemClock};
-use anthill_contracts::ports::gateway::Asker;
-use anthill_endpoint::{BODY_BYTES_MAX, CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
+use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse, ModelEndpoint};
 use futures::StreamExt as _;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody};
@@ -20,28 +16,25 @@ use tokio::time::timeout;
 /// How long a request waits for the agent, which connects just after the program has started.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 
-/// Turns a program's requests into steps of its task.
+/// Passes a program's requests to its agent.
 #[derive(Default)]
-pub(crate) struct Endpoint {
-    asker: SetOnce<Asker>,
-    memory: Memory,
-}
+pub(crate) struct Endpoint(SetOnce<ModelEndpoint>);
 
 impl Endpoint {
-    pub(crate) fn connect(&self, asker: Asker) {
+    pub(crate) fn connect(&self, models: ModelEndpoint) {
         // A program has one agent.
-        let _ = self.asker.set(asker);
+        let _ = self.0.set(models);
     }
 
     pub(super) async fn respond(
         &self,
         request: Request<Incoming>,
     ) -> Response<UnsyncBoxBody<Bytes, Infallible>> {
-        let (status, kind, body) = match self.call(request).await.unwrap_or_else(|error| refusal(&error)) {
-            anthill_endpoint::Response::Json(status, json) => {
+        let (status, kind, body) = match self.call(request).await {
+            EndpointResponse::Json(status, json) => {
                 (status, "application/json", Full::from(json).boxed_unsync())
             }
-            anthill_endpoint::Response::Events(events) => {
+            EndpointResponse::Events(events) => {
                 let frames = events.map(|event| Ok(Frame::data(event.into())));
                 (200, "text/event-stream", StreamBody::new(frames).boxed_unsync())
             }
@@ -54,22 +47,17 @@ impl Endpoint {
         response
     }
 
-    async fn call(&self, request: Request<Incoming>) -> Result<anthill_endpoint::Response, UserError> {
-        let invalid = |message: &str| UserError::new(&codes::REQUEST_INVALID, message);
-        let api = api_at(request.uri().path());
-        let api = api.ok_or_else(|| {
-            invalid(&format!(
-                "no such route: expected {CHAT_PATH} or {RESPONSES_PATH}"
-            ))
-        })?;
-        let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| invalid(&format!("cannot read the request: {error}")))?;
-        let (call, question) = anthill_endpoint::read(api, &body.to_bytes(), self.memory.of(""))?;
-        let asker = timeout(CONNECT_WAIT, self.asker.wait()).await;
-        let asker = asker.map_err(|_| invalid("only the program of a role can call a model"))?;
-        let (text, deltas) = LiveText::new();
-        Ok(call
-            .respond(asker(question, deltas), text, SystemClock::new().now())
-            .await)
+    async fn call(&self, request: Request<Incoming>) -> EndpointResponse {
+        let refusal = |status, message: &str| {
+            EndpointResponse::Json(status, format!(r#"{{"error":{{"message":"{message}"}}}}"#))
+        };
+        let (head, body) = request.into_parts();
+        let Ok(body) = Limited::new(body, ENDPOINT_BYTES_MAX).collect().await else {
+            return refusal(413, &format!("the request exceeds {ENDPOINT_BYTES_MAX} bytes"));
+        };
+        match timeout(CONNECT_WAIT, self.0.wait()).await {
+            Ok(models) => models(head.uri.path(), &body.to_bytes()).await,
+            Err(_) => refusal(403, "only the program of a role can call a model"),
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! What a task has done and read so far, as far as its next writes depend on it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_actors::agent::AgentKey;
 use anthill_actors::dispatch::CallIntent;
+use anthill_actors::program_loop::Writes;
 use anthill_actors::worker::DoneWrite;
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::id::{TaskId, ToolCallId};
@@ -114,13 +114,15 @@ impl<B: Bugs> Lead<B> {
         done.collect()
     }
 
-    /// Returns the writes that a task's restarted program has to ask for again, with the names of their tools.
-    pub(super) fn writes_of_run(&self, task_id: TaskId) -> BTreeMap<ToolCallId, String> {
+    /// Returns the writes that a task's restarted program has to ask for again.
+    pub(super) fn writes_of_run(&self, task_id: TaskId) -> Writes {
         let writes = self.record.job.calls.of_task(task_id).filter(|entry| {
             (entry.is_in_effect() || entry.replays.is_some() || is_approved_write(entry))
                 && self.is_of_run(entry)
         });
-        writes.map(|entry| (entry.call_id, entry.tool.clone())).collect()
+        writes
+            .map(|entry| (entry.call_id, (entry.tool.clone(), entry.requested)))
+            .collect()
     }
 
     /// Returns the recorded write that supplies the outcome of this one, if there is one.

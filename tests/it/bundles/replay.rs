@@ -127,13 +127,22 @@ fn a_killed_program_goes_on_from_the_record() {
     check_asked_once(&server, &place);
 }
 
-/// An answer to another question would be a lie.
 #[test]
-fn a_program_that_asks_otherwise_than_before_is_told_so() {
+fn a_program_that_asks_otherwise_than_before_is_answered_live() {
     if !has_python() {
         return;
     }
-    let (_server, place) = asking("str(os.getpid())");
-    let told = run_with_kills(&place).refused(1, "AH0501");
-    assert!(told.contains("made a different request at step 0"), "{told}");
+    let (server, place) = asking("str(os.getpid())");
+    run_with_kills(&place).ok();
+    assert_eq!(
+        server.calls().len(),
+        6,
+        "each program asks its first question twice"
+    );
+    let events = place.run(["job", "events", "job_", "--json"]).ok();
+    assert_eq!(
+        events.matches("the request differs from step 0").count(),
+        2,
+        "{events}"
+    );
 }

@@ -111,6 +111,12 @@ fn budgets_holds_and_failures_of_the_provider_have_their_status() {
     assert_eq!(replies[2].json()["error"]["code"], "AH0722");
     served.wait_until(job_of(&replies[2]), "cancelled");
 
+    let stranger = served.call(("POST", CHAT), Some("wrong"), Some(&small));
+    assert_eq!(
+        (stranger.status, &stranger.json()["error"]["code"]),
+        (401, &json!("AH0701"))
+    );
+
     let say = |text: &str| client.post_with(RESPONSES, "", &json!({ "model": "fake/m", "input": text }));
     let wrong = say("Wrong");
     assert!(

@@ -252,3 +252,24 @@ fn a_task_that_was_never_delivered_uses_no_attempt() {
     worker.lease(NONE).say(&finish());
     served.wait_until(&job, "succeeded");
 }
+
+#[test]
+fn a_job_file_can_name_a_declared_role() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "default");
+    worker.post("/v1/worker/roles", &json!({ "name": "support" }));
+    let job = "name = \"ticket\"\ngoal = \"Help.\"\nbundle = \"support\"\nmodel = \"fake/m\"\n";
+    let (away, address) = (
+        Workplace::default().with_variable("ANTHILL_KEY", &worker.key),
+        format!("--server=http://{}", served.http),
+    );
+    for (place, flag) in [(&served.place, "--quiet"), (&away, address.as_str())] {
+        place.write("jobs/ticket.toml", job);
+        place.run(["plan", "jobs/ticket.toml", flag]).ok();
+        let running = place.launch(["run", "jobs/ticket.toml", flag]);
+        worker.lease(NONE).say(&finish());
+        running.end().ok();
+        assert_eq!(place.read("anthill-out/ticket/ticket.md"), "Done.\n");
+    }
+}

@@ -56,9 +56,22 @@ class Daemon:
     def connect(self) -> http.client.HTTPConnection:
         return http.client.HTTPConnection(self.address)
 
-    def send(self, over: http.client.HTTPConnection, path: str, body: Json | None, token: str = "") -> bytes:
-        headers = {"Authorization": f"Bearer {self.key}"} | ({"anthill-task": token} if token else {})
-        over.request("POST" if body else "GET", path, json.dumps(body).encode() if body else None, headers)
+    def send(
+        self,
+        over: http.client.HTTPConnection,
+        path: str,
+        body: Json | None,
+        token: str = "",
+    ) -> bytes:
+        headers = {"Authorization": f"Bearer {self.key}"} | (
+            {"anthill-task": token} if token else {}
+        )
+        over.request(
+            "POST" if body else "GET",
+            path,
+            json.dumps(body).encode() if body else None,
+            headers,
+        )
         response = over.getresponse()
         content = response.read()
         if response.status != 200:
@@ -66,13 +79,23 @@ class Daemon:
         return content
 
     def submit(self, nodes: list[Json], **more: object) -> str:
-        spec = {"name": "bench", "goal": "Work.", "bundle": "bench", "shape": "plan", "plan": {"nodes": nodes}}
-        return str(json.loads(self.send(self.connect(), "/v1/jobs", spec | more))["job_id"])
+        spec = {
+            "name": "bench",
+            "goal": "Work.",
+            "bundle": "bench",
+            "shape": "plan",
+            "plan": {"nodes": nodes},
+        }
+        return str(
+            json.loads(self.send(self.connect(), "/v1/jobs", spec | more))["job_id"]
+        )
 
     def run(self, nodes: list[Json], work: Json) -> tuple[float, bytes]:
         """Runs a job, and returns its duration and its events."""
         start = time.perf_counter()
-        events = self.send(self.connect(), f"/v1/jobs/{self.submit(nodes, work=work)}/events", None)
+        events = self.send(
+            self.connect(), f"/v1/jobs/{self.submit(nodes, work=work)}/events", None
+        )
         if b"job_succeeded" not in events:
             raise RuntimeError(f"the job did not succeed: {events[-600:]!r}")
         return time.perf_counter() - start, events
@@ -88,14 +111,31 @@ def serving(folder: Path, provider_port: int = 1) -> Iterator[Daemon]:
     (folder / "bench/bundle.toml").write_text('name = "bench"\n')
     (folder / "bench/roles/nothing.md").write_text(ROLE % "item")
     (folder / "bench/roles/chain.md").write_text(ROLE % "none")
-    (folder / "anthill.toml").write_text(f'{CONFIG}base_url = "http://127.0.0.1:{provider_port}/v1"\n')
+    (folder / "anthill.toml").write_text(
+        f'{CONFIG}base_url = "http://127.0.0.1:{provider_port}/v1"\n'
+    )
     command = [os.environ["ANTHILL"], "--config", "anthill.toml"]
-    with subprocess.Popen([*command, "serve", "--json"], cwd=folder, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(
+        [*command, "serve", "--json"], cwd=folder, stdout=subprocess.PIPE
+    ) as process:
         try:
             assert process.stdout
             address = json.loads(process.stdout.readline())["ready"]["http"]
-            create = [*command, "key", "create", "bench", "--role", "developer", "--tenant"]
-            keys = [subprocess.check_output([*create, tenant], cwd=folder, text=True).strip() for tenant in "ab"]
+            create = [
+                *command,
+                "key",
+                "create",
+                "bench",
+                "--role",
+                "developer",
+                "--tenant",
+            ]
+            keys = [
+                subprocess.check_output(
+                    [*create, tenant], cwd=folder, text=True
+                ).strip()
+                for tenant in "ab"
+            ]
             yield Daemon(process.pid, address, *keys)
         finally:
             process.terminate()
@@ -107,12 +147,17 @@ def measured(daemon: Daemon, result: Json) -> Iterator[None]:
     wall, own, daemons = time.perf_counter(), time.process_time(), daemon.cpu_seconds()
     yield
     result["wall_s"] = time.perf_counter() - wall
-    result["driver_cpu_s"], result["daemon_cpu_s"] = time.process_time() - own, daemon.cpu_seconds() - daemons
+    result["driver_cpu_s"], result["daemon_cpu_s"] = (
+        time.process_time() - own,
+        daemon.cpu_seconds() - daemons,
+    )
     print("MARK end", flush=True)
 
 
 @contextmanager
-def working(daemon: Daemon, role: str, handler: Callable[..., str], slots: int) -> Iterator[None]:
+def working(
+    daemon: Daemon, role: str, handler: Callable[..., str], slots: int
+) -> Iterator[None]:
     worker = Worker(f"http://{daemon.address}", daemon.key, slots=slots, declare=False)
     worker.role(role)(handler)
     thread = threading.Thread(target=worker.run)
@@ -127,12 +172,23 @@ def working(daemon: Daemon, role: str, handler: Callable[..., str], slots: int) 
 def fan_out(folder: Path, params: Json) -> Json:
     """Runs jobs of `n` tasks that do nothing, one job after the other."""
     nodes: list[Json] = [
-        {"id": "fan", "kind": "map", "role": "nothing", "items": [str(n) for n in range(params["n"])]},
+        {
+            "id": "fan",
+            "kind": "map",
+            "role": "nothing",
+            "items": [str(n) for n in range(params["n"])],
+        },
         {"id": "join", "kind": "join", "deps": ["fan"]},
     ]
     result: Json = {}
-    with serving(folder) as daemon, working(daemon, "nothing", lambda _: "1", 64), measured(daemon, result):
-        runs = [daemon.run(nodes, {"workers_max": 64}) for _ in range(params.get("jobs", 5))]
+    with (
+        serving(folder) as daemon,
+        working(daemon, "nothing", lambda _: "1", 64),
+        measured(daemon, result),
+    ):
+        runs = [
+            daemon.run(nodes, {"workers_max": 64}) for _ in range(params.get("jobs", 5))
+        ]
     done = sum(min(params["n"], events.count(b"task_succeeded")) for _, events in runs)
     return result | {"job_s": [seconds for seconds, _ in runs], "sum": done}
 
@@ -144,14 +200,28 @@ def chains(folder: Path, params: Json) -> Json:
     def chain(task: Any) -> str:
         for number in range(steps):
             start = time.perf_counter()
-            task.step("nothing", lambda number: number, {"number": number}, effect=params.get("effect", "read"))
+            task.step(
+                "nothing",
+                lambda number: number,
+                {"number": number},
+                effect=params.get("effect", "read"),
+            )
             gaps.append((time.perf_counter() - start) * 1000)
         return "1"
 
     nodes, result = [{"id": "chain", "kind": "agent", "role": "chain"}], Json()
-    with serving(folder) as daemon, working(daemon, "chain", chain, jobs), measured(daemon, result):
+    with (
+        serving(folder) as daemon,
+        working(daemon, "chain", chain, jobs),
+        measured(daemon, result),
+    ):
         with ThreadPoolExecutor(jobs) as pool:
-            runs = list(pool.map(lambda _: daemon.run(nodes, {"steps_per_task_max": 2 * steps}), range(jobs)))
+            runs = list(
+                pool.map(
+                    lambda _: daemon.run(nodes, {"steps_per_task_max": 2 * steps}),
+                    range(jobs),
+                )
+            )
     if any(events.count(b"step_recorded") < steps for _, events in runs):
         raise RuntimeError("steps are missing from the journal")
     return result | {"job_s": [seconds for seconds, _ in runs], "step_ms": gaps}
@@ -161,18 +231,28 @@ def provide(listener: socket.socket) -> None:
     """Streams the same completion of 20 chunks to every request, without delay."""
     chunks: list[Json] = [{"choices": [{"delta": {"content": "word "}}]}] * 20
     usage = {"prompt_tokens": 9, "completion_tokens": 20}
-    chunks = [*chunks, {"choices": [{"delta": {}, "finish_reason": "stop"}], "usage": usage}]
-    body = "".join(f"data: {json.dumps(chunk)}\n\n" for chunk in chunks) + "data: [DONE]\n\n"
+    chunks = [
+        *chunks,
+        {"choices": [{"delta": {}, "finish_reason": "stop"}], "usage": usage},
+    ]
+    body = (
+        "".join(f"data: {json.dumps(chunk)}\n\n" for chunk in chunks)
+        + "data: [DONE]\n\n"
+    )
     response = f"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nContent-Length: {len(body)}\r\n\r\n{body}"
 
     def answer(client: socket.socket) -> None:
         with client, client.makefile("rb") as requests:
             while requests.readline():
-                requests.read(int(http.client.parse_headers(requests)["Content-Length"]))
+                requests.read(
+                    int(http.client.parse_headers(requests)["Content-Length"])
+                )
                 client.sendall(response.encode())
 
     while True:
-        threading.Thread(target=answer, args=(listener.accept()[0],), daemon=True).start()
+        threading.Thread(
+            target=answer, args=(listener.accept()[0],), daemon=True
+        ).start()
 
 
 def endpoint(folder: Path, params: Json) -> Json:
@@ -181,19 +261,34 @@ def endpoint(folder: Path, params: Json) -> Json:
     threading.Thread(target=provide, args=(listener,), daemon=True).start()
     port, calls = listener.getsockname()[1], params["calls"]
     with serving(folder, port) as daemon:
-        direct, through = http.client.HTTPConnection("127.0.0.1", port), daemon.connect()
+        direct, through = (
+            http.client.HTTPConnection("127.0.0.1", port),
+            daemon.connect(),
+        )
         nodes = [{"id": "chain", "kind": "agent", "role": "chain"}]
         daemon.submit(nodes, model="fake/m", work={"steps_per_task_max": calls})
-        token = json.loads(daemon.send(through, "/v1/worker/lease", {"roles": ["chain"]}))["tasks"][0]["token"]
-        ways = {"direct": (direct, ""), "ordinary_key": (through, ""), "task_token": (through, token)}
+        token = json.loads(
+            daemon.send(through, "/v1/worker/lease", {"roles": ["chain"]})
+        )["tasks"][0]["token"]
+        ways = {
+            "direct": (direct, ""),
+            "ordinary_key": (through, ""),
+            "task_token": (through, token),
+        }
         times: dict[str, list[float]] = {way: [] for way in ways}
         for number in range(calls):
-            body = {"model": "fake/m", "stream": True, "messages": [{"role": "user", "content": f"Say {number}."}]}
+            body = {
+                "model": "fake/m",
+                "stream": True,
+                "messages": [{"role": "user", "content": f"Say {number}."}],
+            }
             for way, (over, own_token) in ways.items():
                 # The previous call's job ends in the background.
                 time.sleep(0.005)
                 start = time.perf_counter()
-                if not daemon.send(over, "/v1/chat/completions", body, own_token).endswith(b"[DONE]\n\n"):
+                if not daemon.send(
+                    over, "/v1/chat/completions", body, own_token
+                ).endswith(b"[DONE]\n\n"):
                     raise RuntimeError("a stream is incomplete")
                 times[way].append((time.perf_counter() - start) * 1000)
     return {f"{way}_p50_ms": statistics.median(each) for way, each in times.items()}
@@ -234,7 +329,9 @@ def pollers(folder: Path, params: Json) -> Json:
 
 
 if __name__ == "__main__":
-    workload = {"w1": fan_out, "w2": chains, "endpoint": endpoint, "pollers": pollers}[sys.argv[1]]
+    workload = {"w1": fan_out, "w2": chains, "endpoint": endpoint, "pollers": pollers}[
+        sys.argv[1]
+    ]
     given = DEFAULTS | json.loads(sys.argv[2] if len(sys.argv) > 2 else "{}")
     with tempfile.TemporaryDirectory(dir=given.get("dir")) as scratch:
         print("RESULT", json.dumps(workload(Path(scratch), given)), flush=True)

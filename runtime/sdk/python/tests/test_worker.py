@@ -123,12 +123,22 @@ def test_an_exception_is_retried_unless_it_is_permanent(client, run):
     assert runs == ["flaky", "flaky", "hopeless"]
 
 
-def test_a_rejected_result_fails_with_the_violations(client, run):
+def test_a_result_of_the_wrong_type_fails_at_once(client, run):
     def handler(task) -> str:
-        return {"not": "text"}
+        return Point(())
 
+    with pytest.raises(JobError, match="expected str, got Point") as caught:
+        client.result(run(handler, model=None))
+    assert "crashed" not in str(caught.value)
+
+
+def test_a_rejected_result_fails_with_the_violations(client, start):
+    client._change("/worker/roles", {"name": "writer", "output": "text"})
+    worker = Worker(declare=False)
+    worker.role("writer")(lambda task: {"not": "text"})
+    start(worker)
     with pytest.raises(JobError, match=r"the result was rejected: .*contract_violation.*expected text"):
-        client.result(run(handler))
+        client.result(client.submit("writer", "Write."))
 
 
 def test_failed_steps(client, run):

@@ -51,7 +51,7 @@ export class Task {
       task.#closed = new Error("the task has ended; await every call before the handler returns");
       if (work === undefined) throw new PermanentError("the handler returned nothing; return the task's work");
       const answer = await lease.send<{ rejected: Violation[] } | null>({ finish: work });
-      if (answer) throw new Error(`the work was rejected: ${answer.rejected.map(({ reason, detail }) => `${reason}: ${detail}`).join("; ")}`);
+      if (answer) throw new PermanentError(`the work was rejected: ${answer.rejected.map(({ reason, detail }) => `${reason}: ${detail}`).join("; ")}`);
     } catch (error) {
       task.#closed ??= new Error("the task has failed");
       await lease.send({ fail: { message: messageOf(error), again: !(error instanceof PermanentError) } });

@@ -111,7 +111,7 @@ describe("Task", { concurrency: 4 }, () => {
   });
 
   it("fails with the violations of rejected work", async (t) => {
-    await assert.rejects(resultOf(t, "rejected", () => ({ not: "text" }), { spec: { work: { attempts_max: 1 } } }), /the work was rejected: \w+/);
+    await assert.rejects(resultOf(t, "rejected", () => ({ not: "text" })), (error) => /the work was rejected: \w+/.test(error.message) && !/crashed/.test(error.message));
   });
 
   it("aborts the signal and every further call when the job is cancelled", async (t) => {

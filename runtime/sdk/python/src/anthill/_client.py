@@ -50,7 +50,7 @@ class Client:
 
     def submit(self, /, bundle: str, goal: str, *, idempotency_key: str | None = None, **job: Any) -> str:
         """Submits a job for a bundle or a worker's role, and returns its ID. `job` has further keys of a job file."""
-        body = {"name": bundle, "bundle": bundle, "goal": goal, **job}
+        body = {"name": bundle, "bundle": bundle, "goal": goal, **{k: v for k, v in job.items() if v is not None}}
         return str(self._change("/jobs", body, idempotency_key)["job_id"])
 
     def show(self, job_id: str) -> Row:

@@ -33,7 +33,7 @@ class Role:
 
     def _run(self, lease: Lease, begin: Any) -> None:
         try:
-            lease.finish(self._call(Task(lease, begin or lease.begin())))
+            lease.finish(self._checked(self._call(Task(lease, begin or lease.begin()))))
         except BaseException as error:
             self._fail(lease, error)
         finally:
@@ -43,7 +43,8 @@ class Role:
         running = asyncio.current_task()
         lease.on_end(lambda: running and running.get_loop().call_soon_threadsafe(running.cancel))
         try:
-            await lease.afinish(await self._call(AsyncTask(lease, begin or await in_thread(lease.begin))))
+            task = AsyncTask(lease, begin or await in_thread(lease.begin))
+            await lease.afinish(self._checked(await self._call(task)))
         except BaseException as error:
             running = None
             start(functools.partial(self._fail, lease, error))
@@ -55,6 +56,11 @@ class Role:
         if not self._takes_value:
             return self._handler(task)
         return self._handler(task, task.goal if task.input["kind"] == "goal" else task.input)
+
+    def _checked(self, work: Any) -> Any:
+        if self.declaration["output"] == "text" and not isinstance(work, str):
+            raise PermanentError(f"invalid result of role `{self._name}`: expected str, got {type(work).__name__}")
+        return work
 
     def _fail(self, lease: Lease, error: BaseException) -> None:
         if lease.has_ended:
