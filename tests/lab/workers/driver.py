@@ -214,14 +214,14 @@ def chains(folder: Path, params: Json) -> Json:
         serving(folder) as daemon,
         working(daemon, "chain", chain, jobs),
         measured(daemon, result),
+        ThreadPoolExecutor(jobs) as pool,
     ):
-        with ThreadPoolExecutor(jobs) as pool:
-            runs = list(
-                pool.map(
-                    lambda _: daemon.run(nodes, {"steps_per_task_max": 2 * steps}),
-                    range(jobs),
-                )
+        runs = list(
+            pool.map(
+                lambda _: daemon.run(nodes, {"steps_per_task_max": 2 * steps}),
+                range(jobs),
             )
+        )
     if any(events.count(b"step_recorded") < steps for _, events in runs):
         raise RuntimeError("steps are missing from the journal")
     return result | {"job_s": [seconds for seconds, _ in runs], "step_ms": gaps}
