@@ -216,10 +216,11 @@ fn who_does_the_work_is_said_once() {
         let file = role(keys);
         check("roles/one.md", &file, &format!("roles/one.md:4: {expected}"));
     };
-    let run = "`anthill.run`: expected `program: [NAME, ARGUMENT..]` or `native: NAME`";
+    let run = "`anthill.run`: expected `program: [NAME, ARGUMENT..]`, `worker: {}` or `native: NAME`";
     for keys in [
         "{program: [sh], native: join}",
         "{native: join, seconds_max: 5}",
+        "{worker: {}, program: [sh]}",
         "{opinion: one}",
         "sh programs/check",
         "[sh, programs/check]",
