@@ -161,6 +161,12 @@ impl Holds {
         metrics::holds(standing.values().map(Vec::len).sum());
     }
 
+    /// Returns whether a hold puts a tenant in draft mode.
+    pub fn is_draft(&self, tenant: &TenantId) -> bool {
+        self.find(tenant, |held| held.hold.scope == Scope::Draft)
+            .is_some()
+    }
+
     /// Every hold that stands.
     pub fn list(&self) -> Vec<Hold> {
         let standing = self.standing.read().unwrap_or_else(PoisonError::into_inner);
@@ -206,6 +212,8 @@ fn covers(hold: &Hold, origin: &Origin, callee: Option<Callee<'_>>) -> bool {
                 matches!(callee, Some(Callee::Tool(tool) | Callee::Write(tool)) if tool == name)
             }
             Scope::Effects => matches!(callee, Some(Callee::Write(_))),
+            // Policy enforces it.
+            Scope::Draft => false,
             Scope::Provider(name) => callee == Some(Callee::Provider(name)),
         }
 }

@@ -174,6 +174,16 @@ impl WorkerQueues {
             .collect()
     }
 
+    /// Returns the number of polls and of queued tasks, by tenant and role.
+    pub fn counts(&self) -> BTreeMap<(TenantId, String), [u64; 2]> {
+        let (state, mut counts) = (self.lock(), BTreeMap::<_, [u64; 2]>::new());
+        let polls = state.polls.keys().map(|place| (place, 0));
+        for ((tenant, role, _), index) in polls.chain(state.tasks.keys().map(|place| (place, 1))) {
+            counts.entry((tenant.clone(), role.clone())).or_default()[index] += 1;
+        }
+        counts
+    }
+
     /// Returns what the tasks of a job wait for.
     pub(super) fn waits_of(&self, job_id: JobId) -> Vec<WorkerWait> {
         let (state, mut waits) = (self.lock(), BTreeMap::new());

@@ -34,7 +34,7 @@ use operations::Operations;
 use uploads::Archives;
 
 pub use exchange::{cause_of, is_loopback};
-pub use issuer::{check_issuer, signing_keys};
+pub use issuer::{SignInEndpoints, Tokens, check_issuer, sign_in_endpoints, signing_keys};
 
 /// How long a daemon may take to show that it is there: a busy one takes its time, and where there is none that is known at once.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
@@ -94,6 +94,13 @@ impl Client {
             Ok(answer) => answer.map(drop).map_err(|error| self.exchange.broken(&error)),
             Err(_) => Err(self.exchange.away("the request timed out")),
         }
+    }
+
+    /// Creates a link that signs a browser in to the console once.
+    pub async fn console_link(&self) -> Result<String, UserError> {
+        self.exchange
+            .answer(self.exchange.request(Method::POST, "/console/links"))
+            .await
     }
 
     /// The colony as the key may use it, or as the tenant that is named may, where the key is for several.

@@ -12,7 +12,7 @@ use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{JobView, PAGE_ROWS_MAX, Resumption, Submission};
 use anthill_contracts::ports::identity::{Caller, Role};
-use anthill_contracts::ports::store::{ArtifactRow, JobFilter, StepRow, TaskRow};
+use anthill_contracts::ports::store::{ArtifactRow, JobFilter, JobRow, StepRow, TaskRow};
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use axum::Json;
 use axum::body::Bytes;
@@ -32,6 +32,9 @@ use crate::wire::{
 
 /// Jobs of a page whose length is not asked for.
 const JOBS_USUAL: usize = 100;
+
+/// Maximum number of jobs that one request searches.
+const SEARCHED_JOBS_MAX: usize = 10_000;
 
 /// Frames that are read at once.
 const FRAMES_AT_ONCE: usize = 64;
@@ -186,15 +189,44 @@ fn changing() -> [Route; 7] {
 
 async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Json<Page<JobView>>, Problem> {
     let rows_max = length(query.limit, JOBS_USUAL)?;
-    let filter = JobFilter {
+    let search = query.search.as_deref().map(str::to_lowercase);
+    let matches = |job: &JobRow| {
+        let has = |text: &str| {
+            [
+                job.name.clone(),
+                job.goal.to_lowercase(),
+                job.job_id.to_string().to_lowercase(),
+            ]
+            .iter()
+            .any(|field| field.contains(text))
+        };
+        (query.bundle.is_none() || query.bundle == job.bundle) && search.as_deref().is_none_or(has)
+    };
+    let is_filtered = search.is_some() || query.bundle.is_some();
+    let mut filter = JobFilter {
         tenant: None,
         state: query.state,
         before: query.before,
-        rows_max,
+        rows_max: if is_filtered { PAGE_ROWS_MAX } else { rows_max },
     };
-    let rows = session.colony.jobs.list(filter).await?;
-    let last = rows.last().filter(|_| rows.len() >= rows_max);
-    let next = last.map(|job| job.row.job_id.to_string());
+    let mut rows = Vec::new();
+    'search: for _ in 0..SEARCHED_JOBS_MAX / PAGE_ROWS_MAX {
+        let read = session.colony.jobs.list(filter.clone()).await?;
+        let is_last = read.len() < filter.rows_max;
+        for job in read {
+            filter.before = Some(job.row.job_id);
+            if matches(&job.row) {
+                rows.push(job);
+            }
+            if rows.len() >= rows_max {
+                break 'search;
+            }
+        }
+        if is_last {
+            return Ok(Json(Page { rows, next: None }));
+        }
+    }
+    let next = filter.before.map(|job_id| job_id.to_string());
     Ok(Json(Page { rows, next }))
 }
 

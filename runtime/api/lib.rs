@@ -15,6 +15,8 @@ mod client;
 mod endpoint;
 mod events;
 mod extract;
+mod front;
+mod inspection;
 mod jobs;
 mod keys;
 mod knowledge;
@@ -32,12 +34,23 @@ mod server;
 mod shares;
 #[cfg(test)]
 mod testing;
+pub mod transcript;
+pub mod tree;
+pub mod trend;
 mod uploads;
 mod why;
 mod wire;
 mod workers;
 
-pub use client::{Address, Client, cause_of, check_issuer, is_loopback, signing_keys};
+pub use client::{
+    Address, Client, SignInEndpoints, Tokens, cause_of, check_issuer, is_loopback, sign_in_endpoints,
+    signing_keys,
+};
+pub use front::{Front, InProcess};
+pub use inspection::Identity;
 pub use mcp::McpServer;
+pub use problem::{response_of, status_of};
 pub use rates::RequestRate;
 pub use server::{Certificate, CertificateError, Listener, Server, ServerArguments, ServerLimits, ServerTls};
+pub use shares::Shares;
+pub use wire::Page;

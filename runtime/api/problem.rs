@@ -157,6 +157,11 @@ pub(crate) fn outwards(error: &UserError) -> UserError {
     told
 }
 
+/// Returns the problem document of an error, for a caller who does not own the daemon.
+pub fn response_of(error: UserError) -> Response {
+    Problem(error).into_response()
+}
+
 impl From<UserError> for Problem {
     fn from(error: UserError) -> Self {
         Self(error)
@@ -176,7 +181,7 @@ fn is_any(code: &Code, others: &[&Code]) -> bool {
 
 /// The status that goes with a code. What the codes of one exit code have in common decides, but for those named here.
 /// Only a defect is an internal error.
-pub(crate) fn status_of(code: &Code) -> StatusCode {
+pub fn status_of(code: &Code) -> StatusCode {
     let is = |others: &[&Code]| is_any(code, others);
     if is(&[&codes::CALLER_UNKNOWN]) {
         return StatusCode::UNAUTHORIZED;

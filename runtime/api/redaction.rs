@@ -27,7 +27,13 @@ use crate::wire::{EVENT_STREAM, REDACTED};
 mod paths;
 
 /// The routes that report on the machine, and may name any of its files.
-const MACHINE_ROUTES: [&str; 4] = ["/v1/collect", "/v1/health", "/v1/nodes", "/v1/reload"];
+const MACHINE_ROUTES: [&str; 5] = [
+    "/v1/activity",
+    "/v1/collect",
+    "/v1/health",
+    "/v1/nodes",
+    "/v1/reload",
+];
 
 /// The fields that hold what a user or a model wrote. An approver, for one, must see a call's real arguments.
 const USER_FIELDS: [&str; 29] = [

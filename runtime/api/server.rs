@@ -39,6 +39,7 @@ use tokio::time;
 use tracing::warn;
 
 use crate::extract::{BodyShare, Session, header};
+use crate::front::{Delegated, Front, InProcess};
 use crate::mcp::{self, McpServer};
 use crate::metrics::MetricsPage;
 use crate::problem::{self, Problem};
@@ -47,8 +48,8 @@ use crate::repeats::Repeats;
 use crate::route::{self, Route};
 use crate::shares::Shares;
 use crate::{
-    artifacts, audit, bundles, calls, endpoint, jobs, keys, knowledge, metrics, nodes, operations, uploads,
-    why, workers,
+    artifacts, audit, bundles, calls, endpoint, inspection, jobs, keys, knowledge, metrics, nodes,
+    operations, uploads, why, workers,
 };
 
 mod connections;
@@ -122,6 +123,8 @@ pub struct ServerArguments {
     pub metrics: MetricsPage,
     /// The MCP server behind `/mcp`.
     pub mcp: McpServer,
+    /// The handlers that come before authentication.
+    pub fronts: Vec<Arc<dyn Front>>,
     /// How many requests each caller may send.
     pub request_rate: RequestRate,
     /// Its other limits.
@@ -142,7 +145,7 @@ impl Server {
     pub async fn start(listeners: Vec<Listener>, arguments: &ServerArguments) -> Result<Self, UserError> {
         let (stopping, stopped) = watch::channel(false);
         let limits = arguments.limits;
-        let service = TowerToHyperService::new(service_over(arguments));
+        let service = TowerToHyperService::new(service_over(arguments).layer(Extension(stopped.clone())));
         let mut edge = Tasks::new("edge", Arc::clone(&arguments.clock));
         for listener in listeners {
             let connections = Connections {
@@ -191,6 +194,7 @@ fn table() -> Vec<Route> {
     [
         jobs::routes(),
         why::routes(),
+        inspection::routes(),
         calls::routes(),
         artifacts::routes(),
         knowledge::routes(),
@@ -230,7 +234,7 @@ fn service_over(arguments: &ServerArguments) -> Router {
         waiting_bytes: Arc::new(Shares::new(WAITING_BYTES_MAX)),
         room_time_max: arguments.limits.request_time_max / 2,
     };
-    route::router(&table())
+    let api = route::router(&table())
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(Arc::clone(&arguments.metrics)))
@@ -245,7 +249,39 @@ fn service_over(arguments: &ServerArguments) -> Router {
         .layer(middleware::from_fn_with_state(
             arguments.limits.request_time_max,
             answer_in_time,
-        ))
+        ));
+    let fronts = Fronts {
+        api: api.clone(),
+        all: arguments.fronts.clone().into(),
+    };
+    api.layer(middleware::from_fn_with_state(fronts, to_front))
+}
+
+/// The handlers that come before authentication, and the API behind them.
+#[derive(Clone)]
+struct Fronts {
+    all: Arc<[Arc<dyn Front>]>,
+    api: Router,
+}
+
+/// Passes a request to the front that handles it, if any.
+async fn to_front(State(fronts): State<Fronts>, request: Request, next: Next) -> Response {
+    let Some(front) = fronts.all.iter().find(|front| front.handles(&request)) else {
+        return next.run(request).await;
+    };
+    let peer = request.extensions().get::<Peer>().cloned();
+    let credential = credential_of(request.headers(), peer.as_ref().and_then(|peer| peer.user)).ok();
+    let mut connection = http::Extensions::new();
+    if let Some(peer) = peer {
+        connection.insert(peer);
+    }
+    let api = InProcess {
+        api: fronts.api,
+        connection,
+        stopping: request.extensions().get().cloned(),
+        credential,
+    };
+    Arc::clone(front).respond(request, api).await
 }
 
 /// Most requests of one tenant that are under way at once, streams among them: it leaves some connections to others.
@@ -408,7 +444,12 @@ async fn authenticate(
 ) -> Result<Response, Problem> {
     let peer = request.extensions().get::<Peer>().cloned();
     let user = peer.as_ref().and_then(|peer| peer.user);
-    let credential = credential_of(request.headers(), user)?;
+    let delegated = request.extensions_mut().remove::<Delegated>();
+    let is_delegated = delegated.is_some();
+    let credential = match delegated {
+        Some(Delegated(credential)) => credential,
+        None => credential_of(request.headers(), user)?,
+    };
     let identified = authentication.identities.identify(credential.clone()).await?;
     if let Some(peer) = peer {
         peer.identified();
@@ -416,7 +457,8 @@ async fn authenticate(
     if let Err(seconds) = authentication.rates.count(&identified.name) {
         return Ok(asked_too_often(&identified, seconds));
     }
-    let caller = speaking_for(identified.clone(), tenant_of(request.headers())?)?;
+    let mut caller = speaking_for(identified.clone(), tenant_of(request.headers())?)?;
+    caller.is_owner &= !is_delegated;
     let tenant = caller.tenant.as_ref();
     let place = tenant.map(|tenant| authentication.under_way.of(Some(tenant)).try_acquire_owned());
     let Ok(place) = place.transpose() else {

@@ -10,7 +10,7 @@ use anthill_contracts::id::TenantId;
 use tokio::sync::Semaphore;
 
 /// Room for each tenant that has taken some of it or waits for it, and nothing for the others.
-pub(crate) struct Shares {
+pub struct Shares {
     /// How much there is for each.
     share: usize,
     tenants: Mutex<BTreeMap<Option<TenantId>, Weak<Semaphore>>>,
@@ -18,7 +18,7 @@ pub(crate) struct Shares {
 
 impl Shares {
     /// Nothing is taken yet.
-    pub(crate) fn new(share: usize) -> Self {
+    pub fn new(share: usize) -> Self {
         Self {
             share,
             tenants: Mutex::default(),
@@ -26,7 +26,7 @@ impl Shares {
     }
 
     /// The room of a tenant. It lasts as long as a permit of it.
-    pub(crate) fn of(&self, tenant: Option<&TenantId>) -> Arc<Semaphore> {
+    pub fn of(&self, tenant: Option<&TenantId>) -> Arc<Semaphore> {
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
         tenants.retain(|_, room| room.strong_count() > 0);
         if let Some(room) = tenants.get(&tenant.cloned()).and_then(Weak::upgrade) {

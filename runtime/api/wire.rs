@@ -47,11 +47,11 @@ pub(crate) const TAR: &str = "application/x-tar";
 
 /// One page of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct Page<T> {
+pub struct Page<T> {
     /// The rows.
-    pub(crate) rows: Vec<T>,
+    pub rows: Vec<T>,
     /// Cursor for the next page; empty at the end of the list.
-    pub(crate) next: Option<String>,
+    pub next: Option<String>,
 }
 
 /// Filters for the job list, which is sorted newest first.
@@ -61,6 +61,13 @@ pub(crate) struct JobsQuery {
     /// Only jobs in this state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<JobStatus>,
+    /// Only jobs whose name, goal or id contains this text, ignoring case. One request searches up to 10 000 jobs, so a
+    /// page may be short or empty although it has a `next`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) search: Option<String>,
+    /// Only jobs of this bundle. The limit of `search` applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bundle: Option<String>,
     /// Only jobs older than this one: `next` from the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) before: Option<JobId>,

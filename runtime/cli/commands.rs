@@ -10,6 +10,7 @@ mod bench;
 mod bundle;
 mod calls;
 mod completions;
+mod console;
 mod doctor;
 mod effect;
 mod eval;
@@ -237,6 +238,15 @@ pub enum Command {
     /// Create, list and revoke API keys
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Open the web console in a browser, signed in
+    ///
+    /// Prints a link that signs in once within five minutes, and opens it with `$BROWSER` or the desktop's browser. If
+    /// no daemon is running on the data directory, runs one until Ctrl-C.
+    Console {
+        /// Only print the link
+        #[arg(long)]
+        no_open: bool,
+    },
     /// Show a live dashboard of the daemon: open problems, blocked jobs and costs
     ///
     /// Refreshes every second. Press `?` for the keyboard shortcuts. Without an interactive terminal, or with `--once`
@@ -1070,6 +1080,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Mcp { tenant } => mcp::serve(&common, tenant.as_ref()),
         Command::Prices(command) => prices::perform(&common, &command, console),
         Command::Key(command) => key::perform(&common, command, console),
+        Command::Console { no_open } => console::open(&common, !no_open, console),
         Command::Top { once } => top::top(&common, once, console),
         Command::Tenant(command) => tenant::perform(&common, command, console),
         Command::Node(command) => node::perform(&common, command, console),

@@ -90,6 +90,14 @@ pub(crate) async fn colony(setting: &Setting, tenant: Option<TenantId>) -> Resul
     Ok(found.map(|found| found.client.colony(tenant)))
 }
 
+/// Returns a one-time link into the console of the daemon, if there is one.
+pub(crate) async fn console_link(setting: &Setting) -> Result<Option<String>, UserError> {
+    match find(setting).await? {
+        Some(found) => found.client.console_link().await.map(Some),
+        None => Ok(None),
+    }
+}
+
 /// Returns whether the daemon is reached over a network, and so does not have this machine's paths.
 pub(crate) fn is_remote(setting: &Setting) -> bool {
     let address = setting.server.as_deref().map(str::parse::<Address>);

@@ -7,7 +7,6 @@
 
 pub mod call;
 pub mod effects;
-pub mod exact;
 pub mod fields;
 mod lines;
 mod live;
@@ -17,6 +16,7 @@ pub mod score;
 pub mod summary;
 pub mod tiers;
 
+pub(crate) use anthill_text::exact;
 use std::io::IsTerminal as _;
 
 use anthill_contracts::id::TaskId;

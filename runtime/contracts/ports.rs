@@ -12,6 +12,7 @@ pub mod fleet;
 pub mod gateway;
 pub mod guards;
 pub mod identity;
+pub mod inspection;
 pub mod knowledge;
 pub mod mcp;
 pub mod model;

@@ -30,6 +30,8 @@ mod policy;
 mod serve;
 mod tenants;
 mod traces;
+mod triggers;
+mod webhooks;
 
 pub use anthill_postgres::DatabaseUrl;
 pub use cluster::ClusterConfig;
@@ -43,6 +45,8 @@ pub use policy::PolicyConfig;
 pub use serve::{ServeConfig, TlsConfig};
 pub use tenants::{KeepConfig, TenantConfig};
 pub use traces::{ExportOptions, Sampler, TracesConfig, traceparent};
+pub use triggers::{Overlap, Schedule, SignatureForm, TriggerConfig};
+pub use webhooks::{EventType, WebhookConfig};
 
 /// Where a daemon answers questions on its health where no address for metrics is given.
 const HEALTH_PORT: u16 = 7701;

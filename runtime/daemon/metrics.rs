@@ -23,6 +23,10 @@ pub const PANICS: &str = "anthill_daemon_panics_total";
 pub const FREE_DISK_BYTES: &str = "anthill_daemon_free_disk_bytes";
 /// Spans of jobs by what has become of them at the collector of traces: `sent`, `refused`, or `delayed` because it was away.
 pub const SPANS: &str = "anthill_daemon_spans_total";
+/// Attempts to deliver a webhook, by `outcome`.
+pub const WEBHOOKS: &str = "anthill_daemon_webhook_deliveries_total";
+/// Scheduled times and incoming webhooks, by `outcome`.
+pub const TRIGGERS: &str = "anthill_daemon_trigger_events_total";
 /// Configuration keys whose values differ between the nodes of a cluster.
 pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
 /// 1, with the `version` and `commit` of the program.
@@ -53,6 +57,7 @@ const DISK_EVERY: Duration = Duration::from_secs(5);
 
 /// Describes every metric of this crate to the installed recorder.
 pub fn describe() {
+    describe_automation();
     describe_gauge!(
         SETTINGS_DIFFERING,
         "Limits and prices that differ between the nodes of a cluster. Moves when a node joins, leaves or reloads."
@@ -146,6 +151,27 @@ fn describe_process() {
 /// Counts the tasks of the runtime in which this is called.
 pub(crate) fn count_tasks() {
     gauge!(TASKS).set(Handle::current().metrics().num_alive_tasks() as f64);
+}
+
+fn describe_automation() {
+    describe_counter!(
+        WEBHOOKS,
+        "Outgoing webhooks, by `outcome` (delivered, failed or abandoned). Moves with each attempt, and when retries end."
+    );
+    describe_counter!(
+        TRIGGERS,
+        "Scheduled times and incoming webhooks, by `outcome` (started, skipped, failed or rejected). Moves when one is handled."
+    );
+}
+
+/// Counts an outgoing webhook.
+pub(crate) fn webhook(outcome: &'static str) {
+    counter!(WEBHOOKS, "outcome" => outcome).increment(1);
+}
+
+/// Counts a scheduled time or an incoming webhook.
+pub(crate) fn trigger(outcome: &'static str) {
+    counter!(TRIGGERS, "outcome" => outcome).increment(1);
 }
 
 /// Counts spans that a collector has taken or refused, or that it gets later.

@@ -210,6 +210,7 @@ impl Reloader {
         let (certificate, data_dir) = (self.certificate.clone(), ruled.config.data.dir.clone());
         let reading = tokio::task::spawn_blocking(move || {
             let config = Config::load(file.as_deref(), overrides)?;
+            crate::services::triggers::check_files(&config.serve)?;
             let pair = certificate.as_ref().zip(config.serve.tls.as_ref());
             let renewal = pair.map(|(certificate, files)| certificate.read(files));
             let (renewal, prices) = (renewal.transpose()?.flatten(), prices::load(&data_dir)?);

@@ -37,6 +37,7 @@ use crate::telemetry::{self, MetricsServer};
 use crate::{boot, bundles, metrics, notices, open_files};
 
 mod database;
+mod fronts;
 mod incarnation;
 mod membership;
 mod recovery;
@@ -67,6 +68,8 @@ pub struct Ready {
     pub socket: PathBuf,
     /// The address for callers with a key.
     pub http: Option<SocketAddr>,
+    /// The address of the console, if it is served.
+    pub console: Option<String>,
     /// Whether connections to `http` are encrypted.
     pub is_encrypted: bool,
     /// The address for questions on its health, and for metrics.
@@ -105,6 +108,11 @@ impl Daemon {
         watching.spawn(metrics::watch_disk(ground.data_dir.clone()));
         // Before any job goes on: calls that a start in vain cuts off are paid for, and the next start would pay again.
         let port = open_port(&config.serve).await?;
+        if let Some((_, address)) = &port {
+            ground
+                .own_url
+                .get_or_init(|| fronts::url_of(*address, ground.certificate.is_some()));
+        }
         let incarnation = recovery::begin(&ground).await?;
         let metrics = health.page(ground.vitals.clone());
         let listening = match listen(config, &ground, (port, metrics)).await {
@@ -129,6 +137,11 @@ impl Daemon {
             ready: Ready {
                 socket: listening.socket.path.clone(),
                 http: listening.http,
+                console: config
+                    .serve
+                    .url_or(ground.own_url.get().map(String::as_str))
+                    .filter(|_| config.serve.console)
+                    .map(|url| format!("{url}/console/")),
                 is_encrypted: ground.certificate.is_some(),
                 health: health.address(),
                 admin_key: listening.admin_key,
@@ -278,6 +291,7 @@ async fn listen(
         )),
         metrics,
         mcp: boot::mcp::respond,
+        fronts: fronts::all(ground),
         request_rate: Arc::new(move || live.now().requests_per_second_max),
         limits: ServerLimits {
             connections_max,

@@ -6,26 +6,8 @@ use anthill_contracts::job::budget::{Amount, Usd};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 
+pub use anthill_text::figures::{count, counted, time};
 pub use anthill_text::line::shortened;
-
-/// A count with thin groups: `1 234 567`.
-pub fn count(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (position, digit) in digits.chars().enumerate() {
-        if position > 0 && (digits.len() - position).is_multiple_of(3) {
-            out.push(' ');
-        }
-        out.push(digit);
-    }
-    out
-}
-
-/// A count with its noun, in the plural where it must be.
-pub fn counted(number: u64, noun: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {noun}{plural}", count(number))
-}
 
 /// Names of which one is meant: `a or b`.
 pub fn either(names: &[impl ToString]) -> String {
@@ -42,22 +24,6 @@ pub fn bytes(number: u64) -> String {
     match fitting {
         Some((size, unit)) => format!("{} {unit}", count(number / size)),
         None => counted(number, "byte"),
-    }
-}
-
-/// A length of time to three digits or so: `850 ms`, `4.2 s`, `3 min 05 s`.
-pub fn time(milliseconds: u64) -> String {
-    match milliseconds {
-        0..1000 => format!("{milliseconds} ms"),
-        1000..60_000 => format!("{}.{} s", milliseconds / 1000, milliseconds % 1000 / 100),
-        60_000..3_600_000 => {
-            format!("{} min {:02} s", milliseconds / 60_000, milliseconds / 1000 % 60)
-        }
-        _ => format!(
-            "{} h {:02} min",
-            milliseconds / 3_600_000,
-            milliseconds / 60_000 % 60
-        ),
     }
 }
 

@@ -309,6 +309,14 @@ impl Engine for PgStore {
         self.shared.written.growth.take()
     }
 
+    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<JobId>> {
+        Box::pin(async move {
+            let sql = "SELECT job_id FROM anthill.journals WHERE at >= $1 UNION TABLE anthill.unprojected";
+            let rows = self.db.query(sql, &[&bigint(since.0)]).await?;
+            rows.iter().map(|row| columns::job_id(row, 0)).collect()
+        })
+    }
+
     fn foreign_frames(&self, job_id: JobId, seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
         Box::pin(async move {
             let sql = "SELECT seq FROM anthill.frames WHERE job_id = $1 AND seq >= $2 AND seq < $3 AND author <> $4";

@@ -11,5 +11,5 @@ mod ruling;
 
 pub use case::{Case, Spent};
 pub use file::{Author, Flaw, PolicyFile};
-pub use live::{LivePolicy, Settings};
+pub use live::{DraftSwitch, LivePolicy, Settings};
 pub use ruling::{Explanation, RuleOutcome, RuleResult, explain};

@@ -36,8 +36,16 @@ pub struct LivePolicy {
     compiled: Mutex<BTreeMap<Digest, Arc<PolicyFile>>>,
 }
 
-#[derive(Debug)]
-struct Current(RwLock<Arc<Settings>>);
+/// Returns whether a tenant is in draft mode for a reason other than the settings.
+pub type DraftSwitch = Box<dyn Fn(&TenantId) -> bool + Send + Sync>;
+
+struct Current(RwLock<Arc<Settings>>, RwLock<Option<DraftSwitch>>);
+
+impl std::fmt::Debug for Current {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 #[derive(Debug)]
 struct BundleRules {
@@ -53,10 +61,15 @@ impl Current {
 }
 
 impl LivePolicy {
+    /// Sets a further source of draft mode.
+    pub fn set_draft_switch(&self, switch: DraftSwitch) {
+        *self.current.1.write().unwrap_or_else(PoisonError::into_inner) = Some(switch);
+    }
+
     /// Creates a policy.
     pub fn new(settings: Settings) -> Self {
         Self {
-            current: Arc::new(Current(RwLock::new(Arc::new(settings)))),
+            current: Arc::new(Current(RwLock::new(Arc::new(settings)), RwLock::default())),
             compiled: Mutex::default(),
         }
     }
@@ -126,7 +139,10 @@ impl Rules for BundleRules {
 
     fn is_draft(&self, tenant: &TenantId) -> bool {
         let settings = self.current.get();
-        settings.draft || settings.draft_tenants.contains(tenant)
+        let switch = self.current.1.read().unwrap_or_else(PoisonError::into_inner);
+        settings.draft
+            || settings.draft_tenants.contains(tenant)
+            || switch.as_ref().is_some_and(|is_on| is_on(tenant))
     }
 
     fn is_safe_in_draft(&self, name: &str) -> bool {

@@ -32,6 +32,9 @@ pub trait Engine: Store {
     /// Returns the jobs that have grown since the last call, with their new frames if these are still in memory.
     fn grown(&self) -> Grown;
 
+    /// Returns the jobs whose last frame, from any process, is from this time or later, and possibly some more. Scans all jobs.
+    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<JobId>>;
+
     /// Returns the numbers of those of these frames that a node with another name appended.
     fn foreign_frames(&self, _job_id: JobId, _seqs: Range<u64>) -> Stored<'_, BTreeSet<u64>> {
         Box::pin(async { Ok(BTreeSet::new()) })
@@ -64,6 +67,10 @@ impl Engine for SqliteStore {
 
     fn grown(&self) -> Grown {
         self.grown()
+    }
+
+    fn changed_since(&self, since: Timestamp) -> Stored<'_, Vec<JobId>> {
+        Box::pin(self.changed_since(since))
     }
 
     fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>> {

@@ -237,11 +237,15 @@ impl SqliteStore {
         let growth = &self.owner()?.inbox.growth;
         // Before the look at those that are there: none may grow unseen in between.
         growth.begin();
-        let looking = self
-            .readers
-            .run(move |reader| leases::grown_since(&reader.journal, since).map_err(read_failure));
-        growth.note(looking.await?, &[]);
+        growth.note(self.changed_since(since).await?, &[]);
         Ok(())
+    }
+
+    /// Returns the jobs whose last frame is from this time or later.
+    pub async fn changed_since(&self, since: Timestamp) -> Result<Vec<JobId>, StoreError> {
+        self.readers
+            .run(move |reader| leases::grown_since(&reader.journal, since).map_err(read_failure))
+            .await
     }
 
     /// Waits until a job has grown since [`Self::grown`] was last asked.

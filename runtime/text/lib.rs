@@ -6,6 +6,8 @@
 //! document is counted, and tests hold the counts to a straight line.
 
 pub mod encoding;
+pub mod exact;
+pub mod figures;
 pub mod fold;
 pub mod line;
 pub mod name;

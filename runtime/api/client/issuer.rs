@@ -1,12 +1,11 @@
-//! What an identity provider publishes: where its keys are, and the keys by which its tokens are checked.
+//! Requests to an identity provider: its discovery document, its signing keys, and the tokens of people who sign in.
 //!
-//! A provider is trusted with who calls, so it is asked for no more than two documents, over TLS or on this machine, and
-//! both are bounded in size and in time. A ready client for `OpenID` Connect was rejected: it is made for logging people in.
+//! A provider decides who calls, so every request uses TLS or stays on this machine, and is limited in size and time.
 
 use std::time::Duration;
 
 use reqwest::redirect::Policy;
-use reqwest::{Client, Url};
+use reqwest::{Client, RequestBuilder, Url};
 use serde::Deserialize;
 use tokio::time;
 
@@ -26,6 +25,55 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 struct Discovery {
     issuer: String,
     jwks_uri: String,
+    authorization_endpoint: Option<String>,
+    token_endpoint: Option<String>,
+}
+
+/// A provider's endpoints for the authorization code flow.
+pub struct SignInEndpoints {
+    /// The page to which a browser is sent.
+    pub authorization: Url,
+    token: Url,
+    http: Client,
+}
+
+/// The response of a token endpoint.
+#[derive(Deserialize)]
+pub struct Tokens {
+    /// The ID token.
+    pub id_token: Option<String>,
+    /// The access token.
+    pub access_token: Option<String>,
+    /// The token that obtains new ones.
+    pub refresh_token: Option<String>,
+}
+
+/// Returns an issuer's endpoints for signing in.
+pub async fn sign_in_endpoints(issuer: &str) -> Result<SignInEndpoints, String> {
+    let (http, document) = discover(issuer).await?;
+    let told = checked(&document, issuer)?;
+    let endpoint = |address: Option<String>| {
+        address_of(&address.ok_or_else(|| format!("the issuer `{issuer}` offers no sign-in"))?)
+    };
+    Ok(SignInEndpoints {
+        authorization: endpoint(told.authorization_endpoint)?,
+        token: endpoint(told.token_endpoint)?,
+        http,
+    })
+}
+
+impl SignInEndpoints {
+    /// Requests tokens with a URL-encoded grant. A confidential client passes its URL-encoded id and secret.
+    pub async fn tokens(&self, grant: String, client: Option<[String; 2]>) -> Result<Tokens, String> {
+        let mut request = self.http.post(self.token.clone()).body(grant);
+        if let Some([id, secret]) = client {
+            request = request.basic_auth(id, Some(secret));
+        }
+        let request = request.header("content-type", "application/x-www-form-urlencoded");
+        let body = send(request, &self.token).await?;
+        serde_json::from_slice(&body)
+            .map_err(|_| format!("invalid response from `{}`: expected tokens", self.token))
+    }
 }
 
 /// Refuses the address of an issuer whose keys could be exchanged on their way.
@@ -40,10 +88,17 @@ pub async fn signing_keys(issuer: &str) -> Result<Vec<u8>, String> {
 }
 
 async fn read(issuer: &str) -> Result<Vec<u8>, String> {
+    let (http, document) = discover(issuer).await?;
+    let keys = keys_address(&document, issuer)?;
+    send(http.get(keys.clone()), &keys).await
+}
+
+/// Returns a client for an issuer, and its discovery document.
+async fn discover(issuer: &str) -> Result<(Client, Vec<u8>), String> {
     let http = client(&address_of(issuer)?)?;
     let discovery = address_of(&format!("{}{DISCOVERY}", issuer.trim_end_matches('/')))?;
-    let keys = keys_address(&get(&http, &discovery).await?, issuer)?;
-    get(&http, &keys).await
+    let document = send(http.get(discovery.clone()), &discovery).await?;
+    Ok((http, document))
 }
 
 /// An address that no one between here and there can speak for.
@@ -55,9 +110,13 @@ fn address_of(text: &str) -> Result<Url, String> {
     })
 }
 
-/// Where the keys are, by what an issuer says of itself. A document that was written for another issuer says nothing of
-/// this one.
+/// Returns the address of an issuer's keys.
 fn keys_address(document: &[u8], issuer: &str) -> Result<Url, String> {
+    address_of(&checked(document, issuer)?.jwks_uri)
+}
+
+/// Parses a discovery document, and rejects one that was written for another issuer.
+fn checked(document: &[u8], issuer: &str) -> Result<Discovery, String> {
     let told: Discovery = serde_json::from_slice(document)
         .map_err(|error| format!("invalid discovery document of the issuer `{issuer}`: {error}"))?;
     if told.issuer != issuer {
@@ -66,7 +125,7 @@ fn keys_address(document: &[u8], issuer: &str) -> Result<Url, String> {
             told.issuer
         ));
     }
-    address_of(&told.jwks_uri)
+    Ok(told)
 }
 
 fn client(issuer: &Url) -> Result<Client, String> {
@@ -86,9 +145,9 @@ fn client(issuer: &Url) -> Result<Client, String> {
 }
 
 /// Reads a document whole.
-async fn get(http: &Client, address: &Url) -> Result<Vec<u8>, String> {
+async fn send(request: RequestBuilder, address: &Url) -> Result<Vec<u8>, String> {
     let lost = |error: reqwest::Error| format!("no response from `{address}`: {}", cause_of(&error));
-    let mut answer = http.get(address.clone()).send().await.map_err(lost)?;
+    let mut answer = request.timeout(2 * ANSWER_TIME).send().await.map_err(lost)?;
     if !answer.status().is_success() {
         return Err(format!(
             "invalid response from `{address}`: status {}",

@@ -126,6 +126,8 @@ impl JobReads for Jobs {
                 };
                 let query = JobsQuery {
                     state: filter.state,
+                    search: None,
+                    bundle: None,
                     before,
                     limit: Some(limit),
                 };

@@ -33,6 +33,7 @@ fn arguments(limits: ServerLimits) -> ServerArguments {
         identities: Arc::new(Roles),
         answers: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
+        fronts: Vec::new(),
         request_rate: Arc::new(|| 1000),
         limits,
         clock: Arc::new(SystemClock::new()),

@@ -24,20 +24,36 @@ pub(super) fn serve(
         node_address: arguments.node_address.clone(),
         ..Overrides::default()
     })?;
+    serve_with(&setting, console, async |_| Ok(()))
+}
+
+/// Serves callers until a signal stops it, and runs `when_ready` once they are let in.
+pub(super) fn serve_with(
+    setting: &Setting,
+    console: &mut Console,
+    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), Failure>,
+) -> Result<u8, Failure> {
     let log = telemetry::filter_of(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
-    blocking::block_on_all_cores(async { Box::pin(run(&setting, console)).await })
+    blocking::block_on_all_cores(async { Box::pin(run(setting, console, when_ready)).await })
 }
 
 /// Serves callers until a signal stops it, and answers with the exit code.
-async fn run(setting: &Setting, console: &mut Console) -> Result<u8, Failure> {
+async fn run(
+    setting: &Setting,
+    console: &mut Console,
+    when_ready: impl AsyncFnOnce(&mut Console) -> Result<(), Failure>,
+) -> Result<u8, Failure> {
     let mut signals = Signals::listen()?;
     let until_ready = end_at_once(Signals::listen()?);
     let mut daemon = Daemon::start(&setting.startup(), boot::clock()).await?;
     drop(until_ready);
     // A daemon goes on without a reader of what it says, and tells in the end that it had none.
     let lost = tell_ready(daemon.ready(), console).err();
-    let worked = daemon.work(&mut signals).await;
+    let worked = match when_ready(console).await {
+        Ok(()) => daemon.work(&mut signals).await.map_err(Failure::from),
+        failed => failed,
+    };
     let mut untold = None;
     let tell =
         |ends: &[(JobId, JobEnd)]| untold = ends.iter().try_for_each(|end| tell_end(end, console)).err();
@@ -76,6 +92,9 @@ fn tell_ready(ready: &Ready, console: &mut Console) -> Result<(), Failure> {
     if let Some(address) = ready.http {
         let scheme = if ready.is_encrypted { "https" } else { "http" };
         console.line(format!("  http       {scheme}://{address}"))?;
+    }
+    if let Some(url) = &ready.console {
+        console.line(format!("  console    {url}"))?;
     }
     console.line(format!("  health     http://{}/readyz", ready.health))?;
     match &ready.admin_key {

@@ -40,6 +40,7 @@ use crate::ports::cluster::Resources;
 use crate::ports::fleet::FleetControl;
 use crate::ports::gateway::Gateway;
 use crate::ports::identity::{Caller, KeyControl};
+use crate::ports::inspection::Inspection;
 use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
 use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
 
@@ -100,6 +101,12 @@ pub trait ColonyGate: Send + Sync {
     /// The gateway as this caller may use it. Only a daemon has one.
     fn gateway(&self, caller: &Caller) -> Result<Arc<dyn Gateway>, UserError> {
         let message = format!("this server has no gateway for {}", caller.name);
+        Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
+    }
+
+    /// Returns the reports that only a daemon has, as this caller may see them.
+    fn inspection(&self, caller: &Caller) -> Result<Arc<dyn Inspection>, UserError> {
+        let message = format!("this server has no such report for {}", caller.name);
         Err(UserError::new(&crate::codes::REQUEST_INVALID, message))
     }
 

@@ -45,11 +45,17 @@ pub enum ControlSpace {
     Fleet,
     /// The time of each key's last use, by its id. It is apart from the key, so that a use changes no watched row.
     KeyUses,
+    /// Sessions and sign-in links of the console, by expiry time.
+    Sessions,
+    /// The cursor of each webhook endpoint by its name, and its retries by name and due time.
+    Webhooks,
+    /// The state of each schedule, by its name.
+    Schedules,
 }
 
 impl ControlSpace {
     /// Every space.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 18] = [
         Self::Keys,
         Self::Submissions,
         Self::Probes,
@@ -65,6 +71,9 @@ impl ControlSpace {
         Self::Accounts,
         Self::Fleet,
         Self::KeyUses,
+        Self::Sessions,
+        Self::Webhooks,
+        Self::Schedules,
     ];
 
     /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
@@ -93,6 +102,9 @@ impl ControlSpace {
             Self::Accounts => "accounts",
             Self::Fleet => "fleet",
             Self::KeyUses => "key_uses",
+            Self::Sessions => "sessions",
+            Self::Webhooks => "webhooks",
+            Self::Schedules => "schedules",
         }
     }
 }

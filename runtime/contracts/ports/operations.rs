@@ -17,7 +17,7 @@ use crate::job::level::Level;
 use crate::ports::clock::Timestamp;
 use crate::ports::identity::Caller;
 
-/// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all` or `effects`.
+/// A part of the work, written `KIND:NAME`, such as `tenant:acme` or `tool:fetch`; or `all`, `effects` or `draft`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
     /// All work there is for the caller.
@@ -36,6 +36,8 @@ pub enum Scope {
     Provider(String),
     /// Calls of all tools that write.
     Effects,
+    /// Draft mode: new jobs only record their writes, and other jobs wait before theirs.
+    Draft,
 }
 
 impl fmt::Display for Scope {
@@ -43,6 +45,7 @@ impl fmt::Display for Scope {
         match self {
             Self::All => f.write_str("all"),
             Self::Effects => f.write_str("effects"),
+            Self::Draft => f.write_str("draft"),
             Self::Tenant(tenant) => write!(f, "tenant:{tenant}"),
             Self::Job(job_id) => write!(f, "job:{job_id}"),
             Self::Bundle(name) => write!(f, "bundle:{name}"),
@@ -60,6 +63,7 @@ impl FromStr for Scope {
         let named = |name: &str| is_name(name).then(|| name.to_owned());
         let scope = match text.split_once(':') {
             None if text == "effects" => Some(Self::Effects),
+            None if text == "draft" => Some(Self::Draft),
             None => (text == "all").then_some(Self::All),
             Some(("tenant", name)) => name.parse().ok().map(Self::Tenant),
             Some(("job", name)) => name.parse().ok().map(Self::Job),
@@ -72,7 +76,7 @@ impl FromStr for Scope {
         scope.ok_or_else(|| {
             let shown: String = text.chars().take(80).collect();
             format!(
-                "invalid scope `{shown}`: expected `all`, `effects`, `tenant:NAME`, `job:ID`, `bundle:NAME`, \
+                "invalid scope `{shown}`: expected `all`, `effects`, `draft`, `tenant:NAME`, `job:ID`, `bundle:NAME`, \
                  `role:NAME`, `tool:NAME` or `provider:NAME`"
             )
         })
@@ -100,7 +104,7 @@ impl JsonSchema for Scope {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         schemars::json_schema!({
             "type": "string",
-            "description": "A scope of work: `all`, `effects`, `tenant:NAME`, `job:ID`, `bundle:NAME`, `role:NAME`, \
+            "description": "A scope of work: `all`, `effects`, `draft`, `tenant:NAME`, `job:ID`, `bundle:NAME`, `role:NAME`, \
                             `tool:NAME` or `provider:NAME`."
         })
     }

@@ -10,6 +10,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{TenantId, is_name};
 use anthill_contracts::ports::identity::Role;
+use anthill_contracts::secret::SecretRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,16 @@ pub struct OidcConfig {
     /// Value of `tenant_claim` that gives an admin access to all tenants. None by default. Since 0.1.
     #[serde(default)]
     pub all_tenants: Option<String>,
+    /// The client with which people sign in to the console. Its redirect URI is `serve.url` followed by
+    /// `/console/callback`. Without it the console does not offer this provider. Since 0.1.
+    #[serde(default)]
+    pub client_id: Option<String>,
+    /// The client's secret, as `env:NAME` or `file:/PATH`. A public client has none. Since 0.1.
+    #[serde(default)]
+    pub client_secret: Option<SecretRef>,
+    /// Scopes that the console requests besides `openid`, `profile` and `email`, such as `groups`. Since 0.1.
+    #[serde(default)]
+    pub scopes: Vec<String>,
 }
 
 /// Refuses providers whose tokens could not be trusted or told apart.

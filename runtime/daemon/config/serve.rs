@@ -16,7 +16,9 @@ use anthill_store::UploadFolder;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{DegradeConfig, KeepConfig, Listed, OidcConfig, TenantConfig, oidc};
+use super::{
+    DegradeConfig, KeepConfig, Listed, OidcConfig, TenantConfig, TriggerConfig, WebhookConfig, oidc,
+};
 
 /// The word that stands for no address.
 const OFF: &str = "off";
@@ -44,6 +46,11 @@ pub struct ServeConfig {
     /// the socket in the data directory. Non-loopback addresses require `tls`. Defaults to `127.0.0.1:7700`, or any
     /// free port if that one is in use. Since 0.1.
     pub listen: Option<String>,
+    /// The address at which people reach the daemon, such as `https://ops.example.com/anthill`. Links into the console
+    /// start with it, and its path is the console's base path. Defaults to the address of `listen`. Since 0.1.
+    pub url: Option<String>,
+    /// Whether the web console is served at `/console/`. Since 0.1.
+    pub console: bool,
     /// Maximum number of concurrent jobs; further jobs are rejected until one ends. Since 0.1.
     pub jobs_max: usize,
     /// Maximum number of concurrent connections, counted separately for the address and the socket. Since 0.1.
@@ -71,6 +78,10 @@ pub struct ServeConfig {
     pub tenants: BTreeMap<TenantId, TenantConfig>,
     /// Identity providers whose tokens are accepted in addition to API keys, keyed by a name of your choice. Since 0.1.
     pub oidc: BTreeMap<String, OidcConfig>,
+    /// Endpoints that are notified of events, keyed by a name of your choice. Since 0.1.
+    pub webhooks: BTreeMap<String, WebhookConfig>,
+    /// Schedules and incoming webhooks that start jobs, keyed by a name of your choice. Since 0.1.
+    pub triggers: BTreeMap<String, TriggerConfig>,
     /// Retention periods. Since 0.1.
     pub keep: KeepConfig,
     /// Thresholds for automatic degradation. Since 0.1.
@@ -93,6 +104,8 @@ impl Default for ServeConfig {
     fn default() -> Self {
         Self {
             listen: None,
+            url: None,
+            console: true,
             jobs_max: 256,
             connections_max: 512,
             requests_per_second_max: 1000,
@@ -104,6 +117,8 @@ impl Default for ServeConfig {
             budget: PeriodLimits::default(),
             tenants: BTreeMap::new(),
             oidc: BTreeMap::new(),
+            webhooks: BTreeMap::new(),
+            triggers: BTreeMap::new(),
             keep: KeepConfig::default(),
             tls: None,
             degrade: DegradeConfig::default(),
@@ -132,11 +147,20 @@ impl ServeConfig {
         ))
     }
 
+    /// Returns `url` in its normal form without a final slash, or else the daemon's own address.
+    pub fn url_or(&self, own: Option<&str>) -> Option<String> {
+        let url = self.url.as_deref().and_then(|url| reqwest::Url::parse(url).ok());
+        url.as_ref()
+            .map(reqwest::Url::as_str)
+            .or(own)
+            .map(|url| url.trim_end_matches('/').to_owned())
+    }
+
     /// Takes relative paths from the folder of the file.
     pub(super) fn place(&mut self, folder: &Path) {
         let tls = self.tls.iter_mut();
         let tls = tls.flat_map(|files| [&mut files.certificate, &mut files.key]);
-        for path in tls {
+        for path in tls.chain(self.triggers.values_mut().map(|trigger| &mut trigger.job)) {
             *path = folder.join(&*path);
         }
         for entry in self.folders.values_mut().chain(self.bundles.values_mut()) {
@@ -213,7 +237,8 @@ impl ServeConfig {
                 return refused(format!("invalid `serve.{key}` {value}: expected 1 to {max}"));
             }
         }
-        for name in self.folders.keys().chain(self.bundles.keys()) {
+        let names = self.folders.keys().chain(self.bundles.keys());
+        for name in names.chain(self.webhooks.keys()).chain(self.triggers.keys()) {
             if !is_name(name) {
                 return refused(format!(
                     "invalid name `{name}` in `serve`: expected lowercase letters, digits, `-` and `_`"
@@ -225,12 +250,43 @@ impl ServeConfig {
                 "invalid name `{UPLOADS}` in `serve.folders`: this name is reserved for uploads"
             ));
         }
+        if let Some(url) = self.url.as_ref().filter(|url| !is_base_url(url)) {
+            return refused(format!(
+                "invalid `serve.url` `{url}`: expected an address such as `https://ops.example.com/anthill`"
+            ));
+        }
+        let webhooks = self
+            .webhooks
+            .iter()
+            .map(|(name, webhook)| ("webhooks", name, webhook.check()));
+        let triggers = self
+            .triggers
+            .iter()
+            .map(|(name, trigger)| ("triggers", name, trigger.check()));
+        for (table, name, checked) in webhooks.chain(triggers) {
+            checked.or_else(|why| refused(format!("invalid `serve.{table}.{name}`: {why}")))?;
+        }
         self.check_access()?;
         self.check_shares()?;
         oidc::check(&self.oidc)?;
         self.degrade.check()?;
         self.socket().map(drop)
     }
+}
+
+/// Whether paths can be appended to a URL, and its own path is safe in a cookie and a page.
+fn is_base_url(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
+    reqwest::Url::parse(text).is_ok_and(|url| {
+        let has_more = url.query().is_some()
+            || url.fragment().is_some()
+            || !url.username().is_empty()
+            || url.password().is_some();
+        matches!(url.scheme(), "http" | "https")
+            && !has_more
+            && url.path().bytes().all(is_plain)
+            && !url.path().contains("//")
+    })
 }
 
 #[cfg(test)]

@@ -11,13 +11,14 @@
 //! daemon
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
-//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection, gateway
+//! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection, gateway,
+//! |     schedules, webhooks
 //! `- edge (one_for_one): socket, http
 //! ```
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::services::holds::{HoldService, HoldServiceArguments};
@@ -56,14 +57,18 @@ use crate::services::gateway::{GatewayParts, GatewayService};
 use crate::services::gc::{Collector, CollectorArguments};
 use crate::services::health::integrity::REBUILDING;
 use crate::services::health::{Probed, Vitals};
+use crate::services::inspection::Inspector;
 use crate::services::intake::Intake;
 use crate::services::intake::needs::Equipment;
 use crate::services::keys::{Keys, KeysAndTokens};
 use crate::services::private_paths::PrivatePaths;
 use crate::services::settings;
+use crate::services::triggers::{self, Schedules};
 use crate::services::upkeep::UpkeepService;
+use crate::services::webhooks::Webhooks;
 use crate::shares::Shares;
 use crate::{bundles, degrade, learning};
+use anthill_contracts::secret::Vault;
 
 /// What stays as long as the daemon runs.
 pub(super) struct Ground {
@@ -93,6 +98,10 @@ pub(super) struct Ground {
     pub(super) control: Arc<dyn AuditedControl>,
     /// The database, if the daemon is a node of a cluster. The handle is prompt.
     pub(super) database: Option<Database>,
+    /// The URL of the daemon's port, once it is open.
+    pub(super) own_url: Arc<OnceLock<String>>,
+    /// The source of the secrets that the configuration names.
+    pub(super) vault: Arc<dyn Vault>,
     _directory: Option<NodeDirectory>,
     /// Whether `node drain` was run on an earlier incarnation.
     pub(super) is_drained: AtomicBool,
@@ -110,6 +119,7 @@ impl Ground {
         vitals: Vitals,
     ) -> Result<Self, UserError> {
         let policy = crate::boot::policy(&startup.config)?;
+        triggers::check_files(&startup.config.serve)?;
         // Before any database is migrated.
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
@@ -162,6 +172,8 @@ impl Ground {
             identities,
             control,
             database,
+            own_url: Arc::default(),
+            vault: Arc::new(bundles::host(data_dir)),
             _directory: directory,
             is_drained: AtomicBool::default(),
             uploads,
@@ -263,6 +275,10 @@ impl Incarnation {
         } = parts;
         let (control, store) = (Arc::clone(&ground.control), Arc::clone(&own.store));
         shares.open_accounts(cluster, control, store).await?;
+        let drafts = Arc::clone(&shares.holds);
+        ground
+            .policy
+            .set_draft_switch(Box::new(move |tenant| drafts.is_draft(tenant)));
         // Before any job resumes, so that held work stays held.
         let holds = HoldService::open(HoldServiceArguments {
             control: Arc::clone(&ground.control) as _,
@@ -283,6 +299,8 @@ impl Incarnation {
         // A change that was confirmed before its follower was registered must apply to the first job.
         let fleet = fleet(ground, (config, own), cluster);
         cluster.apply_changes().await?;
+        let knowledge = knowledge(ground, (config, own), (jobs, &fleet));
+        let inspector = Arc::new(inspector(ground, parts, cluster, &knowledge));
         let open_jobs = jobs.open().await?;
         let tenants = TenantService {
             jobs: jobs.clone(),
@@ -292,10 +310,10 @@ impl Incarnation {
             levels: Arc::clone(&shares.levels),
             cluster: cluster.clone(),
         };
-        let knowledge = knowledge(ground, (config, own), (jobs, &fleet));
-        let gateway = gateway(ground, parts, cluster);
+        let gateway = inspector.gateway.clone();
         ground.gate.open(LocalGate {
             gateway: gateway.clone(),
+            inspector: Arc::clone(&inspector),
             jobs: jobs.clone(),
             fleet: fleet.clone(),
             knowledge: knowledge.clone(),
@@ -310,7 +328,10 @@ impl Incarnation {
             upkeep: upkeep(ground, parts, &collector),
         });
         let mut services = services(ground, parts, (collector, fleet.clone(), tenants), knowledge);
-        services = services.with("gateway", gateway.clone(), GatewayService::run);
+        services = services
+            .with("gateway", gateway.clone(), GatewayService::run)
+            .with("schedules", inspector.schedules.clone(), Schedules::run)
+            .with("webhooks", inspector.webhooks.clone(), Webhooks::run);
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -449,6 +470,44 @@ fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewaySer
         serve: ground.live.clone(),
         clock: Arc::clone(&parts.own.clock),
     })
+}
+
+/// Returns the source of the daemon's reports, with the services that only it and their tasks hold.
+fn inspector(
+    ground: &Ground,
+    parts: &RuledParts,
+    cluster: &Cluster,
+    knowledge: &KnowledgeService,
+) -> Inspector {
+    let (own, data_dir) = (&parts.own, ground.data_dir.clone());
+    let shared = ground
+        .database
+        .as_ref()
+        .and_then(|database| ground.uploads.open_sources(ground.live.clone(), database));
+    Inspector {
+        schedules: Schedules {
+            jobs: parts.jobs.clone(),
+            control: Arc::clone(&ground.control) as _,
+            cluster: cluster.clone(),
+            serve: ground.live.clone(),
+            clock: Arc::clone(&own.clock),
+        },
+        webhooks: Webhooks {
+            store: Arc::clone(&own.store),
+            control: Arc::clone(&ground.control) as _,
+            cluster: cluster.clone(),
+            serve: ground.live.clone(),
+            own_url: Arc::clone(&ground.own_url),
+            vault: Arc::clone(&ground.vault),
+            clock: Arc::clone(&own.clock),
+            started_at: own.clock.now(),
+        },
+        gateway: gateway(ground, parts, cluster),
+        knowledge: (knowledge.clone(), own.node.knowledge().clone()),
+        models: Arc::clone(&own.models),
+        open_sources: shared
+            .unwrap_or_else(|| Arc::new(move |spec| crate::boot::open_sources(spec, &data_dir))),
+    }
 }
 
 /// Returns the garbage collector.

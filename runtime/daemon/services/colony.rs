@@ -15,6 +15,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::{BundleControl, Colony, ColonyGate};
 use anthill_contracts::ports::gateway::Gateway;
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::inspection::Inspection;
 use anthill_contracts::ports::store::StoreError;
 use anthill_knowledge::KnowledgeHandle;
 use anthill_postgres::Database;
@@ -25,6 +26,7 @@ use crate::services::bundles::{PushedBundles, RunsOn};
 use crate::services::files::Files;
 use crate::services::fleet::FleetService;
 use crate::services::gateway::GatewayService;
+use crate::services::inspection::{Inspector, Reports};
 use crate::services::intake;
 use crate::services::keys::Keys;
 use crate::services::private_paths::PrivatePaths;
@@ -51,6 +53,8 @@ pub(crate) struct LocalGate {
     pub(crate) keys: Keys,
     /// Workers, and calls of the model endpoint.
     pub(crate) gateway: GatewayService,
+    /// Reports on the running daemon.
+    pub(crate) inspector: Arc<Inspector>,
     /// Work that is held back.
     pub(crate) holds: HoldService,
     /// What tenants do and spend.
@@ -138,6 +142,11 @@ impl ColonyGate for LiveGate {
     fn gateway(&self, caller: &Caller) -> Result<Arc<dyn Gateway>, UserError> {
         let services = self.services().ok_or_else(reopening)?;
         Ok(services.gateway.of(caller, services.bundles(caller)))
+    }
+
+    fn inspection(&self, caller: &Caller) -> Result<Arc<dyn Inspection>, UserError> {
+        let services = self.services().ok_or_else(reopening)?;
+        Ok(Arc::new(Reports(Arc::clone(&services.inspector), caller.clone())))
     }
 
     fn outage(&self) -> BoxFuture<'static, UserError> {

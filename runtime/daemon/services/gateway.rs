@@ -18,6 +18,7 @@ use anthill_contracts::ports::gateway::{
     RoleDeclaration, TaskMessage,
 };
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::inspection::WorkerGroup;
 use anthill_contracts::ports::model::DeltaSink;
 use anthill_models::Registry;
 use tokio::sync::SetOnce;
@@ -51,7 +52,7 @@ pub(crate) struct GatewayParts {
 #[derive(Clone)]
 pub(crate) struct GatewayService {
     shared: Arc<Shared>,
-    /// The calls of the endpoint, which go on without their clients. No task may hold a clone.
+    /// The calls of the endpoint, which continue without their clients. No task may hold a clone.
     calls: Arc<Mutex<JoinSet<()>>>,
 }
 
@@ -91,7 +92,12 @@ impl GatewayService {
         })
     }
 
-    /// Ends all polls. Tasks that are leased go on.
+    /// Returns the workers of all nodes, and the names of the nodes that did not respond.
+    pub(crate) async fn workers(&self) -> (Vec<WorkerGroup>, Vec<String>) {
+        self.shared.workers().await
+    }
+
+    /// Ends all polls. Leased tasks continue.
     pub(crate) fn stop_leasing(&self) {
         // It may be asked twice.
         let _ = self.shared.stopping.set(());

@@ -286,7 +286,7 @@ fn is_shown_to(caller: &Caller, tenant: Option<&TenantId>, scope: &Scope) -> boo
     let Some(own) = &caller.tenant else { return true };
     match (tenant, scope) {
         (Some(tenant), _) | (None, Scope::Tenant(tenant)) => tenant == own,
-        (None, Scope::All | Scope::Effects | Scope::Provider(_)) => true,
+        (None, Scope::All | Scope::Effects | Scope::Draft | Scope::Provider(_)) => true,
         // The name may be another tenant's. A job that meets the hold says so itself.
         (None, Scope::Job(_) | Scope::Bundle(_) | Scope::Role(_) | Scope::Tool(_)) => false,
     }

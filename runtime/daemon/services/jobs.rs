@@ -299,6 +299,11 @@ impl JobService {
         Ok(!found.is_empty())
     }
 
+    /// Returns the rules by which jobs are admitted.
+    pub(super) fn admission(&self) -> &dyn Admission {
+        &*self.shared.admission
+    }
+
     /// The jobs that there are for a caller, to look at.
     pub fn reads(&self, caller: &Caller) -> Arc<dyn JobReads> {
         Arc::new(Reads(self.shared.wall(caller)))

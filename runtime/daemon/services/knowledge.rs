@@ -13,7 +13,9 @@ use std::sync::Arc;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::SignalId;
 use anthill_contracts::id::{JobId, ScopePath, TenantId};
+use anthill_contracts::knowledge::report::Reach;
 use anthill_contracts::knowledge::signal::{GuardMode, Origin};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
@@ -98,6 +100,18 @@ impl KnowledgeService {
     /// The same knowledge, to add to and to take back, by the actor behind this handle.
     pub fn control(&self, handle: KnowledgeHandle, caller: &Caller) -> Arc<dyn KnowledgeControl> {
         Arc::new(Control::new(caller.clone(), handle, Arc::clone(&self.0)))
+    }
+
+    /// Returns the impact that revoking a signal would have.
+    pub(crate) async fn preview(
+        &self,
+        handle: KnowledgeHandle,
+        caller: &Caller,
+        signal: SignalId,
+    ) -> Result<Reach, UserError> {
+        Control::new(caller.clone(), handle, Arc::clone(&self.0))
+            .preview(signal)
+            .await
     }
 
     /// Adds the lessons that jobs write, and consolidates those of these tenants, for as long as it is polled.

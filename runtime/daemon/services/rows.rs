@@ -1,7 +1,10 @@
-//! Reading a whole space of control rows.
+//! Reads a whole space of control rows, and keeps values in rows as JSON.
 
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::store::StoreError;
+use anthill_contracts::stored;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Rows that are read at once.
 const PAGE_ROWS: usize = 1000;
@@ -31,4 +34,42 @@ pub(super) async fn with_prefix(
             return Ok(rows);
         }
     }
+}
+
+/// Returns a row's version and value; 0 and `None` if it does not exist.
+pub(super) async fn load<T: DeserializeOwned>(
+    control: &dyn ControlStore,
+    space: ControlSpace,
+    name: &str,
+) -> Result<(u64, Option<T>), StoreError> {
+    let Some(row) = control.get(space, name.to_owned()).await? else {
+        return Ok((0, None));
+    };
+    let value = stored::decode_json(
+        format_args!("the record `{name}` of {}", space.as_str()),
+        &row.value,
+    )?;
+    Ok((row.version, Some(value)))
+}
+
+/// Writes a row that still has this version, and returns whether it had.
+pub(super) async fn save(
+    control: &dyn ControlStore,
+    space: ControlSpace,
+    (name, version): (&str, u64),
+    value: &(impl Serialize + Sync),
+) -> Result<bool, StoreError> {
+    let value = serde_json::to_vec(value).map_err(|error| StoreError::Invalid {
+        detail: error.to_string(),
+    })?;
+    control
+        .swap(
+            space,
+            ControlRow {
+                name: name.to_owned(),
+                version,
+                value,
+            },
+        )
+        .await
 }

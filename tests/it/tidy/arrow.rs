@@ -18,7 +18,7 @@ fn rank(package: &str) -> Option<u8> {
         "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
         | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules"
         | "anthill-formats" | "anthill-mcp" => 2,
-        "anthill-brief" | "anthill-gossip" | "anthill-postgres" => 3,
+        "anthill-brief" | "anthill-gossip" | "anthill-postgres" | "anthill-console" => 3,
         "anthill-actors" | "anthill-knowledge" => 4,
         "anthill-supervisors" => 5,
         "anthill-daemon" => 6,

@@ -55,6 +55,7 @@ async fn answered(bytes: &[u8], headers_time_max: Duration) -> Vec<u8> {
         identities: Arc::new(Roles),
         answers: Arc::new(Kept::default()),
         metrics: Arc::new(String::new),
+        fronts: Vec::new(),
         request_rate: Arc::new(|| 1000),
         limits: ServerLimits {
             headers_time_max,

@@ -14,6 +14,9 @@ fn providers_are_reached_safely_and_told_apart() {
         role_claim: "groups".to_owned(),
         roles: [("staff".to_owned(), Role::Developer)].into(),
         approvers: BTreeSet::new(),
+        client_id: None,
+        client_secret: None,
+        scopes: Vec::new(),
         all_tenants: None,
     };
     let check = |name: &str, change: fn(&mut OidcConfig), expected: Option<&str>| {

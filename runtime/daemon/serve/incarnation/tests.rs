@@ -54,6 +54,7 @@ impl Rig {
                 Arc::clone(&clock),
             )),
             metrics: Arc::new(String::new),
+            fronts: Vec::new(),
             request_rate: Arc::new(|| 1000),
             limits: ServerLimits::default(),
             clock,

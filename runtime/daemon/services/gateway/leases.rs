@@ -30,6 +30,7 @@ pub(super) struct Leases {
 
 struct Lease {
     owner: (String, TenantId),
+    role: String,
     inbox: Arc<Inbox>,
     /// The latest messages by number, each with the digest of its content.
     messages: BTreeMap<u64, (Digest, Slot)>,
@@ -100,10 +101,11 @@ impl Leases {
     }
 
     /// Gives a task to a caller, and returns its token.
-    pub(super) fn grant(&self, caller: &Caller, inbox: Arc<Inbox>) -> String {
+    pub(super) fn grant(&self, caller: &Caller, role: &str, inbox: Arc<Inbox>) -> String {
         let token = format!("{}.{:032x}", self.node_id, crate::entropy::random());
         let lease = Lease {
             owner: owner_of(caller),
+            role: role.to_owned(),
             inbox,
             messages: BTreeMap::new(),
             forgotten: 0,
@@ -149,6 +151,14 @@ impl Leases {
             pending: answer.is_none(),
             answer: answer.transpose()?.flatten(),
         })
+    }
+
+    /// Returns the tenant and role of each lease that has not ended.
+    pub(super) fn open(&self) -> Vec<(TenantId, String)> {
+        let all = self.lock();
+        let open = all.values().filter(|lease| !lease.inbox.is_closed());
+        open.map(|lease| (lease.owner.1.clone(), lease.role.clone()))
+            .collect()
     }
 
     /// Forgets the leases that ended some sweeps ago.

@@ -12,9 +12,11 @@ use anthill_actors::inbox::{Inbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
+use anthill_contracts::id::is_name;
 use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::ports::gateway::{LeaseRequest, Leased, LeasedTask, MessageResponse, TaskMessage};
 use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::inspection::WorkerGroup;
 use anthill_contracts::ports::model::DeltaSink;
 use futures::future::join_all;
 use serde::Serialize;
@@ -27,6 +29,7 @@ use super::{Shared, lock};
 const WANTED: &str = "workers wanted";
 const LEASE: &str = "worker lease";
 const MESSAGE: &str = "worker message";
+const WORKERS: &str = "workers";
 const HEARTBEAT: &str = "worker heartbeat";
 const ASK: &str = "worker ask";
 
@@ -89,7 +92,7 @@ impl Shared {
             if begin.is_some() {
                 inbox.start();
             }
-            let token = self.leases.grant(caller, inbox);
+            let token = self.leases.grant(caller, &role, inbox);
             LeasedTask { token, role, begin }
         });
         Leased {
@@ -230,6 +233,7 @@ impl Shared {
                 Ok(shared.deliver(&caller, &mut taken).await)
             },
         );
+        self.serve(WORKERS, |shared, (): ()| async move { Ok(shared.own_workers()) });
         self.serve(MESSAGE, |shared, (caller, message): (Caller, _)| async move {
             shared.leases.send(&caller, message).await
         });
@@ -255,6 +259,47 @@ impl Shared {
         self.parts.cluster.serve(topic, move |request| {
             Box::pin(handle(Arc::clone(&shared), request))
         });
+    }
+
+    /// Returns the workers of all nodes, and the names of the nodes that did not respond.
+    pub(super) async fn workers(&self) -> (Vec<WorkerGroup>, Vec<String>) {
+        let (cluster, cards) = (&self.parts.cluster, self.parts.cluster.cards());
+        let peers = cards.iter().filter(|(node, _)| **node != cluster.node_id());
+        let asking = peers.map(|(node, card)| async move {
+            let reply = timeout(PEER_WAIT, cluster.ask::<_, Vec<WorkerGroup>>(*node, WORKERS, &())).await;
+            reply.ok().and_then(Result::ok).ok_or_else(|| card.name.clone())
+        });
+        let (mut groups, mut unanswered) = (self.own_workers(), Vec::new());
+        for reply in join_all(asking).await {
+            match reply {
+                Ok(more) => groups.extend(more),
+                Err(name) => unanswered.push(name),
+            }
+        }
+        (merged(groups), unanswered)
+    }
+
+    fn own_workers(&self) -> Vec<WorkerGroup> {
+        let counts = self
+            .parts
+            .queues
+            .counts()
+            .into_iter()
+            .map(|(of, [polling, queued])| (of, [polling, 0, queued]));
+        let all = counts.chain(self.leases.open().into_iter().map(|of| (of, [0, 1, 0])));
+        // The queue of a call of the model endpoint is no role.
+        let of_roles = all.filter(|((_, role), _)| is_name(role));
+        merged(
+            of_roles
+                .map(|((tenant, role), [polling, leased, queued])| WorkerGroup {
+                    tenant,
+                    role,
+                    polling,
+                    leased,
+                    queued,
+                })
+                .collect(),
+        )
     }
 
     /// Tells the other nodes of a cluster which workers this node's tasks wait for.
@@ -285,4 +330,21 @@ fn take(poll: &Poll<'_>, request: &LeaseRequest) -> Undelivered {
             .take(request.slots)
             .collect(),
     )
+}
+
+/// Adds up the groups of each tenant and role.
+fn merged(mut groups: Vec<WorkerGroup>) -> Vec<WorkerGroup> {
+    groups.sort_by(|one, other| (&one.tenant, &one.role).cmp(&(&other.tenant, &other.role)));
+    groups.dedup_by(|next, sum| {
+        let is_same = (&next.tenant, &next.role) == (&sum.tenant, &sum.role);
+        if is_same {
+            (sum.polling, sum.leased, sum.queued) = (
+                sum.polling + next.polling,
+                sum.leased + next.leased,
+                sum.queued + next.queued,
+            );
+        }
+        is_same
+    });
+    groups
 }

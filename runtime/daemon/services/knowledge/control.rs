@@ -21,7 +21,7 @@ use anthill_contracts::ports::colony::{Answer, KnowledgeControl};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::operations::AuditEntry;
-use anthill_knowledge::KnowledgeHandle;
+use anthill_knowledge::{KnowledgeHandle, RevokeReport};
 use anthill_signals::base::{Contribution, KnowledgeBase, Revocation};
 use anthill_signals::facts::codec::SNAPSHOT_MAGIC;
 use anthill_signals::facts::fact::{Fact, Why};
@@ -174,7 +174,31 @@ impl Control {
                 _ => Ok(report),
             }
         });
-        let mut report = asked.settled(revoked).await?;
+        self.reach_of(asked.settled(revoked).await?, seen).await
+    }
+
+    /// Returns the impact that revoking a signal would have.
+    pub(super) async fn preview(&self, signal: SignalId) -> Result<Reach, UserError> {
+        let Revoking { what, seen } = self.revoking(Revoked::Signal(signal)).await?;
+        let looking = self.shared.look(None, None, move |look| {
+            Ok(lineage::reach(look.report.base.replica(), &what))
+        });
+        let signals: Vec<SignalId> = looking.await?.into_iter().collect();
+        let exposed = anthill_knowledge::exposed(&*self.shared.arguments.store, &signals).await?;
+        let revoked = anthill_signals::base::Revoked {
+            named: vec![signal],
+            signals,
+            facts: Vec::new(),
+        };
+        self.reach_of(RevokeReport { revoked, exposed }, seen).await
+    }
+
+    /// Follows revoked signals through the caller's jobs, and asks the other nodes.
+    async fn reach_of(
+        &self,
+        mut report: RevokeReport,
+        seen: Option<BTreeSet<SignalId>>,
+    ) -> Result<Reach, UserError> {
         if let Some(seen) = seen {
             report.revoked.signals.retain(|signal| seen.contains(signal));
         }

@@ -31,6 +31,9 @@ fn config() -> OidcConfig {
         role_claim: "groups".to_owned(),
         roles: roles.map(|(group, role)| (group.to_owned(), role)).into(),
         approvers: ["finance".to_owned()].into(),
+        client_id: None,
+        client_secret: None,
+        scopes: Vec::new(),
         all_tenants: Some("all".to_owned()),
     }
 }

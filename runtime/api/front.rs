@@ -1,0 +1,59 @@
+//! Handlers in front of the API that authenticate requests themselves, such as the console.
+//!
+//! They reach the colony by sending requests to the API within the process, so its permissions, limits and redaction apply.
+
+use std::sync::Arc;
+
+use anthill_contracts::ports::identity::Credential;
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+use futures::future::BoxFuture;
+use tokio::sync::watch;
+use tower_service::Service as _;
+
+/// A handler for some paths.
+pub trait Front: Send + Sync {
+    /// Returns whether it handles this request.
+    fn handles(&self, request: &Request) -> bool;
+
+    /// Responds to a request that it handles.
+    fn respond(self: Arc<Self>, request: Request, api: InProcess) -> BoxFuture<'static, Response>;
+}
+
+/// The API, for requests made on behalf of one connection.
+#[derive(Clone)]
+pub struct InProcess {
+    pub(crate) api: Router,
+    /// The extensions that the connection gives its requests.
+    pub(crate) connection: http::Extensions,
+    /// Becomes true when the server stops.
+    pub(crate) stopping: Option<watch::Receiver<bool>>,
+    /// The outer request's bearer key or socket user, if it has one.
+    pub credential: Option<Credential>,
+}
+
+/// The credential of a request within the process. It never has the owner's access to paths, because a browser may hold it.
+#[derive(Clone)]
+pub(crate) struct Delegated(pub(crate) Credential);
+
+impl InProcess {
+    /// Waits until the server stops, so that a stream can end.
+    pub async fn stopped(&self) {
+        match self.stopping.clone() {
+            Some(mut stopping) => drop(stopping.wait_for(|is_stopping| *is_stopping).await),
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Sends a request with a credential.
+    pub fn send(&self, credential: Credential, mut request: Request) -> BoxFuture<'static, Response> {
+        request.extensions_mut().extend(self.connection.clone());
+        request.extensions_mut().insert(Delegated(credential));
+        let responding = self.api.clone().call(request);
+        Box::pin(async move {
+            let Ok(response) = responding.await;
+            response
+        })
+    }
+}

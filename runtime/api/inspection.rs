@@ -1,0 +1,142 @@
+//! Routes for viewing: the caller, the daemon's activity, and views assembled from the rows of jobs.
+
+use std::sync::Arc;
+
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::knowledge::report::Reach;
+use anthill_contracts::ports::colony::ColonyGate;
+use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::inspection::{Activity, CitedSource};
+use axum::{Extension, Json};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::extract::{InPath, InQuery, Session};
+use crate::problem::Problem;
+use crate::route::Route;
+use crate::transcript::{self, Transcript, TranscriptQuery};
+use crate::tree::{Tree, TreeQuery};
+use crate::trend::{self, Trend};
+use crate::wire::{JobPath, SignalPath, TaskPath};
+
+type Gate = Extension<Arc<dyn ColonyGate>>;
+
+type Answer<T> = Result<Json<T>, Problem>;
+
+/// The caller of a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Identity {
+    /// The name that the audit log records.
+    pub name: String,
+    /// The caller's role.
+    pub role: Role,
+    /// The caller's tenant; null for access to all tenants.
+    pub tenant: Option<TenantId>,
+    /// Whether the caller may approve tool calls.
+    pub approver: bool,
+}
+
+#[derive(Deserialize)]
+struct CitationPath {
+    job_id: JobId,
+    number: u32,
+}
+
+/// The routes of this file.
+pub(crate) fn routes() -> Vec<Route> {
+    let viewer = Role::Viewer;
+    vec![
+        Route::get("/v1/me", viewer, "Show the caller's name, role and tenant", me).answers::<Identity>(),
+        Route::get(
+            "/v1/activity",
+            viewer,
+            "Show leases, workers, providers, triggers and webhooks",
+            activity,
+        )
+        .answers::<Activity>(),
+        Route::get(
+            "/v1/jobs/{job_id}/tree",
+            viewer,
+            "Sum up a job's tasks by plan node, and list those that match a filter",
+            tree,
+        )
+        .query::<TreeQuery>()
+        .answers::<Tree>(),
+        Route::get(
+            "/v1/jobs/{job_id}/tasks/{task_id}/transcript",
+            viewer,
+            "Show a task's prompts, responses, tool calls, lessons and restarts",
+            transcript,
+        )
+        .query::<TranscriptQuery>()
+        .answers::<Transcript>(),
+        Route::get(
+            "/v1/jobs/{job_id}/citations/{number}",
+            viewer,
+            "Show a citation of a brief in its source document",
+            citation,
+        )
+        .answers::<CitedSource>(),
+        Route::get(
+            "/v1/knowledge/trend",
+            viewer,
+            "Show the scores and costs of recent tasks over time, beside the control group",
+            trend,
+        )
+        .answers::<Trend>(),
+        Route::get(
+            "/v1/knowledge/signals/{signal}/reach",
+            Role::Operator,
+            "Preview the impact of revoking a signal",
+            reach,
+        )
+        .answers::<Reach>(),
+    ]
+}
+
+async fn me(Session { caller, .. }: Session) -> Json<Identity> {
+    Json(Identity {
+        approver: caller.may_approve(),
+        name: caller.name,
+        role: caller.role,
+        tenant: caller.tenant,
+    })
+}
+
+async fn activity(session: Session, gate: Gate) -> Answer<Activity> {
+    Ok(Json(gate.inspection(&session.caller)?.activity().await?))
+}
+
+async fn tree(
+    session: Session,
+    InPath(at): InPath<JobPath>,
+    InQuery(query): InQuery<TreeQuery>,
+) -> Answer<Tree> {
+    Ok(Json(Tree::read(&*session.colony.jobs, at.job_id, &query).await?))
+}
+
+async fn transcript(
+    session: Session,
+    InPath(at): InPath<TaskPath>,
+    InQuery(query): InQuery<TranscriptQuery>,
+) -> Answer<Transcript> {
+    Ok(Json(
+        transcript::read(&*session.colony.jobs, at.job_id, at.task_id, query.from).await?,
+    ))
+}
+
+async fn citation(session: Session, gate: Gate, InPath(at): InPath<CitationPath>) -> Answer<CitedSource> {
+    Ok(Json(
+        gate.inspection(&session.caller)?
+            .citation(at.job_id, at.number)
+            .await?,
+    ))
+}
+
+async fn trend(session: Session) -> Answer<Trend> {
+    Ok(Json(trend::read(&*session.colony.jobs).await?))
+}
+
+async fn reach(session: Session, gate: Gate, InPath(at): InPath<SignalPath>) -> Answer<Reach> {
+    Ok(Json(gate.inspection(&session.caller)?.reach(at.signal).await?))
+}

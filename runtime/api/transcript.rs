@@ -1,0 +1,304 @@
+//! Transcripts: the prompts, responses and tool calls of a task.
+//!
+//! A step's record stores only what its request adds to the previous one. Here each request is assembled as it was sent.
+
+use std::collections::HashMap;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, SignalId, TaskId};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::step::StepKind;
+use anthill_contracts::knowledge::signal::Arm;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
+use anthill_contracts::ports::store::{StepRow, TaskRow};
+use anthill_contracts::ports::tool::ToolCall;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// Maximum number of steps on a page.
+const PAGE_STEPS: usize = 50;
+
+/// Number of frames that are in memory at once.
+const READ_FRAMES: usize = 512;
+
+/// Selects a page of a transcript.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct TranscriptQuery {
+    /// Number of steps to skip: `next` from the previous page.
+    pub(crate) from: usize,
+}
+
+/// The record of one task.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Transcript {
+    /// The task.
+    pub task: TaskRow,
+    /// The signals that its agents were shown.
+    pub lessons: Vec<SignalId>,
+    /// Whether one of its agents was in the control group.
+    pub control: bool,
+    /// The reason for each restart.
+    pub restarts: Vec<String>,
+    /// Up to 50 steps.
+    pub steps: Vec<TranscriptStep>,
+    /// The `from` of the next page; null on the last one.
+    pub next: Option<usize>,
+}
+
+/// One step, without the messages that the previous step's request already had.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TranscriptStep {
+    /// The step.
+    pub step: StepRow,
+    /// The model, or the tool and its outcome.
+    pub title: String,
+    /// The messages and the response, in order.
+    pub parts: Vec<TranscriptPart>,
+}
+
+/// One message, call or result.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TranscriptPart {
+    /// Its kind, such as `system`, `response` or `calls search`.
+    pub name: String,
+    /// Its content.
+    pub text: String,
+}
+
+/// Reads the steps of one task in order.
+pub struct StepReader<'a> {
+    jobs: &'a dyn JobReads,
+    job_id: JobId,
+    requests: HashMap<Digest, ModelRequest>,
+    /// Number of messages that earlier steps have covered.
+    covered: usize,
+}
+
+impl<'a> StepReader<'a> {
+    /// Creates a reader for a task of this job.
+    pub fn new(jobs: &'a dyn JobReads, job_id: JobId) -> Self {
+        Self {
+            jobs,
+            job_id,
+            requests: HashMap::new(),
+            covered: 0,
+        }
+    }
+
+    /// Returns a step's request as it was sent, and its response.
+    pub async fn exchange(&mut self, step: &StepRow) -> Result<[Value; 2], UserError> {
+        let request = match step.kind {
+            StepKind::Model { .. } => json!(self.request(step.request).await?),
+            StepKind::Tool { .. } => self.body(step.request).await?,
+        };
+        Ok([request, self.body(step.answer).await?])
+    }
+
+    /// Returns a step for people to read.
+    pub async fn step(&mut self, step: StepRow) -> Result<TranscriptStep, UserError> {
+        let (mut parts, answer) = (Parts::default(), self.body::<Value>(step.answer).await?);
+        let title = match &step.kind {
+            StepKind::Model { model, .. } => {
+                if step
+                    .details
+                    .as_ref()
+                    .is_some_and(|details| details.new_conversation)
+                {
+                    self.covered = 0;
+                }
+                let request = self.request(step.request).await?;
+                parts.add_request(&request, self.covered);
+                self.covered = request.messages.len();
+                if let Ok(reply) = serde_json::from_value(answer) {
+                    parts.add_reply(&reply);
+                }
+                model.clone()
+            }
+            StepKind::Tool { tool, ok, .. } => {
+                parts.add(
+                    "arguments",
+                    &self.body::<Value>(step.request).await?["args"].to_string(),
+                );
+                parts.add("result", answer["text"].as_str().unwrap_or_default());
+                parts.add("note", answer["note"].as_str().unwrap_or_default());
+                format!("tool {tool}{}", outcome(*ok, &answer))
+            }
+        };
+        Ok(TranscriptStep {
+            step,
+            title,
+            parts: parts.0,
+        })
+    }
+
+    /// Returns a request with all earlier ones that it extends.
+    async fn request(&mut self, body: Digest) -> Result<ModelRequest, UserError> {
+        let (mut added, mut at) = (Vec::new(), body);
+        let mut request = loop {
+            if let Some(known) = self.requests.get(&at) {
+                break known.clone();
+            }
+            match self.body::<KeptRequest>(at).await? {
+                KeptRequest::Whole(request) => break *request,
+                KeptRequest::Added {
+                    after,
+                    kept,
+                    messages,
+                } => {
+                    added.push((kept, messages));
+                    at = after;
+                }
+            }
+        };
+        for addition in added.into_iter().rev() {
+            let fits = KeptRequest::added_to(request, addition);
+            request = fits.ok_or_else(|| damaged(body, "it extends more messages than exist"))?;
+        }
+        self.requests.insert(body, request.clone());
+        Ok(request)
+    }
+
+    async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Result<T, UserError> {
+        let blob = self.jobs.body(self.job_id, digest).await?;
+        serde_json::from_slice(blob.bytes()).map_err(|error| damaged(digest, &error.to_string()))
+    }
+}
+
+/// The parts of a step that are not empty.
+#[derive(Default)]
+struct Parts(Vec<TranscriptPart>);
+
+impl Parts {
+    fn add(&mut self, name: &str, text: &str) {
+        if !text.trim().is_empty() {
+            self.0.push(TranscriptPart {
+                name: name.to_owned(),
+                text: text.trim_end().to_owned(),
+            });
+        }
+    }
+
+    fn add_calls(&mut self, calls: &[ToolCall]) {
+        for call in calls {
+            self.add(&format!("calls {}", call.tool), &call.args.to_string());
+        }
+    }
+
+    fn add_request(&mut self, request: &ModelRequest, covered: usize) {
+        if covered == 0 {
+            self.add("system", &request.system);
+        }
+        for message in request.messages.iter().skip(covered) {
+            match message {
+                Message::User { text, images } => match images.len() {
+                    0 => self.add("user", text),
+                    1 => self.add("user, with 1 image", text),
+                    count => self.add(&format!("user, with {count} images"), text),
+                },
+                Message::Assistant { text, tool_calls, .. } => {
+                    self.add("assistant", text);
+                    self.add_calls(tool_calls);
+                }
+                Message::Tool { tool, text, .. } => self.add(&format!("tool {tool}"), text),
+            }
+        }
+    }
+
+    fn add_reply(&mut self, reply: &ModelReply) {
+        let name = if reply.stop == StopReason::Failed {
+            "failed try"
+        } else {
+            "response"
+        };
+        let limit = reply
+            .answer_tokens_max
+            .map(|limit| format!(", output limit lowered to {limit} tokens"));
+        self.add(&format!("{name}{}", limit.unwrap_or_default()), &reply.text);
+        self.add_calls(&reply.tool_calls);
+    }
+}
+
+/// Reads one page of a task's transcript.
+pub(crate) async fn read(
+    jobs: &dyn JobReads,
+    job_id: JobId,
+    task_id: TaskId,
+    from: usize,
+) -> Result<Transcript, UserError> {
+    let task = jobs
+        .tasks(job_id)
+        .await?
+        .into_iter()
+        .find(|task| task.task_id == task_id);
+    let task =
+        task.ok_or_else(|| UserError::new(&codes::TASK_NOT_FOUND, format!("no such task {task_id}")))?;
+    let mut steps = jobs.steps(job_id).await?;
+    steps.retain(|step| step.task_id == task_id);
+    let mut transcript = Transcript {
+        task,
+        lessons: Vec::new(),
+        control: false,
+        restarts: Vec::new(),
+        steps: Vec::new(),
+        next: Some(from.saturating_add(PAGE_STEPS)).filter(|next| *next < steps.len()),
+    };
+    let mut reader = StepReader::new(jobs, job_id);
+    for step in steps.into_iter().skip(from).take(PAGE_STEPS) {
+        transcript.steps.push(reader.step(step).await?);
+    }
+    let mut seq = 1;
+    loop {
+        let frames = jobs.frames(job_id, seq, READ_FRAMES).await?;
+        let Some(last) = frames.last() else {
+            return Ok(transcript);
+        };
+        seq = last.seq + 1;
+        for event in frames.into_iter().flat_map(|frame| frame.events) {
+            transcript.add(event);
+        }
+    }
+}
+
+impl Transcript {
+    fn add(&mut self, event: JobEvent) {
+        match event {
+            JobEvent::TaskRetried { task_id, detail, .. } if task_id == self.task.task_id => {
+                self.restarts.push(detail)
+            }
+            JobEvent::SignalExposed { task_id, receipt } if task_id == self.task.task_id => {
+                self.control |= receipt.arm == Arm::Control;
+                for exposure in receipt.exposures {
+                    if exposure.kept && !self.lessons.contains(&exposure.signal) {
+                        self.lessons.push(exposure.signal);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns the words after a call's tool.
+fn outcome(ok: bool, answer: &Value) -> &'static str {
+    if ok {
+        ""
+    } else if answer["is_unknown"] == true {
+        ", whose outcome is unknown"
+    } else {
+        ", which failed"
+    }
+}
+
+fn damaged(body: Digest, detail: &str) -> UserError {
+    UserError::new(&codes::DEFECT, format!("cannot decode body {body}: {detail}"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,44 @@
+//! Periods hold every task once, in the order of time and apart by group.
+
+use super::*;
+
+#[test]
+fn tasks_are_split_into_equal_periods() {
+    let task = |at: u64| {
+        let arm = if at.is_multiple_of(5) {
+            Arm::Control
+        } else {
+            Arm::Treated
+        };
+        (
+            Timestamp(at),
+            arm,
+            ArmTotals {
+                tasks: 1,
+                score_milli: at,
+                usd_micro: 2,
+                tokens: 3,
+            },
+        )
+    };
+    assert_eq!(in_periods(Vec::new()), Trend::default());
+    let periods = in_periods((1..=20).rev().map(task).collect()).periods;
+    assert_eq!(
+        periods.iter().map(|period| period.until.0).collect::<Vec<_>>(),
+        [10, 20]
+    );
+    assert_eq!(
+        periods[1].control,
+        ArmTotals {
+            tasks: 2,
+            score_milli: 35,
+            usd_micro: 4,
+            tokens: 6
+        }
+    );
+    assert_eq!(periods[0].treated.tasks, 8);
+    assert_eq!(
+        in_periods((1..=1000).map(task).collect()).periods.len(),
+        PERIODS_MAX
+    );
+}

@@ -1,0 +1,79 @@
+//! `anthill console`: opens the web console with a one-time link, and runs a daemon if there is none.
+
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::process::{Command, Stdio};
+
+use serde_json::json;
+
+use super::serve::serve_with;
+use crate::commands::Common;
+use crate::console::{Console, Failure};
+use crate::{blocking, connect, words};
+
+/// Prints a sign-in link, and opens it if `is_opened`.
+pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let show = async |console: &mut Console| {
+        let Some(link) = connect::console_link(&setting).await? else {
+            return Ok::<_, Failure>(false);
+        };
+        if console.is_json() {
+            console.object(&json!({ "url": link }))?;
+        } else {
+            console.line("Open this link within five minutes. It signs you in once:")?;
+            console.line(format!("  {}", words::name(&link)))?;
+        }
+        if is_opened && let Err(error) = launch(&link) {
+            anthill_daemon::notices::warning(&format!("cannot open a browser: {error}; open the link yourself"));
+        }
+        Ok(true)
+    };
+    if blocking::block_on(show(console))? {
+        return Ok(0);
+    }
+    serve_with(&setting, console, async |console| show(console).await.map(drop))
+}
+
+/// Opens a link through a private file, because every user of the machine can read a command line.
+#[expect(clippy::disallowed_methods, reason = "the user's choice of browser")]
+fn launch(link: &str) -> io::Result<()> {
+    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    let has_desktop = variable("DISPLAY")
+        .or_else(|| variable("WAYLAND_DISPLAY"))
+        .is_some();
+    let desktop = if cfg!(target_os = "macos") {
+        Some("open")
+    } else {
+        has_desktop.then_some("xdg-open")
+    };
+    let is_plain = link.starts_with("http")
+        && link
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"\"<>&".contains(&byte));
+    let Some(browser) = variable("BROWSER")
+        .or(desktop.map(OsString::from))
+        .filter(|_| is_plain)
+    else {
+        return Ok(());
+    };
+    let (mut file, path) = tempfile::Builder::new()
+        .prefix("anthill-console-")
+        .suffix(".html")
+        .tempfile()?
+        .keep()?;
+    writeln!(
+        file,
+        "<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={link}\"><title>anthill</title>"
+    )?;
+    let mut command = Command::new(browser);
+    // Ctrl-C stops the daemon, and not the browser.
+    std::os::unix::process::CommandExt::process_group(&mut command, 0);
+    command
+        .arg(path)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()
+        .map(drop)
+}

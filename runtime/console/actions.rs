@@ -1,0 +1,142 @@
+//! The changes that forms make. Each one is a request to the API.
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_text::figures::counted;
+use axum::body::Body;
+use axum::http::Method;
+use futures::{StreamExt as _, stream};
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::site::{Fields, invalid, url};
+
+/// Maximum number of jobs of one bulk action.
+pub(crate) const BULK_JOBS_MAX: usize = 1000;
+
+/// Number of a bulk action's requests in flight.
+const BULK_AT_ONCE: usize = 4;
+
+/// Makes the change that a path names, and returns the notice for it; `None` if the path names none.
+pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<Option<String>, UserError> {
+    let (because, scope) = (form.get("because"), form.get("scope"));
+    let own = path.join("/");
+    let (path, body, notice) = match path {
+        ["approvals", _, "approve"] if form.0.contains_key("arguments") => {
+            let arguments = object(form.get("arguments"), "arguments")?;
+            (
+                own,
+                json!({ "arguments": arguments }),
+                "Approved with your changes.",
+            )
+        }
+        ["approvals", _, "approve"] => (own, json!({}), "Approved."),
+        ["approvals", _, "deny"] => (own, json!({ "because": because }), "Denied."),
+        ["effects", _, "resolve"] => {
+            let result =
+                Some(form.get("result")).filter(|result| !result.is_empty() && form.get("finding") == "done");
+            (
+                own,
+                json!({ "finding": form.get("finding"), "result": result, "because": because }),
+                "Resolved.",
+            )
+        }
+        ["jobs", _, "tasks", _, "answer"] => (
+            own,
+            json!({ "text": form.get("text").replace("\r\n", "\n") }),
+            "Answered.",
+        ),
+        ["jobs", _, "resume"] if form.0.contains_key("limit") => {
+            // A limit of time is a text, such as `10m`.
+            let limit = form
+                .get("limit")
+                .parse()
+                .map_or_else(|_| json!(form.get("limit")), Value::Number);
+            (
+                own,
+                json!({ "budget": { form.get("dimension"): limit } }),
+                "The budget was raised, and the job resumed.",
+            )
+        }
+        ["jobs", _, "resume"] => (own, json!({}), "The job was resumed."),
+        ["jobs", verb @ ("cancel" | "resume")] => return bulk(api, verb, form.get("jobs")).await.map(Some),
+        ["knowledge", signal, "revoke"] => (
+            "knowledge/revocations".to_owned(),
+            json!({ "what": { "signal": signal } }),
+            "Revoked.",
+        ),
+        ["fleet", "pause" | "draft"] => (
+            "holds".to_owned(),
+            json!({ "scope": scope, "because": because }),
+            "The hold is in effect.",
+        ),
+        ["fleet", "kill"] => (
+            "holds".to_owned(),
+            json!({ "scope": scope, "because": because, "cuts_off": true }),
+            "The work was killed and is on hold.",
+        ),
+        ["fleet", "degrade"] => {
+            let level = form
+                .get("level")
+                .parse::<u8>()
+                .map_err(|_| invalid("invalid level: expected 0 to 4"))?;
+            (
+                "levels".to_owned(),
+                json!({ "scope": scope, "level": level, "because": because }),
+                "The level is set.",
+            )
+        }
+        ["fleet", "lift"] => {
+            api.send(
+                api.request(Method::DELETE, &url("holds", &[("scope", scope)])),
+                Body::empty(),
+            )
+            .await?;
+            return Ok(Some("The hold was lifted.".to_owned()));
+        }
+        _ => return Ok(None),
+    };
+    let response = api.post(&path, &body).await?;
+    let more = match response["warning"].as_str() {
+        Some(warning) => format!(" Warning: {warning}"),
+        None if response["state"] == "waiting" => " The call still waits for approval.".to_owned(),
+        None => String::new(),
+    };
+    Ok(Some(format!("{notice}{more}")))
+}
+
+/// Parses a JSON object that a person has typed.
+pub(crate) fn object(text: &str, what: &str) -> Result<Value, UserError> {
+    let parsed = serde_json::from_str(text).map(Value::Object);
+    parsed.map_err(|error| invalid(format!("invalid {what}: expected a JSON object ({error})")))
+}
+
+/// Changes exactly the jobs that the confirmation listed, and reports how many it could not.
+async fn bulk(api: &Api, verb: &str, jobs: &str) -> Result<String, UserError> {
+    let jobs: Result<Vec<JobId>, _> = jobs.split_whitespace().map(str::parse).collect();
+    let jobs = jobs.ok().filter(|jobs| (1..=BULK_JOBS_MAX).contains(&jobs.len()));
+    let jobs =
+        jobs.ok_or_else(|| invalid(format!("invalid list of jobs: expected 1 to {BULK_JOBS_MAX} ids")))?;
+    let total = jobs.len() as u64;
+    let changes = stream::iter(jobs)
+        .map(|job_id| async move { api.post(&format!("jobs/{job_id}/{verb}"), &json!({})).await });
+    let failures: Vec<UserError> = changes
+        .buffered(BULK_AT_ONCE)
+        .filter_map(|outcome| async { outcome.err() })
+        .collect()
+        .await;
+    let (done, failed) = (
+        if verb == "cancel" { "Cancelled" } else { "Resumed" },
+        failures.len() as u64,
+    );
+    match failures.into_iter().next() {
+        None => Ok(format!("{done} {}.", counted(total, "job"))),
+        Some(problem) if failed == total => Err(problem),
+        Some(problem) => Ok(format!(
+            "{done} {} of {}. The first failure: {}",
+            total - failed,
+            counted(total, "job"),
+            problem.message
+        )),
+    }
+}

@@ -1,0 +1,104 @@
+//! Requests to the HTTP API with one person's credential.
+
+use anthill_api::{InProcess, Page};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::colony::TENANT_HEADER;
+use anthill_contracts::ports::identity::Credential;
+use axum::body::{self, Body, Bytes};
+use axum::http::request::Builder;
+use axum::http::{Method, Request};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::site::{invalid, url};
+
+/// The API as one person may use it.
+#[derive(Clone)]
+pub(crate) struct Api {
+    pub(crate) server: InProcess,
+    pub(crate) credential: Credential,
+    /// The tenant to act for; empty for the credential's own.
+    pub(crate) tenant: String,
+}
+
+impl Api {
+    pub(crate) fn new(server: &InProcess, credential: Credential) -> Self {
+        Self {
+            server: server.clone(),
+            credential,
+            tenant: String::new(),
+        }
+    }
+
+    /// Starts a request to a path below `/v1/`.
+    pub(crate) fn request(&self, method: Method, path: &str) -> Builder {
+        Request::builder()
+            .method(method)
+            .uri(format!("/v1/{path}"))
+            .header(TENANT_HEADER, &self.tenant)
+    }
+
+    /// Returns the body of a successful response, or the error of a problem document.
+    pub(crate) async fn send(&self, request: Builder, body: Body) -> Result<Bytes, UserError> {
+        let request = request
+            .body(body)
+            .map_err(|_| invalid("invalid address: check the link that led here"))?;
+        let (head, body) = self
+            .server
+            .send(self.credential.clone(), request)
+            .await
+            .into_parts();
+        let bytes = body::to_bytes(body, usize::MAX)
+            .await
+            .map_err(|error| UserError::new(&codes::SERVER_AWAY, error))?;
+        if head.status.is_success() {
+            return Ok(bytes);
+        }
+        let problem: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let code = problem["code"]
+            .as_str()
+            .and_then(codes::find)
+            .unwrap_or(&codes::DEFECT);
+        Err(UserError::new(
+            code,
+            problem["detail"].as_str().unwrap_or_default(),
+        ))
+    }
+
+    pub(crate) async fn bytes(&self, path: &str, query: &[(&str, &str)]) -> Result<Bytes, UserError> {
+        self.send(self.request(Method::GET, &url(path, query)), Body::empty())
+            .await
+    }
+
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Result<T, UserError> {
+        parse(&self.bytes(path, query).await?)
+    }
+
+    /// Returns the first page of a list.
+    pub(crate) async fn rows<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, UserError> {
+        Ok(self.get::<Page<T>>(path, &[]).await?.rows)
+    }
+
+    /// Makes a change, and returns the response; null if it is empty.
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Result<Value, UserError> {
+        let bytes = self
+            .send(self.request(Method::POST, path), body.to_string().into())
+            .await?;
+        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+    }
+}
+
+/// Parses a response.
+pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, UserError> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        UserError::new(
+            &codes::DEFECT,
+            format!("cannot read a response of the API: {error}"),
+        )
+    })
+}

@@ -1,0 +1,102 @@
+//! The frame around every page.
+
+use axum::response::Html;
+use maud::{DOCTYPE, Markup, html};
+
+use crate::assets;
+use crate::site::Site;
+use crate::visit::Visit;
+
+/// Paths and names of the sections.
+const SECTIONS: [(&str, &str); 4] = [
+    ("", "Needs me"),
+    ("jobs", "Jobs"),
+    ("knowledge", "Knowledge"),
+    ("fleet", "Fleet"),
+];
+
+/// The content of a page.
+pub(crate) struct View {
+    pub(crate) title: String,
+    pub(crate) content: Markup,
+    /// Whether it is updated while it is open. A confirmation is not.
+    pub(crate) is_live: bool,
+}
+
+impl View {
+    pub(crate) fn live(title: impl Into<String>, content: Markup) -> Self {
+        Self {
+            title: title.into(),
+            content,
+            is_live: true,
+        }
+    }
+
+    pub(crate) fn fixed(title: impl Into<String>, content: Markup) -> Self {
+        Self {
+            is_live: false,
+            ..Self::live(title, content)
+        }
+    }
+}
+
+fn document(site: &Site, title: &str, body: &Markup) -> Html<String> {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · anthill" }
+                base href=(site.root());
+                link rel="icon" href=(assets::link("icon.svg"));
+                link rel="stylesheet" href=(assets::link("console.css"));
+                script type="module" src=(assets::link("console.js")) {}
+            }
+            body { (body) div #notice role="status" {} }
+        }
+    };
+    Html(page.into_string())
+}
+
+fn brand() -> Markup {
+    html! { a.brand href="./" { img src=(assets::link("icon.svg")) alt="" width="24" height="24"; "anthill" } }
+}
+
+/// Returns a page for someone who has not signed in.
+pub(crate) fn plain(site: &Site, title: &str, content: &Markup) -> Html<String> {
+    document(
+        site,
+        title,
+        &html! { main.narrow { (brand()) div.card { (content) } } },
+    )
+}
+
+pub(crate) fn page(site: &Site, visit: &Visit, view: &View) -> Html<String> {
+    let (me, section) = (&visit.me, visit.path.split('/').next().unwrap_or_default());
+    let body = html! {
+        a.skip href={ (visit.changed(&visit.path, &[])) "#main" } { "Skip to content" }
+        header.top {
+            (brand())
+            nav aria-label="Sections" {
+                @for (path, name) in SECTIONS {
+                    a href=(visit.link(if path.is_empty() { "./" } else { path }, &[])) aria-current=[(path == section).then_some("page")] { (name) }
+                }
+            }
+            @if view.is_live { span #live role="status" {} }
+            details.account {
+                summary { "Account" }
+                div.card {
+                    strong { (me.name) }
+                    p.muted {
+                        (me.role.as_str()) @if me.approver { ", approver" } " · "
+                        @match &me.tenant { Some(tenant) => { "tenant " (tenant) }, None => "all tenants" }
+                    }
+                    (visit.form("sign-out", html! { button { "Sign out" } }))
+                }
+            }
+        }
+        main #main tabindex="-1" { (view.content) }
+    };
+    document(site, &view.title, &body)
+}

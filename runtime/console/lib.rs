@@ -1,0 +1,23 @@
+//! The web console: pages rendered on the server, and a small script that keeps them current.
+//!
+//! The console is a client of the HTTP API within the process. It sends every request with the credential of the person who signed
+//! in, so it has no permissions or tenant rules of its own. Templates escape every value, and the content security policy allows
+//! no inline script or style.
+
+mod actions;
+mod api;
+mod assets;
+mod layout;
+mod live;
+mod oidc;
+mod pages;
+mod routes;
+mod sessions;
+mod sign_in;
+mod site;
+mod upload;
+mod visit;
+mod widgets;
+
+pub use site::{Console, Provider, Settings, base_path};
+pub use upload::archive;

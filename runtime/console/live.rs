@@ -1,0 +1,85 @@
+//! Live updates: one stream per open page, on which the page's content is sent whenever it changes.
+//!
+//! The page is rendered again at intervals, so every page is live on any node, and each round checks the session.
+
+use std::convert::Infallible;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anthill_api::Shares;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse as _, Response};
+use futures::{StreamExt as _, stream};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::site::Site;
+use crate::visit::Visit;
+use crate::{pages, widgets};
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The pause as a multiple of the time that rendering took, which limits one page's share of a core.
+const PAUSE_FACTOR: u32 = 20;
+
+/// Maximum number of streams of one tenant.
+const STREAMS_MAX: usize = 32;
+
+static STREAMS: LazyLock<Shares> = LazyLock::new(|| Shares::new(STREAMS_MAX));
+
+/// Streams the page that the visit's query names.
+pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> {
+    let busy = |_| UserError::new(&codes::SERVER_BUSY, "the tenant has too many live pages open");
+    let permit = STREAMS
+        .of(visit.me.tenant.as_ref())
+        .try_acquire_owned()
+        .map_err(busy)?;
+    let (server, start) = (
+        site.api.clone(),
+        (
+            site.clone(),
+            visit.query.get("page").to_owned(),
+            String::new(),
+            Duration::ZERO,
+            permit,
+        ),
+    );
+    let events = stream::unfold(start, |(site, page, mut last, mut pause, permit)| async move {
+        loop {
+            sleep(pause).await;
+            let started = site.console.clock.mono();
+            let update = update(&site, &page).await;
+            pause = (site.console.clock.mono().saturating_sub(started) * PAUSE_FACTOR)
+                .clamp(PAUSE_MIN, PAUSE_MAX);
+            if update != last {
+                last.clone_from(&update);
+                return Some((
+                    Ok::<_, Infallible>(Event::default().data(update)),
+                    (site, page, last, pause, permit),
+                ));
+            }
+        }
+    });
+    let events = events.take_until(async move { server.stopped().await });
+    Ok((
+        [("x-accel-buffering", "no")],
+        Sse::new(events).keep_alive(KeepAlive::default()),
+    )
+        .into_response())
+}
+
+/// Returns the page's content, or the reason why it is out of date, as JSON.
+async fn update(site: &Site, page: &str) -> String {
+    let rendering = async { pages::render(&Visit::open(site, page).await?).await };
+    let update = match rendering.await {
+        Ok(view) => json!({ "title": view.title, "html": view.content.0 }),
+        Err(problem) => {
+            json!({ "problem": widgets::problem(&problem).0, "signed_out": problem.code == &codes::CALLER_UNKNOWN })
+        }
+    };
+    update.to_string()
+}

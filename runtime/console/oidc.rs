@@ -1,0 +1,179 @@
+//! Signing in at an identity provider: the authorization code flow with PKCE.
+//!
+//! The browser holds one random secret in a cookie, from which the state, the nonce and the verifier are derived. So the callback
+//! may reach any node.
+
+use std::sync::Arc;
+
+use anthill_api::{Identity, Tokens, sign_in_endpoints};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::identity::Credential;
+use axum::response::{IntoResponse as _, Redirect, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
+use serde_json::Value;
+
+use crate::api::Api;
+use crate::sessions::{Grant, derive, is_same, random};
+use crate::site::{Fields, Provider, Site, url};
+
+const COOKIE: &str = "flow";
+
+/// The time that a person has at the provider.
+const FLOW_SECONDS: u64 = 900;
+
+fn failed(why: impl std::fmt::Display) -> UserError {
+    UserError::new(&codes::CALLER_UNKNOWN, format!("cannot sign in: {why}"))
+}
+
+fn provider<'a>(site: &'a Site, name: &str) -> Result<&'a Provider, UserError> {
+    let found = site
+        .settings
+        .providers
+        .iter()
+        .find(|provider| provider.name == name);
+    found.ok_or_else(|| failed("this identity provider is not configured"))
+}
+
+fn redirect_uri(site: &Site) -> String {
+    format!("{}/console/callback", site.public_url())
+}
+
+/// Sends the browser to a provider.
+pub(crate) async fn start(site: &Site, name: &str, next: &str) -> Result<Response, UserError> {
+    let (provider, secret) = (provider(site, name)?, random());
+    let mut page = sign_in_endpoints(&provider.issuer)
+        .await
+        .map_err(failed)?
+        .authorization;
+    let scopes = ["openid", "profile", "email"]
+        .into_iter()
+        .chain(provider.scopes.iter().map(String::as_str));
+    page.query_pairs_mut().extend_pairs([
+        ("response_type", "code"),
+        ("client_id", &provider.client_id),
+        ("redirect_uri", &redirect_uri(site)),
+        ("scope", &scopes.collect::<Vec<_>>().join(" ")),
+        ("state", &derive("state", &secret)),
+        ("nonce", &derive("nonce", &secret)),
+        (
+            "code_challenge",
+            &URL_SAFE_NO_PAD.encode(digest(&SHA256, derive("verifier", &secret).as_bytes())),
+        ),
+        ("code_challenge_method", "S256"),
+    ]);
+    let flow = url("", &[("provider", name), ("secret", &secret), ("next", next)]);
+    Ok((
+        site.set_cookie(COOKIE, &flow[1..], FLOW_SECONDS),
+        Redirect::to(page.as_str()),
+    )
+        .into_response())
+}
+
+/// Exchanges the code of a callback, and returns the grant and the page that the person wanted.
+pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, String), UserError> {
+    let flow = Fields::parse(site.cookie(COOKIE).unwrap_or_default().as_bytes());
+    let secret = flow.get("secret");
+    if secret.is_empty() || !is_same(callback.get("state"), &derive("state", secret)) {
+        return Err(failed(
+            "the attempt has expired, or was started in another browser",
+        ));
+    }
+    if !callback.get("error").is_empty() {
+        return Err(failed(format!(
+            "the provider responded with `{}`",
+            callback.get("error")
+        )));
+    }
+    let provider = provider(site, flow.get("provider"))?;
+    if !["", provider.issuer.as_str()].contains(&callback.get("iss")) {
+        return Err(failed("the response is from another issuer"));
+    }
+    let (uri, verifier) = (redirect_uri(site), derive("verifier", secret));
+    let grant = [
+        ("grant_type", "authorization_code"),
+        ("code", callback.get("code")),
+        ("redirect_uri", &uri),
+        ("code_verifier", &verifier),
+    ];
+    let tokens = tokens(site, provider, &grant).await?;
+    let claims = tokens
+        .id_token
+        .as_deref()
+        .and_then(|token| URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok());
+    let claims: Value = serde_json::from_slice(&claims.unwrap_or_default()).unwrap_or_default();
+    if claims["nonce"] != derive("nonce", secret) {
+        return Err(failed("the ID token belongs to another attempt"));
+    }
+    Ok((
+        accepted(site, provider, tokens).await?,
+        flow.get("next").to_owned(),
+    ))
+}
+
+/// Returns a new grant for one whose token has expired.
+pub(crate) async fn renew(site: &Site, name: &str, refresh: &str) -> Result<Grant, UserError> {
+    let provider = provider(site, name)?;
+    let mut tokens = tokens(
+        site,
+        provider,
+        &[("grant_type", "refresh_token"), ("refresh_token", refresh)],
+    )
+    .await?;
+    tokens.refresh_token.get_or_insert_with(|| refresh.to_owned());
+    accepted(site, provider, tokens).await
+}
+
+async fn tokens(site: &Site, provider: &Provider, grant: &[(&str, &str)]) -> Result<Tokens, UserError> {
+    let (mut grant, mut client) = (grant.to_vec(), None);
+    if let Some(of) = provider.client_secret.clone() {
+        let vault = Arc::clone(&site.console.vault);
+        let secret = tokio::task::spawn_blocking(move || vault.value(&of))
+            .await
+            .map_err(failed)?
+            .map_err(|problem| {
+                tracing::warn!(
+                    provider = provider.name,
+                    problem,
+                    "cannot read the console's client secret"
+                );
+                failed("the daemon cannot read `client_secret`; its log has the reason")
+            })?;
+        let encoded = |text: &str| {
+            serde_urlencoded::to_string([("", text)])
+                .unwrap_or_default()
+                .split_off(1)
+        };
+        client = Some([encoded(&provider.client_id), encoded(&secret)]);
+    } else {
+        grant.push(("client_id", &provider.client_id));
+    }
+    let endpoints = sign_in_endpoints(&provider.issuer).await.map_err(failed)?;
+    endpoints
+        .tokens(url("", &grant).split_off(1), client)
+        .await
+        .map_err(failed)
+}
+
+/// Returns a grant for the ID token or else the access token, whichever the API accepts.
+async fn accepted(site: &Site, provider: &Provider, tokens: Tokens) -> Result<Grant, UserError> {
+    let mut rejection = None;
+    for token in [tokens.id_token, tokens.access_token].into_iter().flatten() {
+        match Api::new(&site.api, Credential::Key(token.clone()))
+            .get::<Identity>("me", &[])
+            .await
+        {
+            Ok(_) => {
+                return Ok(Grant::Token {
+                    token,
+                    provider: provider.name.clone(),
+                    refresh: tokens.refresh_token,
+                });
+            }
+            Err(problem) => drop(rejection.get_or_insert(problem)),
+        }
+    }
+    Err(rejection.unwrap_or_else(|| failed("the provider issued no token")))
+}

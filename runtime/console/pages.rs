@@ -1,0 +1,41 @@
+//! The pages, by their paths.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+
+use crate::layout::View;
+use crate::visit::Visit;
+
+mod cards;
+mod chart;
+mod fleet;
+mod graph;
+mod job;
+mod jobs;
+mod knowledge;
+mod needs;
+mod outputs;
+mod overview;
+mod switches;
+mod transcript;
+
+/// Renders the page of a visit.
+pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
+    match visit.path.split('/').collect::<Vec<_>>().as_slice() {
+        [""] => Ok(needs::page(visit).await),
+        ["jobs"] => Ok(jobs::list(visit).await),
+        ["jobs", "new"] => Ok(jobs::form(visit).await),
+        ["jobs", verb @ ("cancel" | "resume")] => jobs::confirm(visit, verb).await,
+        ["jobs", job_id, rest @ ..] => job::page(visit, job_id, rest).await?.ok_or_else(not_found),
+        ["knowledge"] => Ok(knowledge::list(visit).await),
+        ["knowledge", signal] => knowledge::lesson(visit, signal).await,
+        ["knowledge", signal, "revoke"] => knowledge::confirm(visit, signal).await,
+        ["fleet"] => Ok(fleet::page(visit).await),
+        ["fleet", action] => switches::confirm(visit, action)?.ok_or_else(not_found),
+        _ => Err(not_found()),
+    }
+}
+
+pub(crate) fn not_found() -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, "the console has no such page")
+}

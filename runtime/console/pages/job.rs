@@ -1,0 +1,126 @@
+//! The heading and tabs that all pages of one job share, and the comparison of two jobs.
+
+use anthill_api::Page;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::ports::colony::JobView;
+use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use anthill_text::figures::counted;
+use anthill_text::line::shortened;
+use maud::{Markup, html};
+
+use super::{jobs, outputs, overview, transcript};
+use crate::layout::View;
+use crate::site::url;
+use crate::visit::Visit;
+use crate::widgets::{cost, empty, job_link, loaded, score, section, table, time};
+
+const TABS: [(&str, &str); 4] = [
+    ("", "Overview"),
+    ("/result", "Result"),
+    ("/artifacts", "Artifacts"),
+    ("/compare", "Compare"),
+];
+
+/// Renders a page of a job; `None` if it has no such page.
+pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<Option<View>, UserError> {
+    let job = visit
+        .api
+        .get::<JobView>(&format!("jobs/{job_id}"), &[])
+        .await?
+        .row;
+    let (tab, content) = match rest {
+        [] => ("", overview::content(visit, &job).await),
+        ["tasks", task_id] => ("", transcript::content(visit, &job, task_id).await?),
+        ["result"] => ("/result", outputs::result(visit, &job).await),
+        ["citations", number] => ("/result", outputs::citation(visit, &job, number).await),
+        ["artifacts"] => ("/artifacts", outputs::artifacts(visit, &job).await),
+        ["artifacts", digest] => ("/artifacts", outputs::artifact(visit, &job, digest).await),
+        ["compare"] => ("/compare", compare(visit, &job).await),
+        _ => return Ok(None),
+    };
+    let id = job.job_id.to_string();
+    let content = html! {
+        div.heading #heading {
+            h1 { (job.name) " " (jobs::status(&job)) }
+            @if visit.is(Role::Developer) && !job.status.is_terminal() { div.answers {
+                @if job.status == JobStatus::Paused { (visit.form(&format!("jobs/{id}/resume"), html! { button { "Resume" } })) }
+                @else { a.button href=(url("fleet/pause", &[("scope", &format!("job:{id}"))])) { "Pause…" } }
+                a.button href=(url("jobs/cancel", &[("job", &id)])) { "Cancel…" }
+            } }
+        }
+        p.goal { (shortened(&job.goal, 2000)) }
+        p.muted {
+            code.id { (id) } " · tenant " (job.tenant) @if let Some(bundle) = &job.bundle { " · bundle " (bundle) }
+            " · " (time(job.submitted_at)) @if let Some(submitter) = &job.submitter { " by " (submitter) }
+        }
+        nav.tabs aria-label="Job" { @for (path, name) in TABS { a href={ "jobs/" (id) (path) } aria-current=[(path == tab).then_some("page")] { (name) } } }
+        (content)
+    };
+    let is_live =
+        !matches!(rest, ["citations" | "artifacts", _]) && (rest.is_empty() || !job.status.is_terminal());
+    Ok(Some(View {
+        title: job.name,
+        content,
+        is_live,
+    }))
+}
+
+async fn compare(visit: &Visit, job: &JobRow) -> Markup {
+    let mut api = visit.api.clone();
+    api.tenant = job.tenant.to_string();
+    let recent = api
+        .get::<Page<JobView>>(
+            "jobs",
+            &[
+                ("bundle", job.bundle.as_deref().unwrap_or_default()),
+                ("limit", "20"),
+            ],
+        )
+        .await;
+    let others: Vec<&JobRow> = recent
+        .iter()
+        .flat_map(|page| &page.rows)
+        .map(|other| &other.row)
+        .filter(|other| other.job_id != job.job_id)
+        .collect();
+    let previous = others
+        .iter()
+        .find(|other| other.job_id < job.job_id && other.name == job.name)
+        .or(others.first());
+    let other = match visit.query.get("with") {
+        "" => previous.map(|other| other.job_id.to_string()).unwrap_or_default(),
+        chosen => chosen.to_owned(),
+    };
+    html! {
+        form.filters action={ "jobs/" (job.job_id) "/compare" } {
+            label.wide { "Compare with" input name="with" value=(other) list="others" placeholder="job_…" required; }
+            datalist #others { @for other in &others { option value=(other.job_id) { (other.name) ", " (other.status) } } }
+            button { "Compare" }
+        }
+        @if other.is_empty() { (empty("Enter the id of another job of this tenant.")) }
+        @else { (loaded(&api.get(&format!("jobs/{}/diff", job.job_id), &[("from", &other)]).await, comparison)) }
+    }
+}
+
+fn comparison(comparison: &Comparison) -> Markup {
+    let jobs = html! { @for (name, job) in ["Other", "This"].into_iter().zip(&comparison.jobs) {
+        tr { td { (name) " " (job_link(job.job_id)) } td { (jobs::status(job)) } td.number { (cost(&job.spent)) } td.number { (score(job.score.as_ref())) } }
+    } };
+    let differences = html! { @for difference in &comparison.different {
+        tr {
+            th scope="row" { (difference.subject.as_str()) @if let Some(part) = &difference.part { " " span.muted { (part) } } }
+            @for value in &difference.values { td.text { @match value { Some(value) => (value), None => span.muted { "none" } } } }
+        }
+    } };
+    let equal: Vec<&str> = comparison.equal.iter().map(|subject| subject.as_str()).collect();
+    html! {
+        (table(&["Job", "State", "#Cost", "#Score"], jobs, ""))
+        (section("Differences", html! {
+            (table(&["Aspect", "Other job", "This job"], differences, "The jobs do not differ."))
+            @if comparison.more > 0 { p.muted { (counted(comparison.more, "more difference")) " not shown." } }
+            @if !equal.is_empty() { p.muted { "Equal: " (equal.join(", ")) "." } }
+        }))
+    }
+}

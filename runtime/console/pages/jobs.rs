@@ -1,0 +1,200 @@
+//! The list of jobs, the confirmation of bulk actions, and the form for a new job.
+
+use anthill_api::Page;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::colony::{BundleRow, JobView};
+use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use anthill_text::figures::{count, counted};
+use anthill_text::line::shortened;
+use maud::{Markup, html};
+
+use crate::actions::BULK_JOBS_MAX;
+use crate::layout::View;
+use crate::site::invalid;
+use crate::visit::Visit;
+use crate::widgets::{badge, cost, empty, loaded, score, select, short_id, table, tenant_field, time};
+use crate::{sessions, upload};
+
+/// Number of jobs that a confirmation lists.
+const PREVIEW_JOBS: usize = 50;
+
+async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Result<Page<JobView>, UserError> {
+    let (search, bundle) = (visit.query.get("search"), visit.query.get("bundle"));
+    visit
+        .api
+        .get(
+            "jobs",
+            &[
+                ("state", state),
+                ("search", search),
+                ("bundle", bundle),
+                ("before", before),
+                ("limit", limit),
+            ],
+        )
+        .await
+}
+
+pub(super) async fn list(visit: &Visit) -> View {
+    let query = &visit.query;
+    let page = matching(visit, query.get("state"), query.get("before"), "50").await;
+    let states = JobStatus::ALL.map(|state| (state.as_str(), state.as_str()));
+    let is_filtered = query.0.values().any(|value| !value.is_empty());
+    let content = html! {
+        div.heading {
+            h1 { "Jobs" }
+            @if visit.is(Role::Developer) { div.answers {
+                a.button href=(visit.changed("jobs/resume", &[("before", "")])) { "Resume matching…" }
+                a.button href=(visit.changed("jobs/cancel", &[("before", "")])) { "Cancel matching…" }
+                a.button.primary href=(visit.link("jobs/new", &[])) { "New job" }
+            } }
+        }
+        form.filters action="jobs" role="search" {
+            label.wide { "Search" input type="search" name="search" value=(query.get("search")) placeholder="Name, goal or id"; }
+            (select("State", "state", query.get("state"), [("", "any")].into_iter().chain(states)))
+            label { "Bundle" input name="bundle" value=(query.get("bundle")) placeholder="any" size="12"; }
+            (tenant_field(visit, "all").await)
+            button { "Filter" }
+        }
+        div #jobs { (loaded(&page, |page| html! {
+            (rows(visit, page.rows.iter(), match (&page.next, is_filtered) {
+                (Some(_), _) => "No match among these 10 000 jobs. Choose Older to search further.",
+                (None, true) => "No job matches. Change or clear the filters.",
+                (None, false) => "No jobs yet. Submit one with New job, or with `anthill run job.toml`.",
+            }))
+            nav.answers aria-label="Pages" {
+                @if !query.get("before").is_empty() { a.button href=(visit.changed("jobs", &[("before", "")])) { "Newest" } }
+                @if let Some(next) = &page.next { a.button href=(visit.changed("jobs", &[("before", next)])) { "Older" } }
+            }
+        })) }
+    };
+    View::live("Jobs", content)
+}
+
+fn rows<'a>(visit: &Visit, jobs: impl Iterator<Item = &'a JobView>, if_empty: &str) -> Markup {
+    let rows = html! { @for JobView { row: job, .. } in jobs {
+        tr id=(job.job_id) {
+            td.main {
+                a href={ "jobs/" (job.job_id) } { (job.name) } " " (short_id(job.job_id))
+                @if visit.me.tenant.is_none() { " " small.muted { (job.tenant) } }
+                div.muted { (shortened(&job.goal, 110)) }
+            }
+            td { (status(job)) }
+            td.number { (count(job.tasks_succeeded)) " / " (count(job.tasks)) }
+            td.number { (cost(&job.spent)) }
+            td.number { (score(job.score.as_ref())) }
+            td { (time(job.submitted_at)) }
+        }
+    } };
+    table(
+        &["Job", "State", "#Tasks", "#Cost", "#Score", "Submitted"],
+        rows,
+        if_empty,
+    )
+}
+
+pub(super) fn status(job: &JobRow) -> Markup {
+    html! {
+        (badge(job.status.as_str())) @if job.draft { " " (badge("draft")) }
+        @if let Some(reason) = job.reason.filter(|_| job.status != JobStatus::Cancelled) { " " small.muted { (reason.to_string().replace('_', " ").replace(':', ": ")) } }
+    }
+}
+
+/// Returns the jobs that an action applies to, and whether there may be more.
+async fn affected(visit: &Visit, states: &[JobStatus]) -> Result<(Vec<JobView>, bool), UserError> {
+    if !visit.query.get("job").is_empty() {
+        let job_id: JobId = visit.query.get("job").parse().map_err(invalid)?;
+        let job: JobView = visit.api.get(&format!("jobs/{job_id}"), &[]).await?;
+        return Ok((
+            Vec::from_iter(states.contains(&job.row.status).then_some(job)),
+            false,
+        ));
+    }
+    let (mut jobs, mut has_more) = (Vec::new(), false);
+    for state in states
+        .iter()
+        .filter(|state| ["", state.as_str()].contains(&visit.query.get("state")))
+    {
+        let page = matching(visit, state.as_str(), "", &BULK_JOBS_MAX.to_string()).await?;
+        jobs.extend(page.rows);
+        has_more |= page.next.is_some() || jobs.len() > BULK_JOBS_MAX;
+    }
+    jobs.truncate(BULK_JOBS_MAX);
+    Ok((jobs, has_more))
+}
+
+pub(super) async fn confirm(visit: &Visit, verb: &str) -> Result<View, UserError> {
+    let (title, states, consequence, none): (_, &[_], _, _) = match verb {
+        "cancel" => (
+            "Cancel",
+            &[JobStatus::Running, JobStatus::Paused],
+            "A cancelled job cannot be resumed. Its writes are not undone.",
+            "No running or paused job matches.",
+        ),
+        _ => (
+            "Resume",
+            &[JobStatus::Paused],
+            "Each job continues within its budget. One that is still blocked pauses again.",
+            "No paused job matches.",
+        ),
+    };
+    let (jobs, has_more) = affected(visit, states).await?;
+    let (title, ids) = (
+        format!("{title} {}", counted(jobs.len() as u64, "job")),
+        jobs.iter().map(|job| job.row.job_id.to_string()),
+    );
+    let back = match visit.query.get("job") {
+        "" => visit.changed("jobs", &[]),
+        job_id => format!("jobs/{job_id}"),
+    };
+    let content = html! {
+        h1 { (title) "?" }
+        @if jobs.is_empty() { (empty(none)) a.button href=(back) { "Back" } } @else {
+            p { (consequence) @if has_more { " More jobs may match: repeat this afterwards." } }
+            (visit.form(&format!("jobs/{verb}"), html! {
+                input type="hidden" name="jobs" value=(ids.collect::<Vec<_>>().join(" "));
+                input type="hidden" name="then" value=(back);
+                div.answers { button class=(if verb == "cancel" { "danger" } else { "primary" }) { (title) } a.button href=(back) { "Back" } }
+            }))
+            (rows(visit, jobs.iter().take(PREVIEW_JOBS), ""))
+            @if jobs.len() > PREVIEW_JOBS { p.muted { "And " (jobs.len() - PREVIEW_JOBS) " more." } }
+        }
+    };
+    Ok(View::fixed(title, content))
+}
+
+pub(super) async fn form(visit: &Visit) -> View {
+    let bundles = visit.api.rows::<BundleRow>("bundles").await.unwrap_or_default();
+    let content = html! {
+        h1 { "New job" }
+        form.card.column method="post" action="jobs/new" enctype="multipart/form-data" {
+            (visit.csrf_field())
+            input type="hidden" name="key" value=(sessions::random());
+            label { "Goal" textarea name="goal" rows="3" required placeholder="What do these documents say about refunds?" {} }
+            label {
+                "Documents" input type="file" name="documents" multiple data-bytes-max=(upload::BYTES_MAX);
+                small.muted { "Files, or one zip or tar archive, up to " (upload::BYTES_MAX >> 20) " MiB in all." }
+            }
+            div.filters {
+                label.wide { "Name" input name="name" placeholder="job" pattern="[a-z0-9_\\-]{1,63}" title="Lowercase letters, digits, - and _"; }
+                label.wide { "Bundle" input name="bundle" placeholder="built-in brief" list="bundles"; }
+                datalist #bundles { @for bundle in bundles.iter().filter(|bundle| bundle.is_in_use) { option value=(bundle.name) {} } }
+                (tenant_field(visit, "default").await)
+            }
+            div.filters {
+                label.wide { "Model" input name="model" placeholder="PROVIDER/NAME, or offline if empty"; }
+                label.wide { "Budget in US dollars" input name="usd" type="number" min="0" step="any" placeholder="no limit"; }
+            }
+            label.choice { input type="checkbox" name="draft"; "Draft: record writes without executing them" }
+            details {
+                summary { "More" }
+                label { "Folder on the daemon" input name="folder" placeholder="a name from serve.folders"; }
+                label { "Further settings of a job file, as JSON" textarea.code name="settings" rows="3" spellcheck="false" placeholder=r#"{"params": {"words_max": 300}}"# {} }
+            }
+            button.primary { "Submit job" }
+        }
+    };
+    View::fixed("New job", content)
+}

@@ -1,0 +1,167 @@
+//! What was learned: the trend, the lessons, the history of one, and its revocation.
+
+use anthill_api::Page;
+use anthill_api::trend::Trend;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::knowledge::report::{KnowledgeStats, Life, Reach, Relative, SignalLife, SignalRow};
+use anthill_contracts::knowledge::signal::{Origin, SignalBody, SignalState};
+use anthill_contracts::ports::fleet::FleetNode;
+use anthill_contracts::ports::identity::Role;
+use anthill_text::figures::{count, counted};
+use anthill_text::line::shortened;
+use maud::{Markup, html};
+
+use super::chart::{self, gain};
+use crate::layout::View;
+use crate::visit::Visit;
+use crate::widgets::{badge, job_link, loaded, section, select, short_id, stats, table, tenant_field, time};
+
+/// Maximum number of tasks that a confirmation lists.
+const PREVIEW_TASKS: usize = 50;
+
+/// Returns a signal's content as text.
+pub(super) fn wording(body: &SignalBody) -> String {
+    match body {
+        SignalBody::Text { text } => text.clone(),
+        SignalBody::Action { schema, args } => format!("{schema}: {args}"),
+    }
+}
+
+pub(super) async fn list(visit: &Visit) -> View {
+    let (api, query) = (&visit.api, &visit.query);
+    let filter = ["state", "scope", "from"].map(|name| (name, query.get(name)));
+    let (totals, trend, page) = tokio::join!(
+        api.get::<KnowledgeStats>("knowledge/stats", &[]),
+        api.get::<Trend>("knowledge/trend", &[]),
+        api.get::<Page<SignalRow>>("knowledge/signals", &filter),
+    );
+    let states = SignalState::ALL.map(|state| (state.as_str(), state.as_str()));
+    let tenant = tenant_field(visit, "default").await;
+    let content = html! {
+        h1 { "Knowledge" }
+        (loaded(&totals, |KnowledgeStats { stats: totals, .. }| stats(&[
+            ("Gain over the control group, in points", gain(totals.against_control.as_ref())),
+            ("Active lessons", html! { (count(totals.signals.get("active").copied().unwrap_or(0))) " " small.muted { "of " (count(totals.signals.values().sum())) } }),
+            ("Runs with lessons", html! { (format!("{:.0}", totals.treated)) }),
+            ("Control runs", html! { (format!("{:.0}", totals.control)) }),
+        ])))
+        (section("Over time", loaded(&trend, chart::trend)))
+        (section("Lessons", html! {
+            form.filters action="knowledge" {
+                label.wide { "Scope" input name="scope" value=(query.get("scope")) placeholder="any, or one such as read/markdown"; }
+                (select("State", "state", query.get("state"), [("", "any")].into_iter().chain(states)))
+                (tenant)
+                button { "Filter" }
+            }
+            (loaded(&page, |page| html! {
+                (table(&["Lesson", "State", "#Runs", "#Gain in points, 95 % interval"], lessons(visit, &page.rows), "No lesson matches. Jobs add lessons as their work is checked."))
+                @if let Some(next) = &page.next { a.button href=(visit.changed("knowledge", &[("from", next)])) { "Next" } }
+            }))
+        }))
+    };
+    View::live("Knowledge", content)
+}
+
+fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
+    html! { @for row in rows { tr id=(row.signal) {
+        td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&wording(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
+        td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
+        td.number { (format!("{:.0}", row.runs)) }
+        td.number { (gain((row.runs > 0.0 || !row.shipped.is_empty()).then_some(&row.gain))) }
+    } } }
+}
+
+async fn life(visit: &Visit, signal: &str) -> Result<Life, UserError> {
+    Ok(visit
+        .api
+        .get::<SignalLife>(&format!("knowledge/signals/{signal}"), &[])
+        .await?
+        .life)
+}
+
+pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserError> {
+    let (life, nodes) = (
+        life(visit, signal).await?,
+        visit.api.rows::<FleetNode>("nodes").await.unwrap_or_default(),
+    );
+    let node = |origin: &Origin| match nodes
+        .iter()
+        .find(|node| u64::from_str_radix(&node.node, 16) == Ok(origin.node))
+    {
+        _ if *origin == Origin::BUILTIN => "built in".to_owned(),
+        Some(node) => node.name.clone(),
+        None => format!("{:x}", origin.node),
+    };
+    let evidence = html! { @for row in &life.exposures { tr {
+        td.text { (row.origins.iter().map(node).collect::<Vec<_>>().join(", ")) }
+        td { (row.scope) }
+        td.number { (count(row.exposures)) }
+        td.number { (gain(Some(&row.gain))) }
+        td.number { (gain(row.against_control.as_ref())) }
+    } } };
+    let relatives = |title: &str, all: &[Relative]| {
+        html! { div.card {
+            h3 { (title) }
+            @if all.is_empty() { p.muted { "None." } } @else { ul { @for relative in all { li {
+                a href=(visit.link(&format!("knowledge/{}", relative.signal), &[])) { @match &relative.body { Some(body) => (wording(body)), None => (short_id(relative.signal)) } }
+            } } } }
+        } }
+    };
+    let content = html! {
+        div.heading {
+            h1 { "Lesson " (badge(life.row.state.as_str())) }
+            @if visit.is(Role::Operator) { a.button href=(visit.link(&format!("knowledge/{signal}/revoke"), &[])) { "Revoke…" } }
+        }
+        blockquote.goal { (wording(&life.row.body)) }
+        p.muted { code.id { (life.row.signal) } " · scope " (life.row.scope) " · source " (life.row.source) @for reason in &life.reasons { " · " (reason) } }
+        (stats(&[
+            ("Gain in points, 95 % interval", gain((life.row.runs > 0.0 || !life.row.shipped.is_empty()).then_some(&life.row.gain))),
+            ("Against runs without it", gain(life.measured.as_ref())),
+            ("Runs shown it", html! { (count(life.row.exposures)) }),
+            ("Born on node", html! { (node(&life.author)) @if life.author != Origin::BUILTIN { small.muted { (time(life.created)) } } @if let Some(job_id) = life.born_in { small { (job_link(job_id)) } } }),
+        ]))
+        (section("Where it was used", table(&["Nodes", "Scope", "#Runs", "#Gain", "#Against control"], evidence, "No run has reported an outcome with this lesson yet.")))
+        (section("Lineage", html! { div.pair { (relatives("Derived from", &life.parents)) (relatives("Lessons derived from it", &life.children)) } }))
+    };
+    Ok(View::live("Lesson", content))
+}
+
+pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserError> {
+    let life = life(visit, signal).await?;
+    let reach: Reach = visit
+        .api
+        .get(&format!("knowledge/signals/{signal}/reach"), &[])
+        .await?;
+    let (back, number) = (
+        visit.link(&format!("knowledge/{signal}"), &[]),
+        |number: usize| html! { (count(number as u64)) },
+    );
+    let tasks = html! { @for task in reach.tasks.iter().take(PREVIEW_TASKS) { tr {
+        td { (job_link(task.job_id)) }
+        td { a href={ "jobs/" (task.job_id) "/tasks/" (task.task_id) } { "task " (short_id(task.task_id)) } }
+        td.number { (reach.tool_calls.iter().filter(|call| call.task_id == task.task_id).count()) }
+    } } };
+    let content = html! {
+        h1 { "Revoke this lesson?" }
+        blockquote.goal { (wording(&life.row.body)) }
+        p { "It and every lesson derived from it are taken out of use on all nodes. This cannot be undone. The work that it has influenced stays as it is:" }
+        (stats(&[
+            ("Lessons revoked", number(reach.revoked.len())),
+            ("Tasks that were shown them", number(reach.tasks.len())),
+            ("Their artifacts", number(reach.artifacts.len())),
+            ("Their tool calls", number(reach.tool_calls.len())),
+            ("Recalls by outside agents", html! { (count(reach.recalls)) }),
+        ]))
+        @if let Some(elsewhere) = &reach.elsewhere { p {
+            "On " (counted(elsewhere.nodes, "other node")) ": " (counted(elsewhere.runs, "run")) " in " (counted(elsewhere.jobs, "job")) "."
+            @if !elsewhere.unanswered.is_empty() { " Unknown, because they did not respond: " (elsewhere.unanswered.join(", ")) "." }
+        } } @else if visit.me.tenant.is_some() || !visit.api.tenant.is_empty() { p.muted { "These figures cover the runs on this node." } }
+        (visit.form(&visit.link(&visit.path, &[]), html! {
+            input type="hidden" name="then" value=(back);
+            div.answers { button.danger { "Revoke " (counted(reach.revoked.len() as u64, "lesson")) } a.button href=(back) { "Back" } }
+        }))
+        @if !reach.tasks.is_empty() { (section("Affected tasks", table(&["Job", "Task", "#Tool calls"], tasks, ""))) }
+        @if reach.tasks.len() > PREVIEW_TASKS { p.muted { "And " (reach.tasks.len() - PREVIEW_TASKS) " more." } }
+    };
+    Ok(View::fixed("Revoke", content))
+}

@@ -1,0 +1,126 @@
+//! The overview of a job: why it is not moving, its plan, its timeline and its supervision tree.
+
+use anthill_api::tree::{PAGE_TASKS, Tree};
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::why::{Kind, Why};
+use anthill_contracts::ports::store::{JobRow, TaskRow};
+use anthill_text::figures::{self, count, counted};
+use anthill_text::line::shortened;
+use maud::{Markup, html};
+
+use super::graph;
+use crate::visit::Visit;
+use crate::widgets::{badge, cost, empty, loaded, reasons, score, section, stats, table};
+
+/// Maximum number of agents that the supervision tree lists for one node.
+const AGENTS_MAX: usize = 5;
+
+/// The width of the timeline in its own units.
+const SCALE: u64 = 1000;
+
+pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
+    let ([why, plan, tree], query) = (
+        ["why", "plan", "tree"].map(|part| format!("jobs/{}/{part}", job.job_id)),
+        &visit.query,
+    );
+    let filter = ["only", "node", "from"].map(|name| (name, query.get(name)));
+    let (why, plan, tree) = tokio::join!(
+        visit.api.get::<Why>(&why, &[]),
+        visit.api.get::<Plan>(&plan, &[]),
+        visit.api.get::<Tree>(&tree, &filter)
+    );
+    let title = match &why {
+        Ok(why) if why.moves => "Activity",
+        _ if job.status.is_terminal() => "Outcome",
+        _ => "Why it is not moving",
+    };
+    html! {
+        (stats(&[
+            ("Tasks succeeded", html! { (count(job.tasks_succeeded)) " of " (count(job.tasks)) }),
+            ("Cost", cost(&job.spent)),
+            ("Score", score(job.score.as_ref())),
+            ("Time to last event", html! { (figures::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
+        ]))
+        (section(title, loaded(&why, |why| html! { div.card {
+            (reasons(why))
+            @for warning in &job.warnings { p.muted { (warning) } }
+            @if why.reasons.iter().any(|reason| matches!(reason.kind, Kind::Approval | Kind::InDoubt | Kind::Question | Kind::JobBudget)) {
+                a.button.primary href={ "./?job=" (job.job_id) } { "Answer in Needs me" }
+            }
+            @if job.output.is_some() { " " a.button href={ "jobs/" (job.job_id) "/result" } { "Open the result" } }
+        } })))
+        (section("Plan", loaded(&plan, |plan| if plan.nodes.is_empty() { empty("The job has no plan yet.") } else { graph::plan(visit, plan, tree.as_ref().ok()) })))
+        (section("Timeline", loaded(&tree, |tree| timeline(visit, job, tree))))
+        (section("Supervision tree", loaded(&tree, |tree| supervision(visit, job, tree))))
+    }
+}
+
+fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
+    html! { a href={ "jobs/" (job.job_id) "/tasks/" (task.task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
+}
+
+fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
+    let (query, span) = (
+        &visit.query,
+        job.updated_at.0.saturating_sub(job.submitted_at.0).max(1),
+    );
+    let link = |changes: &[(&str, &str)]| format!("{}#timeline", visit.changed(&visit.path, changes));
+    let from: u64 = query.get("from").parse().unwrap_or(0);
+    let rows = html! { @for task in &tree.tasks {
+        @let times = task.started_at.map(|start| (start.0.saturating_sub(job.submitted_at.0), task.ended_at.unwrap_or(job.updated_at).0.saturating_sub(start.0)));
+        tr id=(task.task_id) {
+            td.main { (task_link(job, task)) @if let Some(detail) = &task.detail { div.muted { (shortened(detail, 200)) } } }
+            td {
+                (badge(task.status.as_str()))
+                @if task.attempt > 1 { " " small.muted { "attempt " (task.attempt) } } @if task.reused.is_some() { " " small.muted { "reused" } }
+            }
+            td.bar { @if let Some((start, length)) = times {
+                svg viewBox={ "0 0 " (SCALE) " 10" } preserveAspectRatio="none" role="img" aria-label={ "Started after " (figures::time(start)) } {
+                    rect class=(task.status) x=((start * SCALE / span).min(SCALE - 8)) width=((length * SCALE / span).max(8)) height="10" {}
+                }
+            } }
+            td.number { @if let Some((_, length)) = times { (figures::time(length)) } }
+            td.number { (cost(&task.spent)) }
+        }
+    } };
+    html! {
+        nav.chips aria-label="Tasks to show" {
+            @for (only, name) in [("", "All"), ("failed", "Failed only"), ("restarted", "Restarted")] {
+                a href=(link(&[("only", only), ("from", "")])) aria-current=[(query.get("only") == only).then_some("true")] { (name) }
+            }
+            @if !query.get("node").is_empty() { a href=(link(&[("node", ""), ("from", "")])) aria-current="true" title="Remove this filter" { "Node " (query.get("node")) " ×" } }
+        }
+        (table(&["Task", "State", "When", "#Time", "#Cost"], rows, if tree.nodes.is_empty() { "The job has no tasks yet." } else { "No task matches. Choose All to see the others." }))
+        @if tree.matching > PAGE_TASKS { nav.answers aria-label="Pages" {
+            span.muted { (count(from.saturating_add(1))) " to " (count(from.saturating_add(PAGE_TASKS).min(tree.matching))) " of " (count(tree.matching)) }
+            @if from > 0 { a.button href=(link(&[("from", &from.saturating_sub(PAGE_TASKS).to_string())])) { "Previous" } }
+            @if from.saturating_add(PAGE_TASKS) < tree.matching { a.button href=(link(&[("from", &(from + PAGE_TASKS).to_string())])) { "Next" } }
+        } }
+    }
+}
+
+fn supervision(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
+    let restarts =
+        |number: u64| html! { @if number > 0 { span.badge.warn { (counted(number, "restart")) } } };
+    html! { div.card { ul.tree { li {
+        "Tenant " (job.tenant)
+        ul { li {
+            "Job supervisor"
+            ul { li {
+                "Lead " small.muted { "epoch " (job.epoch) @if job.epoch > 1 { ": each resume, restart or takeover starts a new one" } }
+                ul { @for totals in &tree.nodes { li {
+                    @let agents: Vec<&TaskRow> = tree.tasks.iter().filter(|task| task.node == totals.node && task.attempt > 0).collect();
+                    strong { (totals.node) } " " small.muted { (counted(totals.tasks, "task")) ", " (count(totals.running)) " running" } " "
+                    @if totals.restarts > 0 { a href={ (visit.changed(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
+                    @if !agents.is_empty() { ul {
+                        @for task in agents.iter().take(AGENTS_MAX) {
+                            li { (task_link(job, task)) " " small.muted { (task.role.as_deref().unwrap_or_default()) } " " (badge(task.status.as_str())) " " (restarts(u64::from(task.attempt - 1))) }
+                        }
+                        @let more = totals.tasks.saturating_sub(agents.len().min(AGENTS_MAX) as u64);
+                        @if more > 0 { li.muted { "and " (count(more)) " more" } }
+                    } }
+                } } }
+            } }
+        } }
+    } } } }
+}

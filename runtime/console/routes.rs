@@ -1,0 +1,207 @@
+//! Routes requests to pages and actions, and adds the headers that protect them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_api::{Front, InProcess, response_of, status_of};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use axum::extract::Request;
+use axum::http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE};
+use axum::http::{HeaderValue, Method};
+use axum::response::{IntoResponse as _, Response};
+use axum::{Json, body::Body};
+use futures::future::BoxFuture;
+use maud::html;
+use serde_json::json;
+
+use crate::layout::{self, View};
+use crate::site::{Console, Fields, Settings, Site, base_path, invalid, url};
+use crate::visit::Visit;
+use crate::{actions, assets, live, oidc, pages, sign_in, upload, widgets};
+
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
+         base-uri 'self'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "no-referrer"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+];
+
+/// The time within which a request is answered.
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The same for an upload or a bulk action.
+const LONG_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Returns the page that a request names, or `Some(None)` if it should be sent to the first page. A proxy may remove the base path.
+#[expect(clippy::option_option, reason = "one private use")]
+fn page_of<'a>(settings: &Settings, request: &'a Request) -> Option<Option<&'a str>> {
+    let whole = request.uri().path_and_query()?.as_str();
+    let is_browser = || {
+        request
+            .headers()
+            .get(ACCEPT)
+            .is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"))
+            && !request.headers().contains_key(AUTHORIZATION)
+    };
+    [whole.strip_prefix(base_path(&settings.url)), Some(whole)]
+        .into_iter()
+        .flatten()
+        .find_map(|path| match path {
+            "/console" => Some(None),
+            "" | "/" => is_browser().then_some(None),
+            _ => path.strip_prefix("/console/").map(Some),
+        })
+}
+
+impl Front for Console {
+    fn handles(&self, request: &Request) -> bool {
+        let path = request.uri().path();
+        let is_api = path.starts_with("/v1/") && !path.contains("/console");
+        path == "/console/links"
+            || !is_api && (self.settings)().is_some_and(|settings| page_of(&settings, request).is_some())
+    }
+
+    fn respond(self: Arc<Self>, request: Request, api: InProcess) -> BoxFuture<'static, Response> {
+        Box::pin(async move {
+            let Some(settings) = (self.settings)() else {
+                let message =
+                    "the console is off: set `serve.console = true`, and `serve.listen` to an address";
+                return response_of(UserError::new(&codes::CONFIG_INVALID, message));
+            };
+            let page = page_of(&settings, &request).flatten().map(str::to_owned);
+            let site = Site {
+                console: self,
+                settings,
+                api,
+                headers: request.headers().clone(),
+            };
+            let mut response = match page {
+                Some(page) => respond(&site, &page, request).await,
+                None => site.go_to("", ""),
+            };
+            let headers = response.headers_mut();
+            headers
+                .entry(CACHE_CONTROL)
+                .or_insert(HeaderValue::from_static("no-store"));
+            for (name, value) in HEADERS {
+                headers.insert(name, HeaderValue::from_static(value));
+            }
+            response
+        })
+    }
+}
+
+async fn respond(site: &Site, page: &str, request: Request) -> Response {
+    let (path, query) = page.split_once('?').unwrap_or((page, ""));
+    let (query, is_post) = (Fields::parse(query.as_bytes()), request.method() == Method::POST);
+    let mut visit = None;
+    let routing = async {
+        match (is_post, path.split('/').collect::<Vec<_>>().as_slice()) {
+            (false, ["assets", version, name]) => assets::serve(version, name).ok_or_else(pages::not_found),
+            (false, ["sign-in"]) if query.get("provider").is_empty() => {
+                Ok(sign_in::page(site, query.get("next"), None))
+            }
+            (false, ["sign-in"]) => oidc::start(site, query.get("provider"), query.get("next")).await,
+            (false, ["callback"]) => {
+                let (grant, next) = oidc::finish(site, &query).await?;
+                sign_in::start_session(site, grant, &next).await
+            }
+            (true, ["sign-in"]) => sign_in::submit(site, request.into_body()).await,
+            (true, ["links"]) => Ok(sign_in::create_link(site).await.unwrap_or_else(response_of)),
+            _ => signed_in(site, visit.insert(Visit::open(site, page).await?), request).await,
+        }
+    };
+    let limit = if is_post && path.starts_with("jobs") {
+        LONG_TIMEOUT
+    } else {
+        TIMEOUT
+    };
+    let timed_out = |_| {
+        Err(UserError::new(
+            &codes::SERVER_AWAY,
+            "the request timed out; work that it started may continue",
+        ))
+    };
+    let problem = match tokio::time::timeout(limit, Box::pin(routing))
+        .await
+        .unwrap_or_else(timed_out)
+    {
+        Ok(response) => return response,
+        Err(problem) => problem.for_callers(),
+    };
+    let (status, shown) = (status_of(problem.code), widgets::problem(&problem));
+    let is_unknown = problem.code == &codes::CALLER_UNKNOWN;
+    match (visit, path) {
+        _ if site.is_script() => (
+            status,
+            Json(json!({ "problem": shown.0, "signed_out": is_unknown && path != "sign-in" })),
+        )
+            .into_response(),
+        (_, "live") => status.into_response(),
+        (_, "sign-in" | "callback") => (status, sign_in::page(site, "", Some(&problem))).into_response(),
+        _ if is_unknown => site.go_to(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
+        (Some(visit), _) => {
+            let content = html! { h1.sentence { (problem.code.title) } (shown) p { "Use your browser's back button, or open " a href="jobs" { "Jobs" } "." } };
+            (status, layout::page(site, &visit, &View::fixed("Error", content))).into_response()
+        }
+        (None, _) => (
+            status,
+            layout::plain(
+                site,
+                "Error",
+                &html! { h1 { "Not available" } (shown) p { "Reload the page to retry." } },
+            ),
+        )
+            .into_response(),
+    }
+}
+
+async fn signed_in(site: &Site, visit: &Visit, request: Request) -> Result<Response, UserError> {
+    match (
+        request.method().clone(),
+        visit.path.split('/').collect::<Vec<_>>().as_slice(),
+    ) {
+        (Method::GET, ["live"]) => live::stream(site, visit),
+        (Method::GET, ["jobs", job_id, "bodies", digest]) => {
+            let bytes = visit
+                .api
+                .bytes(&format!("jobs/{job_id}/bodies/{digest}"), &[])
+                .await?;
+            Ok((
+                [
+                    (CONTENT_TYPE, "application/octet-stream"),
+                    (CONTENT_DISPOSITION, "attachment"),
+                ],
+                Body::from(bytes),
+            )
+                .into_response())
+        }
+        (Method::GET | Method::HEAD, _) => {
+            Ok(layout::page(site, visit, &pages::render(visit).await?).into_response())
+        }
+        (Method::POST, ["jobs", "new"]) => {
+            Ok(site.go_to(&upload::submit(visit, request).await?, "The job was submitted."))
+        }
+        (Method::POST, path) => {
+            let form = Fields::read(request.into_body(), None).await?;
+            visit.check_csrf(form.get("csrf"))?;
+            if path == ["sign-out"] {
+                return sign_in::sign_out(site).await;
+            }
+            let notice = actions::perform(&visit.api, path, &form)
+                .await?
+                .ok_or_else(pages::not_found)?;
+            Ok(site.go_to(
+                form.0.get("then").map_or(form.get("back"), String::as_str),
+                &notice,
+            ))
+        }
+        _ => Err(invalid("the console accepts only GET and POST")),
+    }
+}

@@ -1,0 +1,177 @@
+//! Sessions and one-time links, stored in the control store so that every node of a cluster knows them.
+//!
+//! A row holds the person's credential, which the API checks on every request. It is encrypted with a key derived from the token,
+//! and the row's name is another hash of the token, so the store alone reveals nothing.
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace};
+use anthill_contracts::ports::identity::Credential;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use serde::{Deserialize, Serialize};
+
+use crate::site::Console;
+
+const SPACE: ControlSpace = ControlSpace::Sessions;
+
+/// Maximum number of expired rows that are removed with each new one.
+const SWEEP_ROWS: usize = 8;
+
+/// The purpose of a token. One kind is not accepted as the other.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Session,
+    Link,
+}
+
+impl Kind {
+    /// Returns its lifetime.
+    pub(crate) const fn seconds(self) -> u64 {
+        match self {
+            Self::Session => 12 * 3600,
+            Self::Link => 300,
+        }
+    }
+}
+
+/// The credential that a token stands for.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Grant {
+    Key(String),
+    User(u32),
+    /// A token of an identity provider, and the means to renew it.
+    Token {
+        token: String,
+        provider: String,
+        refresh: Option<String>,
+    },
+}
+
+impl Grant {
+    pub(crate) fn credential(&self) -> Credential {
+        match self {
+            Self::Key(text) | Self::Token { token: text, .. } => Credential::Key(text.clone()),
+            Self::User(user) => Credential::User(*user),
+        }
+    }
+}
+
+/// A stored token.
+pub(crate) struct Stored {
+    pub(crate) grant: Grant,
+    token: String,
+    name: String,
+    version: u64,
+}
+
+fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).expect("the operating system provides random numbers");
+    bytes
+}
+
+/// Returns 256 random bits as text.
+pub(crate) fn random() -> String {
+    URL_SAFE_NO_PAD.encode(random_bytes::<32>())
+}
+
+/// Returns a value that only the holder of a secret can compute.
+pub(crate) fn derive(purpose: &str, secret: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Digest::of_parts([purpose.as_bytes(), secret.as_bytes()]).as_bytes())
+}
+
+/// Compares two secrets. Hashing them first keeps the time from revealing a common prefix.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    Digest::of(one.as_bytes()) == Digest::of(other.as_bytes())
+}
+
+/// Returns a token's row name. It starts with the expiry time, so that expired rows are listed first.
+fn name_of(kind: Kind, token: &str) -> Option<(u64, String)> {
+    let expiry = u64::from_str_radix(token.split_once('.')?.0, 16).ok()?;
+    Some((
+        expiry,
+        format!("{expiry:016x}{}", derive(&format!("name {}", kind as u8), token)),
+    ))
+}
+
+fn key_of(token: &str) -> LessSafeKey {
+    let key = Digest::of_parts([b"key", token.as_bytes()]);
+    LessSafeKey::new(
+        UnboundKey::new(&CHACHA20_POLY1305, key.as_bytes()).expect("a digest has the length of a key"),
+    )
+}
+
+impl Console {
+    /// Stores a grant, and returns its token.
+    pub(crate) async fn create(&self, kind: Kind, grant: Grant) -> Result<String, UserError> {
+        let now = self.clock.now().0;
+        for row in self.control.list(SPACE, String::new(), SWEEP_ROWS).await? {
+            if row.name < format!("{now:016x}") {
+                self.control.remove(SPACE, row.name, row.version).await?;
+            }
+        }
+        let token = format!("{:x}.{}", now + kind.seconds() * 1000, random());
+        let name = name_of(kind, &token).unwrap_or_default().1;
+        self.update(&Stored {
+            grant,
+            token: token.clone(),
+            name,
+            version: 0,
+        })
+        .await?;
+        Ok(token)
+    }
+
+    /// Writes a grant, unless its row has changed since it was read.
+    pub(crate) async fn update(&self, stored: &Stored) -> Result<(), UserError> {
+        let (nonce, mut sealed) = (
+            random_bytes(),
+            serde_json::to_vec(&stored.grant).unwrap_or_default(),
+        );
+        let sealing = key_of(&stored.token).seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::empty(),
+            &mut sealed,
+        );
+        sealing.map_err(|_| UserError::new(&codes::DEFECT, "cannot encrypt a session"))?;
+        let row = ControlRow {
+            name: stored.name.clone(),
+            version: stored.version,
+            value: [&nonce[..], &sealed].concat(),
+        };
+        self.control.swap(SPACE, row).await?;
+        Ok(())
+    }
+
+    /// Returns the grant of a token that has not expired.
+    pub(crate) async fn find(&self, kind: Kind, token: &str) -> Result<Option<Stored>, UserError> {
+        let Some((_, name)) = name_of(kind, token).filter(|(expiry, _)| *expiry > self.clock.now().0) else {
+            return Ok(None);
+        };
+        Ok(self.control.get(SPACE, name).await?.and_then(|mut row| {
+            let (nonce, sealed) = row.value.split_first_chunk_mut::<NONCE_LEN>()?;
+            let plain = key_of(token)
+                .open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), sealed)
+                .ok()?;
+            Some(Stored {
+                grant: serde_json::from_slice(plain).ok()?,
+                token: token.to_owned(),
+                name: row.name,
+                version: row.version,
+            })
+        }))
+    }
+
+    /// Removes a token. Of several callers, only one gets its grant.
+    pub(crate) async fn take(&self, kind: Kind, token: &str) -> Result<Option<Grant>, UserError> {
+        while let Some(stored) = self.find(kind, token).await? {
+            if self.control.remove(SPACE, stored.name, stored.version).await? {
+                return Ok(Some(stored.grant));
+            }
+        }
+        Ok(None)
+    }
+}

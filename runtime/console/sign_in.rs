@@ -1,0 +1,134 @@
+//! Signing in with a key or a one-time link, and creating such links.
+
+use anthill_api::Identity;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::identity::Credential;
+use axum::Json;
+use axum::body::Body;
+use axum::http::header::AUTHORIZATION;
+use axum::response::{IntoResponse as _, Response};
+use maud::html;
+
+use crate::api::Api;
+use crate::sessions::{Grant, Kind, is_same, random};
+use crate::site::{Fields, Site, url};
+use crate::visit::SESSION;
+use crate::{layout, widgets};
+
+/// The cookie that ties the sign-in form to its browser.
+const FORM_COOKIE: &str = "form";
+
+const FORM_BYTES_MAX: usize = 64 * 1024;
+
+/// Returns the sign-in page, with the problem of an earlier attempt.
+pub(crate) fn page(site: &Site, next: &str, problem: Option<&UserError>) -> Response {
+    let known = site
+        .cookie(FORM_COOKIE)
+        .filter(|nonce| nonce.bytes().all(|byte| byte.is_ascii_graphic()));
+    let nonce = known.map_or_else(random, str::to_owned);
+    let hidden = html! {
+        input type="hidden" name="csrf" value=(nonce);
+        input type="hidden" name="next" value=(next);
+    };
+    // Someone else's link must not replace a session unnoticed.
+    let is_automatic = !site.settings.is_public || site.cookie(SESSION).is_none();
+    let content = html! {
+        h1 { "Sign in" }
+        @if let Some(problem) = problem { (widgets::problem(problem)) }
+        // The link's token is in the fragment, which reaches neither logs nor link previews.
+        form #link method="post" action="sign-in" hidden data-automatic[is_automatic] {
+            (hidden)
+            input type="hidden" name="link";
+            button.primary { "Sign in with this link" }
+        }
+        @for provider in &site.settings.providers {
+            a.button.primary href=(url("sign-in", &[("provider", &provider.name), ("next", next)])) { "Sign in with " (provider.name) }
+        }
+        form method="post" action="sign-in" {
+            (hidden)
+            label { "API key" input type="password" name="key" required autocomplete="current-password" placeholder="anthill_…"; }
+            button.primary[site.settings.providers.is_empty()] { "Sign in" }
+        }
+        p.muted { "On the daemon's machine, " code { "anthill console" } " signs you in without a key." }
+    };
+    (
+        site.set_cookie(FORM_COOKIE, &nonce, Kind::Session.seconds()),
+        layout::plain(site, "Sign in", &content),
+    )
+        .into_response()
+}
+
+/// Handles the sign-in form.
+pub(crate) async fn submit(site: &Site, form: Body) -> Result<Response, UserError> {
+    let form = Fields::read(form, Some(FORM_BYTES_MAX)).await?;
+    if !site
+        .cookie(FORM_COOKIE)
+        .is_some_and(|nonce| is_same(nonce, form.get("csrf")))
+    {
+        let message = "the form has no valid CSRF token: allow cookies, and reload the page";
+        return Err(UserError::new(&codes::CALLER_REFUSED, message));
+    }
+    let grant = match form.get("link") {
+        "" => Grant::Key(form.get("key").to_owned()),
+        link => site.console.take(Kind::Link, link).await?.ok_or_else(|| {
+            UserError::new(
+                &codes::CALLER_UNKNOWN,
+                "this link was used already or has expired: run `anthill console` for a new one",
+            )
+        })?,
+    };
+    Api::new(&site.api, grant.credential())
+        .get::<Identity>("me", &[])
+        .await?;
+    start_session(site, grant, form.get("next")).await
+}
+
+/// Replaces the browser's session, and sends it to a page.
+pub(crate) async fn start_session(site: &Site, grant: Grant, next: &str) -> Result<Response, UserError> {
+    site.console
+        .take(Kind::Session, site.cookie(SESSION).unwrap_or_default())
+        .await?;
+    let token = site.console.create(Kind::Session, grant).await?;
+    Ok((
+        site.set_cookie(SESSION, &token, Kind::Session.seconds()),
+        site.go_to(next, ""),
+    )
+        .into_response())
+}
+
+pub(crate) async fn sign_out(site: &Site) -> Result<Response, UserError> {
+    site.console
+        .take(Kind::Session, site.cookie(SESSION).unwrap_or_default())
+        .await?;
+    Ok((
+        site.set_cookie(SESSION, "", 0),
+        site.go_to("sign-in", "You are signed out."),
+    )
+        .into_response())
+}
+
+/// Creates a link for the caller of an API request.
+pub(crate) async fn create_link(site: &Site) -> Result<Response, UserError> {
+    let grant = match site.api.credential.clone() {
+        Some(Credential::Key(key)) => Grant::Key(key),
+        Some(Credential::User(user)) => Grant::User(user),
+        None => {
+            return Err(UserError::new(
+                &codes::CALLER_UNKNOWN,
+                "the request has no API key",
+            ));
+        }
+    };
+    Api::new(&site.api, grant.credential())
+        .get::<Identity>("me", &[])
+        .await?;
+    // A request at the socket names no host.
+    let url = if site.headers.contains_key(AUTHORIZATION) {
+        site.public_url()
+    } else {
+        site.settings.url.clone()
+    };
+    let token = site.console.create(Kind::Link, grant).await?;
+    Ok(Json(format!("{url}/console/sign-in#{token}")).into_response())
+}

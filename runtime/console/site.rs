@@ -1,0 +1,192 @@
+//! The console's settings, and the parts of a request that every handler needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_api::InProcess;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
+use anthill_contracts::secret::{SecretRef, Vault};
+use axum::Json;
+use axum::body::{self, Body};
+use axum::http::header::{ACCEPT, COOKIE, HOST, SET_COOKIE};
+use axum::http::{HeaderMap, HeaderName};
+use axum::response::{IntoResponse as _, Redirect, Response};
+use serde_json::json;
+
+/// Maximum size of a form without files: the largest arguments of a call, URL-encoded.
+const FORM_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The console of a daemon.
+pub struct Console {
+    /// Returns the current settings; `None` while the console is off.
+    pub settings: Box<dyn Fn() -> Option<Settings> + Send + Sync>,
+    /// The store of sessions.
+    pub control: Arc<dyn ControlStore>,
+    /// The source of client secrets.
+    pub vault: Arc<dyn Vault>,
+    /// The clock by which sessions expire.
+    pub clock: Arc<dyn Clock>,
+}
+
+/// The settings that may change while the daemon runs.
+#[derive(Clone)]
+pub struct Settings {
+    /// The daemon's URL, without a final slash.
+    pub url: String,
+    /// Whether the operator has configured that URL.
+    pub is_public: bool,
+    /// The providers with which people can sign in.
+    pub providers: Vec<Provider>,
+}
+
+/// An identity provider.
+#[derive(Clone)]
+pub struct Provider {
+    /// Name in the configuration.
+    pub name: String,
+    /// The issuer's URL.
+    pub issuer: String,
+    /// The console's client at the provider.
+    pub client_id: String,
+    /// The client's secret, unless it is public.
+    pub client_secret: Option<SecretRef>,
+    /// Scopes besides the standard ones.
+    pub scopes: Vec<String>,
+}
+
+/// Returns the path of a URL that has no query; empty if it has none.
+pub fn base_path(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    rest.find('/').map_or("", |slash| &rest[slash..])
+}
+
+/// The fields of a query or a form.
+#[derive(Clone, Default)]
+pub(crate) struct Fields(pub(crate) BTreeMap<String, String>);
+
+impl Fields {
+    pub(crate) fn parse(encoded: &[u8]) -> Self {
+        Self(serde_urlencoded::from_bytes(encoded).unwrap_or_default())
+    }
+
+    /// Reads a form.
+    pub(crate) async fn read(form: Body, bytes_max: Option<usize>) -> Result<Self, UserError> {
+        let bytes = body::to_bytes(form, bytes_max.unwrap_or(FORM_BYTES_MAX)).await;
+        Ok(Self::parse(&bytes.map_err(|_| {
+            invalid("the form is too large or incomplete: shorten its text and send it again")
+        })?))
+    }
+
+    /// Returns a field without surrounding white space; empty if it is missing.
+    pub(crate) fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", |value| value.trim())
+    }
+}
+
+/// Returns a path with those of the parameters that are not empty.
+pub(crate) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
+    let given: Vec<_> = parameters.iter().filter(|(_, value)| !value.is_empty()).collect();
+    match serde_urlencoded::to_string(given).unwrap_or_default() {
+        query if query.is_empty() => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+pub(crate) fn invalid(message: impl std::fmt::Display) -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, message)
+}
+
+/// One request's view of the console.
+#[derive(Clone)]
+pub(crate) struct Site {
+    pub(crate) console: Arc<Console>,
+    pub(crate) settings: Settings,
+    pub(crate) api: InProcess,
+    pub(crate) headers: HeaderMap,
+}
+
+impl Site {
+    /// Returns the path against which all links are resolved.
+    pub(crate) fn root(&self) -> String {
+        format!("{}/console/", base_path(&self.settings.url))
+    }
+
+    fn header(&self, name: &HeaderName) -> &str {
+        self.headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+    }
+
+    /// Returns the daemon's URL as this client reaches it.
+    pub(crate) fn public_url(&self) -> String {
+        match (self.settings.url.split_once("://"), self.header(&HOST)) {
+            (Some((scheme, _)), host) if !self.settings.is_public && !host.is_empty() => {
+                format!("{scheme}://{host}")
+            }
+            _ => self.settings.url.clone(),
+        }
+    }
+
+    /// Returns a cookie's full name. Cookies ignore ports, so daemons on one machine need different names.
+    fn cookie_name(&self, name: &str) -> String {
+        let port = self
+            .header(&HOST)
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse::<u16>().ok());
+        format!(
+            "anthill_{name}{}",
+            port.filter(|_| !self.settings.is_public)
+                .map_or_else(String::new, |port| format!("_{port}"))
+        )
+    }
+
+    pub(crate) fn cookie(&self, name: &str) -> Option<&str> {
+        let (name, lines) = (self.cookie_name(name), self.headers.get_all(COOKIE).iter());
+        let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        pairs.find_map(|pair| {
+            str::from_utf8(pair)
+                .ok()?
+                .trim()
+                .strip_prefix(&name)?
+                .strip_prefix('=')
+                .filter(|value| !value.is_empty())
+        })
+    }
+
+    /// Returns the header that sets a cookie.
+    pub(crate) fn set_cookie(&self, name: &str, value: &str, seconds: u64) -> [(HeaderName, String); 1] {
+        let (name, root) = (self.cookie_name(name), self.root());
+        let secure = if self.settings.url.starts_with("https:") {
+            "; Secure"
+        } else {
+            ""
+        };
+        [(
+            SET_COOKIE,
+            format!("{name}={value}; Path={root}; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}"),
+        )]
+    }
+
+    /// Whether the script sent the request.
+    pub(crate) fn is_script(&self) -> bool {
+        self.header(&ACCEPT) == "application/json"
+    }
+
+    /// Sends the browser to a page. A page that could lead out of the console is replaced by the first.
+    pub(crate) fn go_to(&self, page: &str, notice: &str) -> Response {
+        let path = page.split('?').next().unwrap_or_default();
+        let is_plain = page.bytes().all(|byte| byte.is_ascii_graphic())
+            && !path.contains(['%', '\\'])
+            && !path.contains("..");
+        let location = format!("{}{}", self.root(), if is_plain { page } else { "" });
+        if self.is_script() {
+            return Json(json!({ "location": location, "notice": notice })).into_response();
+        }
+        Redirect::to(&location).into_response()
+    }
+}

@@ -1,0 +1,161 @@
+//! Handles the form that submits a job: packs its documents into an archive, uploads that, and submits the job.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use axum::body::Body;
+use axum::extract::multipart::MultipartError;
+use axum::extract::{DefaultBodyLimit, FromRequest as _, Multipart, Request};
+use axum::http::{Method, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::actions::object;
+use crate::api::parse;
+use crate::site::{Fields, invalid};
+use crate::visit::Visit;
+
+/// Maximum size of the form with its documents.
+pub(crate) const BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Room for the forms that are in memory at once.
+static ROOM: Semaphore = Semaphore::const_new(4);
+
+/// Returns a tar archive of files, given by name and content. The same files give the same bytes.
+pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::Result<Vec<u8>> {
+    let mut builder = tar::Builder::new(Vec::new());
+    for (name, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        builder.append_data(&mut header, name, content)?;
+    }
+    builder.into_inner()
+}
+
+/// Submits the job of a form, and returns its page.
+pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, UserError> {
+    if !visit.is(anthill_contracts::ports::identity::Role::Developer) {
+        return Err(UserError::new(
+            &codes::CALLER_REFUSED,
+            "submitting a job requires the role developer",
+        ));
+    }
+    let _room = ROOM
+        .try_acquire()
+        .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
+    let (form, files) = read(visit, request).await?;
+    let (mut api, mut spec) = (visit.api.clone(), spec_of(&form)?);
+    form.get("tenant").clone_into(&mut api.tenant);
+    let mut inputs = Vec::from_iter(
+        Some(form.get("folder"))
+            .filter(|folder| !folder.is_empty())
+            .map(|folder| json!({ "path": folder })),
+    );
+    if let Some(archive) = packed(files)? {
+        let upload: Value = parse(
+            &api.send(api.request(Method::POST, "uploads"), Body::from(archive))
+                .await?,
+        )?;
+        inputs.push(json!({ "path": upload["path"] }));
+    }
+    spec["inputs"] = inputs.into();
+    let request = api
+        .request(Method::POST, "jobs")
+        .header("idempotency-key", form.get("key"));
+    let submitted: Value = parse(&api.send(request, spec.to_string().into()).await?)?;
+    Ok(format!(
+        "jobs/{}",
+        submitted["job_id"].as_str().unwrap_or_default()
+    ))
+}
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// Reads the fields and files. The CSRF token must come before the first file.
+async fn read(visit: &Visit, mut request: Request) -> Result<(Fields, Files), UserError> {
+    let broken = |error: MultipartError| match error.status() {
+        StatusCode::PAYLOAD_TOO_LARGE => invalid(format!(
+            "the documents exceed {} MiB: submit them with `anthill run`",
+            BYTES_MAX >> 20
+        )),
+        _ => invalid("the form is incomplete: send it again"),
+    };
+    DefaultBodyLimit::max(BYTES_MAX).apply(&mut request);
+    let mut parts = Multipart::from_request(request, &())
+        .await
+        .map_err(|_| invalid("expected a form with files"))?;
+    let (mut form, mut files) = (Fields::default(), Files::new());
+    while let Some(part) = parts.next_field().await.map_err(broken)? {
+        let Some(name) = part.file_name().map(|name| name.replace("%22", "\"")) else {
+            let name = part.name().unwrap_or_default().to_owned();
+            form.0
+                .insert(name, part.text().await.map_err(broken)?.replace("\r\n", "\n"));
+            continue;
+        };
+        visit.check_csrf(form.get("csrf"))?;
+        // A field without a chosen file has an empty name.
+        if !name.is_empty()
+            && files
+                .insert(name.clone(), part.bytes().await.map_err(broken)?.into())
+                .is_some()
+        {
+            return Err(invalid(format!("two documents are named `{name}`: rename one")));
+        }
+    }
+    visit.check_csrf(form.get("csrf"))?;
+    Ok((form, files))
+}
+
+/// Returns the files as an archive. A single archive is passed on as it is.
+fn packed(mut files: Files) -> Result<Option<Vec<u8>>, UserError> {
+    let is_archive = |name: &String| {
+        [".zip", ".tar", ".tar.gz", ".tgz"]
+            .iter()
+            .any(|ending| name.to_lowercase().ends_with(ending))
+    };
+    if files.len() <= 1 && files.keys().all(is_archive) {
+        return Ok(files.pop_first().map(|(_, content)| content));
+    }
+    let packed = archive(
+        files
+            .iter()
+            .map(|(name, content)| (name.as_str(), content.as_slice())),
+    );
+    packed
+        .map(Some)
+        .map_err(|error| invalid(format!("invalid name of a document: {error}")))
+}
+
+fn spec_of(form: &Fields) -> Result<Value, UserError> {
+    let mut spec = match form.get("settings") {
+        "" => json!({}),
+        settings => object(settings, "further settings")?,
+    };
+    if spec.get("inputs").is_some() {
+        return Err(invalid(
+            "invalid further settings: choose `inputs` with the fields for documents and folder",
+        ));
+    }
+    spec["name"] = json!("job");
+    for name in ["name", "goal", "bundle", "model"] {
+        if !form.get(name).is_empty() {
+            spec[name] = json!(form.get(name));
+        }
+    }
+    if !form.get("usd").is_empty() {
+        let usd: f64 = form
+            .get("usd")
+            .parse()
+            .map_err(|_| invalid("invalid budget: expected dollars, such as 0.50"))?;
+        let mut budget = spec["budget"].as_object().cloned().unwrap_or_default();
+        budget.insert("usd".to_owned(), json!(usd));
+        spec["budget"] = budget.into();
+    }
+    if !form.get("draft").is_empty() {
+        spec["draft"] = json!(true);
+    }
+    Ok(spec)
+}

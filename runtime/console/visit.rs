@@ -1,0 +1,126 @@
+//! A request of a person who has signed in.
+
+use anthill_api::Identity;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::identity::Role;
+use maud::{Markup, html};
+use tokio::sync::Mutex;
+
+use crate::api::Api;
+use crate::oidc;
+use crate::sessions::{Grant, Kind, derive, is_same};
+use crate::site::{Fields, Site, url};
+
+/// The name of the session's cookie.
+pub(crate) const SESSION: &str = "session";
+
+/// Held while a token is renewed. Some providers end the session if a refresh token is used twice.
+static RENEWING: Mutex<()> = Mutex::const_new(());
+
+pub(crate) struct Visit {
+    pub(crate) api: Api,
+    pub(crate) me: Identity,
+    /// The path below the console's root.
+    pub(crate) path: String,
+    pub(crate) query: Fields,
+    csrf: String,
+}
+
+impl Visit {
+    /// Identifies the person of a request for a page, given as its path and query.
+    pub(crate) async fn open(site: &Site, page: &str) -> Result<Self, UserError> {
+        let token = site.cookie(SESSION).unwrap_or_default();
+        let (mut api, me) = identify(site, token).await?;
+        let (path, query) = page.split_once('?').unwrap_or((page, ""));
+        let query = Fields::parse(query.as_bytes());
+        query.get("tenant").clone_into(&mut api.tenant);
+        Ok(Self {
+            api,
+            me,
+            path: path.to_owned(),
+            query,
+            csrf: derive("csrf", token),
+        })
+    }
+
+    pub(crate) fn is(&self, role: Role) -> bool {
+        self.me.role >= role
+    }
+
+    /// Returns a link that keeps the chosen tenant.
+    pub(crate) fn link(&self, path: &str, parameters: &[(&str, &str)]) -> String {
+        url(path, &[parameters, &[("tenant", &self.api.tenant)]].concat())
+    }
+
+    /// Returns a link to a path with this page's parameters, some of them changed.
+    pub(crate) fn changed(&self, path: &str, changes: &[(&str, &str)]) -> String {
+        let all = self
+            .query
+            .0
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        let kept = all.filter(|(name, _)| changes.iter().all(|(changed, _)| changed != name));
+        url(
+            if path.is_empty() { "./" } else { path },
+            &kept.chain(changes.iter().copied()).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Returns a form that makes a change and then returns to this page.
+    pub(crate) fn form(&self, action: &str, content: Markup) -> Markup {
+        html! {
+            form method="post" action=(action) {
+                (self.csrf_field())
+                input type="hidden" name="back" value=(self.changed(&self.path, &[]));
+                (content)
+            }
+        }
+    }
+
+    pub(crate) fn csrf_field(&self) -> Markup {
+        html! { input type="hidden" name="csrf" value=(self.csrf); }
+    }
+
+    pub(crate) fn check_csrf(&self, sent: &str) -> Result<(), UserError> {
+        let message = "the form has no valid CSRF token: reload the page and send it again";
+        is_same(sent, &self.csrf)
+            .then_some(())
+            .ok_or_else(|| UserError::new(&codes::CALLER_REFUSED, message))
+    }
+}
+
+async fn identify(site: &Site, token: &str) -> Result<(Api, Identity), UserError> {
+    let (mut renewing, mut is_renewed) = (None, false);
+    loop {
+        let ended = || UserError::new(&codes::CALLER_UNKNOWN, "your session has ended: sign in again");
+        let mut stored = site.console.find(Kind::Session, token).await?.ok_or_else(ended)?;
+        let api = Api::new(&site.api, stored.grant.credential());
+        let problem = match api.get("me", &[]).await {
+            Ok(me) => return Ok((api, me)),
+            Err(problem) => problem,
+        };
+        let Grant::Token {
+            provider,
+            refresh: Some(refresh),
+            ..
+        } = &stored.grant
+        else {
+            return Err(problem);
+        };
+        if problem.code != &codes::CALLER_UNKNOWN || is_renewed {
+            return Err(problem);
+        }
+        if renewing.is_none() {
+            // Another request may have renewed it meanwhile.
+            renewing = Some(RENEWING.lock().await);
+            continue;
+        }
+        is_renewed = true;
+        // If this fails, another node may have renewed it.
+        if let Ok(grant) = oidc::renew(site, provider, refresh).await {
+            stored.grant = grant;
+            site.console.update(&stored).await?;
+        }
+    }
+}

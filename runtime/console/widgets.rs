@@ -1,0 +1,153 @@
+//! Small parts that many pages share.
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::budget::{Amount, Usd};
+use anthill_contracts::job::why::Why;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::operations::TenantRow;
+use anthill_contracts::ports::store::JobScore;
+use anthill_text::figures::{count, counted};
+use maud::{Markup, html};
+
+use crate::visit::Visit;
+
+/// Maximum number of bytes of one text on a page.
+const TEXT_BYTES_MAX: usize = 200_000;
+
+/// Renders one of the daemon's own messages, in which backticks enclose names and commands.
+pub(crate) fn message(text: &str) -> Markup {
+    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
+pub(crate) fn problem(problem: &UserError) -> Markup {
+    // The remedies of these codes are for the command line, and their messages say what to do.
+    let has_remedy = ![
+        &codes::CALLER_UNKNOWN,
+        &codes::CALLER_REFUSED,
+        &codes::REQUEST_INVALID,
+        &codes::INPUT_CHANGED,
+    ]
+    .contains(&problem.code);
+    html! {
+        div.problem role="alert" {
+            p.sentence { (message(&problem.message)) " " span.muted { "(" (problem.code.id) ")" } }
+            @if has_remedy { p.sentence.muted { (message(problem.code.remedy)) } }
+        }
+    }
+}
+
+/// Renders data, or the reason why it could not be loaded.
+pub(crate) fn loaded<T>(data: &Result<T, UserError>, render: impl FnOnce(&T) -> Markup) -> Markup {
+    data.as_ref().map_or_else(problem, render)
+}
+
+pub(crate) fn empty(text: &str) -> Markup {
+    html! { p.empty { (message(text)) } }
+}
+
+/// Renders a titled section. Its id lets live updates find it.
+pub(crate) fn section(title: &str, content: Markup) -> Markup {
+    html! { section id=(title.to_lowercase().replace(' ', "-")) { h2 { (title) } (content) } }
+}
+
+/// Renders a table, or a text if it has no rows. The heading of a column of numbers starts with `#`.
+pub(crate) fn table(columns: &[&str], rows: Markup, if_empty: &str) -> Markup {
+    if rows.0.is_empty() {
+        return empty(if_empty);
+    }
+    html! {
+        div.scroll tabindex="0" { table {
+            thead { tr { @for column in columns { th.number[column.starts_with('#')] scope="col" { (column.trim_start_matches('#')) } } } }
+            tbody { (rows) }
+        } }
+    }
+}
+
+/// Renders labelled figures.
+pub(crate) fn stats(figures: &[(&str, Markup)]) -> Markup {
+    html! { dl.stats { @for (name, value) in figures { div { dt { (name) } dd { (value) } } } } }
+}
+
+pub(crate) fn badge(state: &str) -> Markup {
+    let tone = match state {
+        "succeeded" | "active" | "up" | "here" | "accepted" | "ok" => "good",
+        "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" => "bad",
+        "paused" | "probation" | "draft" | "draining" | "unknown" => "warn",
+        "running" => "busy",
+        _ => "plain",
+    };
+    html! { span class={ "badge " (tone) } { (state.replace('_', " ")) } }
+}
+
+/// Renders a time in UTC. The script replaces it with local time.
+pub(crate) fn time(at: Timestamp) -> Markup {
+    let text = at.to_string();
+    html! { time datetime=(text) { (text.get(..19).unwrap_or(&text).replace('T', " ")) " UTC" } }
+}
+
+/// Renders a text with its line breaks, up to a limit.
+pub(crate) fn text(text: &str) -> Markup {
+    let (shown, rest) = text.split_at(text.floor_char_boundary(TEXT_BYTES_MAX));
+    html! {
+        // A parser drops the first line break of a `pre`.
+        pre tabindex="0" { "\n" (shown) }
+        @if !rest.is_empty() { p.muted { (counted(rest.len() as u64, "more byte")) " not shown." } }
+    }
+}
+
+pub(crate) fn cost(amount: &Amount) -> Markup {
+    html! { (Usd(amount.usd_micro)) " " small.muted { (count(amount.tokens_in + amount.tokens_out)) " tokens" } }
+}
+
+pub(crate) fn score(score: Option<&JobScore>) -> Markup {
+    match score.filter(|score| score.tasks() > 0) {
+        Some(score) => {
+            html! { ((score.with.sum_milli + score.control.sum_milli + score.unaided.sum_milli) / score.tasks() / 10) " %" }
+        }
+        None => html! { span.muted { "not scored" } },
+    }
+}
+
+/// Renders the end of an id, which is its random part.
+pub(crate) fn short_id(id: impl ToString) -> Markup {
+    let id = id.to_string();
+    html! { code.id title=(id) { "…" (id[id.floor_char_boundary(id.len().saturating_sub(8))..]) } }
+}
+
+pub(crate) fn job_link(job_id: JobId) -> Markup {
+    html! { a href={ "jobs/" (job_id) } { "job " (short_id(job_id)) } }
+}
+
+pub(crate) fn reasons(why: &Why) -> Markup {
+    html! {
+        ul.reasons { @for reason in &why.reasons { li {
+            p.sentence { (message(&reason.text)) @if let Some(since) = reason.since { span.muted { " · since " (time(since)) } } }
+            @if let Some(remedy) = &reason.remedy { p.sentence.muted { (message(remedy)) } }
+        } } }
+    }
+}
+
+/// Renders a labelled choice between values, each with its text.
+pub(crate) fn select<'a>(
+    label: &str,
+    name: &str,
+    chosen: &str,
+    options: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Markup {
+    html! { label { (label) select name=(name) { @for (value, text) in options { option value=(value) selected[value == chosen] { (text) } } } } }
+}
+
+/// Renders the field with which a person of all tenants chooses one. `unchosen` names what applies otherwise.
+pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
+    if visit.me.tenant.is_some() {
+        return html! {};
+    }
+    let all = crate::api::Api::new(&visit.api.server, visit.api.credential.clone());
+    let tenants: Vec<TenantRow> = all.rows("tenants").await.unwrap_or_default();
+    html! {
+        label { "Tenant" input name="tenant" value=(visit.api.tenant) placeholder=(unchosen) list="tenant-names" size="12"; }
+        datalist #tenant-names { @for row in &tenants { option value=(row.tenant) {} } }
+    }
+}

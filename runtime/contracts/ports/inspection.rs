@@ -1,0 +1,117 @@
+//! Reports that only a running daemon can give: its current activity, cited sources, and previews of revocations.
+
+use futures::future::BoxFuture;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::fault::UserError;
+use crate::id::{JobId, SignalId, TenantId};
+use crate::knowledge::report::Reach;
+use crate::ports::clock::Timestamp;
+
+/// The reports for one caller.
+pub trait Inspection: Send + Sync {
+    /// Returns the leases, workers, providers, triggers and webhooks that the caller may see.
+    fn activity(&self) -> BoxFuture<'_, Result<Activity, UserError>>;
+
+    /// Returns a citation of a job's brief with the text around it.
+    fn citation(&self, job_id: JobId, number: u32) -> BoxFuture<'_, Result<CitedSource, UserError>>;
+
+    /// Returns the impact that revoking a signal would have. Changes nothing.
+    fn reach(&self, signal: SignalId) -> BoxFuture<'_, Result<Reach, UserError>>;
+}
+
+/// The current activity of a daemon or cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Activity {
+    /// The jobs that a node currently owns.
+    pub leases: Vec<JobLease>,
+    /// Workers and the tasks that wait for them.
+    pub workers: Vec<WorkerGroup>,
+    /// Nodes that did not report their workers.
+    pub unanswered: Vec<String>,
+    /// The model providers of the responding node.
+    pub providers: Vec<ProviderStatus>,
+    /// Triggers; null unless the caller has access to all tenants.
+    pub triggers: Option<Vec<TriggerStatus>>,
+    /// Webhook endpoints; null unless the caller has access to all tenants.
+    pub webhooks: Option<Vec<WebhookStatus>>,
+}
+
+/// A node's ownership of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct JobLease {
+    /// The job.
+    pub job_id: JobId,
+    /// The job's tenant.
+    pub tenant: TenantId,
+    /// The node's name; empty on a single daemon.
+    pub node: String,
+}
+
+/// The workers of one role and tenant.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WorkerGroup {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The role.
+    pub role: String,
+    /// Number of workers that are polling for a task.
+    pub polling: u64,
+    /// Number of tasks that workers have leased.
+    pub leased: u64,
+    /// Number of tasks that wait for a worker.
+    pub queued: u64,
+}
+
+/// The status of a model provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProviderStatus {
+    /// The provider's name.
+    pub name: String,
+    /// Time since which its requests fail, if they do.
+    pub failing_since: Option<Timestamp>,
+    /// The last error; hidden from callers limited to one tenant.
+    pub problem: Option<String>,
+}
+
+/// The status of a trigger.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TriggerStatus {
+    /// Name in the configuration.
+    pub name: String,
+    /// The cron expression and time zone; null for an incoming webhook.
+    pub schedule: Option<String>,
+    /// The next three scheduled times.
+    pub next: Vec<Timestamp>,
+    /// Number of scheduled times whose jobs have not started yet.
+    pub queued: u64,
+    /// The last job that the schedule started.
+    pub last_job: Option<JobId>,
+    /// Reason the next job cannot be started, if any.
+    pub problem: Option<String>,
+}
+
+/// The status of a webhook endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct WebhookStatus {
+    /// Name in the configuration.
+    pub name: String,
+    /// Number of messages that wait for a retry, counted up to 1000.
+    pub retrying: u64,
+    /// Reason the last delivery failed; null if it succeeded.
+    pub problem: Option<String>,
+}
+
+/// A citation in its source document.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CitedSource {
+    /// Path of the document, relative to its input.
+    pub document: String,
+    /// The page, slide or cells, if the document has any.
+    pub location: Option<String>,
+    /// Offset of the quotation in bytes.
+    pub start: u64,
+    /// The text before the quotation, the quotation, and the text after it.
+    pub text: [String; 3],
+}

@@ -1,0 +1,54 @@
+//! Wires the handlers that come before the API's authentication: the console and incoming webhooks.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use anthill_api::Front;
+use anthill_console::{Console, Provider, Settings};
+
+use super::incarnation::Ground;
+use crate::config::ServeConfig;
+use crate::services::triggers::Incoming;
+
+/// Returns the handlers.
+pub(super) fn all(ground: &Ground) -> Vec<Arc<dyn Front>> {
+    let (live, own_url) = (ground.live.clone(), Arc::clone(&ground.own_url));
+    let console = Console {
+        settings: Box::new(move || settings(&live.now(), own_url.get().map(String::as_str))),
+        control: Arc::clone(&ground.control) as _,
+        vault: Arc::clone(&ground.vault),
+        clock: Arc::clone(&ground.clock),
+    };
+    let incoming = Incoming {
+        gate: Arc::new(ground.gate.clone()),
+        serve: ground.live.clone(),
+        vault: Arc::clone(&ground.vault),
+        clock: Arc::clone(&ground.clock),
+    };
+    vec![Arc::new(console), Arc::new(incoming)]
+}
+
+/// Returns the URL at which this machine reaches a port.
+pub(super) fn url_of(mut address: SocketAddr, is_encrypted: bool) -> String {
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    format!("{}://{address}", if is_encrypted { "https" } else { "http" })
+}
+
+fn settings(serve: &ServeConfig, own_url: Option<&str>) -> Option<Settings> {
+    let providers = serve.oidc.iter().filter_map(|(name, config)| {
+        Some(Provider {
+            name: name.clone(),
+            issuer: config.issuer.clone(),
+            client_id: config.client_id.clone()?,
+            client_secret: config.client_secret.clone(),
+            scopes: config.scopes.clone(),
+        })
+    });
+    Some(Settings {
+        url: serve.url_or(own_url).filter(|_| serve.console)?,
+        is_public: serve.url.is_some(),
+        providers: providers.collect(),
+    })
+}

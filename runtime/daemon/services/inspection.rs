@@ -1,0 +1,171 @@
+//! The reports that only a running daemon can give, for one caller.
+
+use std::sync::Arc;
+
+use anthill_brief::brief::{Brief, Citation};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, SignalId};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::knowledge::report::Reach;
+use anthill_contracts::ports::colony::Answer;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::inspection::{Activity, CitedSource, Inspection, JobLease, ProviderStatus};
+use anthill_contracts::ports::sources::PLACE_BYTES_MAX;
+use anthill_knowledge::KnowledgeHandle;
+use anthill_models::Registry;
+use anthill_supervisors::node::OpenSources;
+use anthill_text::encoding::decode;
+
+use super::gateway::GatewayService;
+use super::knowledge::KnowledgeService;
+use super::triggers::Schedules;
+use super::webhooks::Webhooks;
+
+/// Bytes on each side of a quotation; a multiple of every encoding's unit.
+const CONTEXT_BYTES: u64 = 2048;
+
+/// The services that the reports come from.
+pub(crate) struct Inspector {
+    pub(crate) schedules: Schedules,
+    pub(crate) webhooks: Webhooks,
+    pub(crate) gateway: GatewayService,
+    pub(crate) knowledge: (KnowledgeService, KnowledgeHandle),
+    pub(crate) models: Arc<Registry>,
+    pub(crate) open_sources: OpenSources,
+}
+
+/// The reports for one caller.
+pub(crate) struct Reports(pub(crate) Arc<Inspector>, pub(crate) Caller);
+
+impl Inspection for Reports {
+    fn activity(&self) -> Answer<'_, Activity> {
+        Box::pin(async move {
+            let (Self(inspector, caller), mut activity) = (self, Activity::default());
+            let cards = inspector.schedules.cluster.cards();
+            for row in inspector.schedules.cluster.coordinator().owned().await? {
+                let node = row
+                    .owner
+                    .and_then(|owner| Some(cards.get(&owner)?.name.clone()))
+                    .unwrap_or_default();
+                activity.leases.extend(caller.sees(&row.tenant).then(|| JobLease {
+                    job_id: row.job_id,
+                    tenant: row.tenant.clone(),
+                    node,
+                }));
+            }
+            (activity.workers, activity.unanswered) = inspector.gateway.workers().await;
+            activity.workers.retain(|group| caller.sees(&group.tenant));
+            let (outages, mut names) = (inspector.models.outages(), inspector.models.providers_with_keys());
+            names.extend(inspector.models.configured_providers());
+            names.extend(outages.iter().map(|(name, ..)| name.clone()));
+            for name in names {
+                let outage = outages.iter().find(|(failing, ..)| *failing == name);
+                activity.providers.push(ProviderStatus {
+                    name,
+                    failing_since: outage.map(|(_, since, _)| *since),
+                    problem: outage
+                        .filter(|_| caller.tenant.is_none())
+                        .map(|(.., why)| why.clone()),
+                });
+            }
+            if caller.tenant.is_none() {
+                activity.triggers = Some(inspector.schedules.status().await?);
+                activity.webhooks = Some(inspector.webhooks.status().await?);
+            }
+            Ok(activity)
+        })
+    }
+
+    fn citation(&self, job_id: JobId, number: u32) -> Answer<'_, CitedSource> {
+        Box::pin(async move {
+            let (service, missing) = (&self.0.schedules.jobs, || {
+                UserError::new(
+                    &codes::ARTIFACT_NOT_FOUND,
+                    format!("the job's result has no citation {number}"),
+                )
+            });
+            let jobs = service.reads(&self.1);
+            let result = jobs
+                .body(job_id, jobs.show(job_id).await?.row.output.ok_or_else(missing)?)
+                .await?;
+            let brief: Brief = serde_json::from_slice(result.bytes()).map_err(|_| missing())?;
+            let cited = brief
+                .citations
+                .into_iter()
+                .find(|cited| cited.n == number)
+                .ok_or_else(missing)?;
+            let from = cited.start.saturating_sub(CONTEXT_BYTES);
+            let length = cited
+                .end
+                .saturating_sub(from)
+                .min(CONTEXT_BYTES + PLACE_BYTES_MAX)
+                + CONTEXT_BYTES;
+            let bytes = if let Some(text) = &cited.provenance.extracted {
+                let body = jobs.body(job_id, text.digest).await?;
+                body.bytes()
+                    .iter()
+                    .skip(index(from))
+                    .take(index(length))
+                    .copied()
+                    .collect()
+            } else {
+                let spec = jobs
+                    .frames(job_id, 1, 1)
+                    .await?
+                    .first()
+                    .and_then(Frame::spec)
+                    .cloned()
+                    .ok_or_else(missing)?;
+                let (open, service, path, is_owner) = (
+                    Arc::clone(&self.0.open_sources),
+                    service.clone(),
+                    cited.path.clone(),
+                    self.1.is_owner,
+                );
+                let reading = tokio::task::spawn_blocking(move || {
+                    if !is_owner {
+                        service.admission().readmit(&spec)?;
+                    }
+                    open(&spec)
+                        .and_then(|sources| sources.bytes(&path, from, length))
+                        .map_err(|_| changed(&path))
+                });
+                reading
+                    .await
+                    .map_err(|error| UserError::new(&codes::DEFECT, error))??
+            };
+            Ok(CitedSource {
+                text: in_context(&cited, &bytes, from).ok_or_else(|| changed(&cited.path))?,
+                document: cited.path,
+                location: cited.provenance.location,
+                start: cited.start,
+            })
+        })
+    }
+
+    fn reach(&self, signal: SignalId) -> Answer<'_, Reach> {
+        let (service, handle) = &self.0.knowledge;
+        Box::pin(service.preview(handle.clone(), &self.1, signal))
+    }
+}
+
+fn index(offset: u64) -> usize {
+    usize::try_from(offset).unwrap_or(usize::MAX)
+}
+
+fn changed(path: &str) -> UserError {
+    let message = format!("`{path}` has changed since the job read it, or this node cannot read it");
+    UserError::new(&codes::INPUT_CHANGED, message)
+}
+
+/// Splits the bytes from offset `from` around a quotation. Returns `None` if they do not contain it at its place.
+fn in_context(cited: &Citation, bytes: &[u8], from: u64) -> Option<[String; 3]> {
+    let (before, rest) = bytes.split_at_checked(index(cited.start - from))?;
+    let (quote, after) = rest.split_at_checked(index(cited.end.checked_sub(cited.start)?))?;
+    let quote = decode(quote, cited.encoding).filter(|quote| *quote == cited.quote)?;
+    // The outer ends may cut through a character.
+    let before = (0..4).find_map(|cut| decode(before.get(cut..)?, cited.encoding));
+    let after = (0..4).find_map(|cut| decode(&after[..after.len().checked_sub(cut)?], cited.encoding));
+    Some([before.unwrap_or_default(), quote, after.unwrap_or_default()])
+}

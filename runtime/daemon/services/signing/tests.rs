@@ -1,0 +1,39 @@
+//! A signature covers the id, the time and the body, and any one of several secrets verifies it.
+
+use super::*;
+
+fn secrets(letters: &[&str]) -> Secrets {
+    let key =
+        |letter: &&str| key_of(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).unwrap();
+    Secrets(letters.iter().map(key).collect())
+}
+
+#[test]
+fn only_a_fresh_unchanged_message_verifies() {
+    let signature = secrets(&["a", "b"]).sign("msg_1", "1000", b"{}");
+    let verifies = |letter, id: &str, body: &[u8], now: u64| {
+        let mut headers = HeaderMap::new();
+        for (name, value) in [
+            ("webhook-id", id),
+            ("webhook-timestamp", "1000"),
+            ("webhook-signature", &signature),
+        ] {
+            headers.insert(name, value.parse().unwrap());
+        }
+        secrets(&["z", letter])
+            .verify(SignatureForm::Standard, &headers, body, Timestamp(now * 1000))
+            .is_some()
+    };
+    assert!(verifies("a", "msg_1", b"{}", 1300) && verifies("b", "msg_1", b"{}", 700));
+    assert!(!verifies("c", "msg_1", b"{}", 1000));
+    assert!(!verifies("a", "msg_2", b"{}", 1000));
+    assert!(!verifies("a", "msg_1", b"{ }", 1000));
+    assert!(!verifies("a", "msg_1", b"{}", 1301) && !verifies("a", "msg_1", b"{}", 699));
+}
+
+#[test]
+fn a_short_or_plain_secret_is_invalid() {
+    for secret in ["whsec_YWJj", "correct horse battery staple and more"] {
+        assert!(key_of(secret, SignatureForm::Standard).is_none());
+    }
+}

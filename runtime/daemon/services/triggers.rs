@@ -1,0 +1,10 @@
+//! Triggers: schedules and incoming webhooks that start the jobs of the operator's files.
+
+mod incoming;
+mod job;
+mod schedules;
+mod timetable;
+
+pub(crate) use incoming::Incoming;
+pub(crate) use job::check_files;
+pub(crate) use schedules::Schedules;

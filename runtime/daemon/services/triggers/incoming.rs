@@ -1,0 +1,198 @@
+//! Incoming webhooks: `POST /hooks/NAME` starts a trigger's job, once for each delivery.
+//!
+//! The body is untrusted. It becomes an input document of the job, and never part of its goal or parameters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_api::{Front, InProcess, response_of};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::spec::InputSpec;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::colony::ColonyGate;
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::secret::Vault;
+use axum::Json;
+use axum::body::{self, Body, Bytes, HttpBody as _};
+use axum::extract::Request;
+use axum::http::{HeaderMap, Method};
+use axum::response::{IntoResponse as _, Response};
+use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
+use serde_json::{Value, json};
+use tracing::warn;
+
+use super::job;
+use crate::config::{LiveConfig, SignatureForm, TriggerConfig};
+use crate::metrics;
+use crate::services::signing::Secrets;
+
+/// Maximum size of a body.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+/// The time within which a body must arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The handler of `/hooks/`.
+pub(crate) struct Incoming {
+    pub(crate) gate: Arc<dyn ColonyGate>,
+    pub(crate) serve: LiveConfig,
+    pub(crate) vault: Arc<dyn Vault>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Front for Incoming {
+    fn handles(&self, request: &Request) -> bool {
+        request.method() == Method::POST && self.name_in(request.uri().path()).is_some()
+    }
+
+    fn respond(self: Arc<Self>, request: Request, _: InProcess) -> BoxFuture<'static, Response> {
+        Box::pin(async move {
+            match self.receive(request).await {
+                Ok(job_id) => Json(json!({ "job_id": job_id })).into_response(),
+                Err(problem) => response_of(problem),
+            }
+        })
+    }
+}
+
+impl Incoming {
+    /// Returns the trigger that a path names, with or without the base path.
+    fn name_in<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let (base, name) = path.rsplit_once("/hooks/")?;
+        let is_base = || {
+            self.serve
+                .now()
+                .url_or(None)
+                .is_some_and(|url| anthill_console::base_path(&url) == base)
+        };
+        (base.is_empty() || is_base()).then_some(name)
+    }
+
+    async fn receive(&self, request: Request) -> Result<Option<JobId>, UserError> {
+        let ((head, body), serve) = (request.into_parts(), self.serve.now());
+        let name = self.name_in(head.uri.path()).unwrap_or_default();
+        // An unknown name gets the response of a wrong signature.
+        let trigger = serve
+            .triggers
+            .get(name)
+            .filter(|trigger| trigger.cron.is_none())
+            .ok_or_else(rejected)?;
+        let (form, body) = (trigger.form.unwrap_or_default(), read(body).await?);
+        let secrets = Secrets::read(&self.vault, &trigger.secrets, form)
+            .await
+            .map_err(|problem| unavailable(name, &problem))?;
+        let delivery = secrets
+            .verify(form, &head.headers, &body, self.clock.now())
+            .ok_or_else(rejected)?;
+        let (event, payload) = event_of(form, &head.headers, &body);
+        let is_ping = form == SignatureForm::Github && event == "ping";
+        if is_ping || !trigger.events.is_empty() && !trigger.events.contains(&event) {
+            metrics::trigger("skipped");
+            return Ok(None);
+        }
+        let archive = archive_of(&event, &payload).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+        // The sender is no operator, and the error may name files of this machine.
+        self.start((name, trigger), delivery, archive)
+            .await
+            .map_err(|problem| unavailable(name, &problem.message))
+    }
+
+    async fn start(
+        &self,
+        (name, trigger): (&str, &TriggerConfig),
+        delivery: &str,
+        archive: Vec<u8>,
+    ) -> Result<Option<JobId>, UserError> {
+        let (mut spec, caller) = (job::load(&trigger.job).await?, job::caller(name));
+        let uploads = self
+            .gate
+            .enter(&Caller {
+                tenant: Some(spec.tenant.clone()),
+                ..caller.clone()
+            })?
+            .uploads;
+        let upload = uploads.take(stream::iter([Ok(archive)]).boxed()).await?;
+        spec.inputs.push(InputSpec {
+            path: upload.path.into(),
+            include: Vec::new(),
+            exclude: Vec::new(),
+        });
+        job::submit(&*self.gate.enter(&caller)?.control, spec, name, delivery).await
+    }
+}
+
+async fn read(body: Body) -> Result<Bytes, UserError> {
+    let too_large = || {
+        UserError::new(
+            &codes::FILE_TOO_LARGE,
+            format!("the body exceeds the limit of {BODY_BYTES_MAX} bytes"),
+        )
+    };
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+    let reading = tokio::time::timeout(BODY_TIMEOUT, body::to_bytes(body, BODY_BYTES_MAX)).await;
+    reading
+        .map_err(|_| UserError::new(&codes::REQUEST_INVALID, "the body did not arrive in time"))?
+        .map_err(|_| too_large())
+}
+
+/// Returns the event's type and its payload. GitHub sends JSON, or by default a form with one field.
+fn event_of(form: SignatureForm, headers: &HeaderMap, body: &[u8]) -> (String, Vec<u8>) {
+    if form == SignatureForm::Standard {
+        let json: Value = serde_json::from_slice(body).unwrap_or_default();
+        return (
+            json["type"].as_str().unwrap_or_default().to_owned(),
+            body.to_vec(),
+        );
+    }
+    let event = headers
+        .get("x-github-event")
+        .and_then(|event| event.to_str().ok())
+        .unwrap_or_default();
+    let decoded = body.strip_prefix(b"payload=").map(|encoded| {
+        let spaced: Vec<u8> = encoded
+            .iter()
+            .map(|byte| if *byte == b'+' { b' ' } else { *byte })
+            .collect();
+        percent_encoding::percent_decode(&spaced).collect()
+    });
+    (event.to_owned(), decoded.unwrap_or_else(|| body.to_vec()))
+}
+
+/// Returns an archive with the payload as its only file, named after the event.
+fn archive_of(event: &str, payload: &[u8]) -> std::io::Result<Vec<u8>> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    let is_name = event.len() <= 64
+        && event.starts_with(|first: char| first.is_ascii_alphabetic())
+        && event.bytes().all(is_plain);
+    let extension = if serde_json::from_slice::<serde::de::IgnoredAny>(payload).is_ok() {
+        "json"
+    } else {
+        "txt"
+    };
+    anthill_console::archive([(
+        format!("{}.{extension}", if is_name { event } else { "payload" }).as_str(),
+        payload,
+    )])
+}
+
+fn rejected() -> UserError {
+    metrics::trigger("rejected");
+    let message = "unknown trigger, or invalid signature: check the URL, the secret, the signature's form and the sender's clock";
+    UserError::new(&codes::CALLER_UNKNOWN, message)
+}
+
+fn unavailable(name: &str, problem: &str) -> UserError {
+    warn!(
+        trigger = name,
+        problem, "cannot start the job of an incoming webhook"
+    );
+    UserError::new(
+        &codes::SERVER_BUSY,
+        "the trigger's job cannot be started now; the daemon's log has the reason",
+    )
+}

@@ -1,0 +1,77 @@
+//! The job of a trigger: reads its file, and submits it once for each key.
+
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::colony::{JobControl, Submission};
+use anthill_contracts::ports::identity::Caller;
+
+use crate::config::ServeConfig;
+use crate::{document, metrics};
+
+/// Fails if the job file of a trigger cannot be read. Blocks on the disk.
+pub(crate) fn check_files(serve: &ServeConfig) -> Result<(), UserError> {
+    for (name, trigger) in &serve.triggers {
+        read(&trigger.job).map_err(|problem| {
+            UserError::new(
+                &codes::CONFIG_INVALID,
+                format!("invalid `serve.triggers.{name}.job`: {}", problem.message),
+            )
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the caller of a trigger's jobs. The operator wrote the file, so it may name any path and any tenant.
+pub(super) fn caller(name: &str) -> Caller {
+    Caller {
+        name: format!("trigger {name}"),
+        ..Caller::owner()
+    }
+}
+
+/// Reads a job file on the blocking pool.
+pub(super) async fn load(file: &Path) -> Result<JobSpec, UserError> {
+    let file = file.to_owned();
+    let reading = tokio::task::spawn_blocking(move || read(&file));
+    reading
+        .await
+        .map_err(|error| UserError::new(&codes::DEFECT, error))?
+}
+
+/// Reads a job file. An input or bundle that does not exist beside it stays a name, for the daemon to look up.
+fn read(file: &Path) -> Result<JobSpec, UserError> {
+    let mut spec: JobSpec = document::load(file, &codes::SPEC_MISSING)?;
+    let place = |path: &mut PathBuf| {
+        if let Ok(found) = file.with_file_name("").join(&path).canonicalize() {
+            *path = found;
+        }
+    };
+    spec.inputs.iter_mut().for_each(|input| place(&mut input.path));
+    if let Some(BundleRef::Folder(path)) = &mut spec.bundle {
+        place(path);
+    }
+    Ok(spec)
+}
+
+/// Submits a job once for an instant or a delivery. Returns `None` if a different job was started for it, because its file or
+/// payload has changed since.
+pub(super) async fn submit(
+    control: &dyn JobControl,
+    spec: JobSpec,
+    name: &str,
+    occasion: &str,
+) -> Result<Option<JobId>, UserError> {
+    let key = Some(format!("trigger:{name}:{}", Digest::of(occasion.as_bytes())));
+    let submitted = match control.submit(Submission { spec, key }).await {
+        Err(problem) if problem.code == &codes::SUBMISSION_DIFFERS => Ok(None),
+        submitted => submitted.map(Some),
+    };
+    metrics::trigger(if submitted.is_ok() { "started" } else { "failed" });
+    submitted
+}

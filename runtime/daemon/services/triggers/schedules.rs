@@ -1,0 +1,149 @@
+//! Starts the jobs of schedules, on the single daemon or the cluster's leader.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::{ControlSpace, ControlStore};
+use anthill_contracts::ports::inspection::TriggerStatus;
+use anthill_contracts::ports::store::{JobStatus, StoreError};
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use super::job;
+use super::timetable::Timetable;
+use crate::config::{LiveConfig, TriggerConfig};
+use crate::metrics;
+use crate::services::cluster::Cluster;
+use crate::services::jobs::JobService;
+use crate::services::rows;
+
+const SPACE: ControlSpace = ControlSpace::Schedules;
+
+const TICK: Duration = Duration::from_millis(500);
+
+/// The wait after a job could not be started.
+const RETRY_WAIT: Duration = Duration::from_secs(10);
+
+/// The service. Clones are the same.
+#[derive(Clone)]
+pub(crate) struct Schedules {
+    pub(crate) jobs: JobService,
+    pub(crate) control: Arc<dyn ControlStore>,
+    pub(crate) cluster: Cluster,
+    pub(crate) serve: LiveConfig,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Schedules {
+    /// Starts jobs for as long as it is polled.
+    pub(crate) async fn run(self) {
+        let mut retry_at = HashMap::new();
+        loop {
+            let serve = self.serve.now();
+            retry_at.retain(|_, at| *at > self.clock.mono());
+            for (name, trigger) in serve.triggers.iter().filter(|_| self.cluster.is_leader()) {
+                match self.tick(name, trigger, !retry_at.contains_key(name)).await {
+                    Ok(true) => {}
+                    Ok(false) => drop(retry_at.insert(name.clone(), self.clock.mono() + RETRY_WAIT)),
+                    Err(problem) => debug!(trigger = name, %problem, "cannot advance a schedule"),
+                }
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Advances a schedule, and starts its next job if `may_start`. Returns false if that failed.
+    async fn tick(&self, name: &str, trigger: &TriggerConfig, may_start: bool) -> Result<bool, UserError> {
+        let Ok(Some(schedule)) = trigger.schedule() else {
+            return Ok(true);
+        };
+        let (mut version, table) = rows::load::<Timetable>(&*self.control, SPACE, name).await?;
+        let (mut table, now) = (table.unwrap_or_default(), self.clock.now());
+        let is_due = table.is_due(&schedule, now);
+        let is_busy = (is_due || !table.queued.is_empty()) && self.is_busy(name, &table).await?;
+        if is_due {
+            let is_skipped = table.advance(&schedule, trigger.overlap.unwrap_or_default(), is_busy, now);
+            if !rows::save(&*self.control, SPACE, (name, version), &table).await? {
+                return Ok(true);
+            }
+            version += 1;
+            if is_skipped {
+                metrics::trigger("skipped");
+            }
+        }
+        let Some(instant) = table.queued.front().filter(|_| may_start && !is_busy) else {
+            return Ok(true);
+        };
+        let control = self.jobs.control(&job::caller(name));
+        let starting = async {
+            job::submit(
+                &*control,
+                job::load(&trigger.job).await?,
+                name,
+                &instant.0.to_string(),
+            )
+            .await
+        };
+        match starting.await {
+            Ok(job_id) => {
+                table.queued.pop_front();
+                (table.last_job, table.problem) = (job_id.or(table.last_job), None);
+            }
+            Err(problem) => {
+                if table
+                    .problem
+                    .replace(problem.message.chars().take(1000).collect())
+                    .is_none()
+                {
+                    warn!(trigger = name, %problem, "cannot start a scheduled job; retrying");
+                }
+            }
+        }
+        rows::save(&*self.control, SPACE, (name, version), &table).await?;
+        Ok(table.problem.is_none())
+    }
+
+    /// Returns whether the last job is still open. One that stopped with a partial result is not.
+    async fn is_busy(&self, name: &str, table: &Timetable) -> Result<bool, UserError> {
+        let Some(job_id) = table.last_job else {
+            return Ok(false);
+        };
+        let job = match self.jobs.reads(&job::caller(name)).show(job_id).await {
+            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => return Ok(false),
+            job => job?.row,
+        };
+        let is_partial =
+            |reason: ReasonCode| reason.ends_partial() || matches!(reason, ReasonCode::BudgetExhausted(_));
+        Ok(job.status == JobStatus::Running
+            || job.status == JobStatus::Paused && !job.reason.is_some_and(is_partial))
+    }
+
+    /// Returns the status of every trigger.
+    pub(crate) async fn status(&self) -> Result<Vec<TriggerStatus>, StoreError> {
+        let mut all = Vec::new();
+        for (name, trigger) in &self.serve.now().triggers {
+            let mut status = TriggerStatus {
+                name: name.clone(),
+                ..TriggerStatus::default()
+            };
+            if let Ok(Some(schedule)) = trigger.schedule() {
+                let table: Timetable = rows::load(&*self.control, SPACE, name)
+                    .await?
+                    .1
+                    .unwrap_or_default();
+                let times = std::iter::successors(Some(self.clock.now()), |at| schedule.after(*at));
+                status.next = times.skip(1).take(3).collect();
+                (status.queued, status.last_job, status.problem) =
+                    (table.queued.len() as u64, table.last_job, table.problem);
+                status.schedule = Some(schedule.text);
+            }
+            all.push(status);
+        }
+        Ok(all)
+    }
+}

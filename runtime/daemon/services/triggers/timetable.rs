@@ -1,0 +1,63 @@
+//! The state of one schedule, and its decisions, without I/O.
+//!
+//! An instant is stored as queued before its job is submitted, and the instant is the job's idempotency key. So a crash or a
+//! second leader repeats the submission and starts no second job.
+
+use std::collections::VecDeque;
+
+use anthill_contracts::id::JobId;
+use anthill_contracts::ports::clock::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Overlap, Schedule};
+
+/// Maximum number of queued instants; further ones are skipped.
+const QUEUED_MAX: usize = 100;
+
+/// A schedule's row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Timetable {
+    /// The expression and time zone that `until` refers to.
+    schedule: String,
+    /// Every instant up to this time was queued or skipped.
+    until: Timestamp,
+    pub(super) queued: VecDeque<Timestamp>,
+    pub(super) last_job: Option<JobId>,
+    /// The reason why the first queued job could not be started.
+    pub(super) problem: Option<String>,
+}
+
+impl Timetable {
+    /// Returns whether [`Self::advance`] would change anything.
+    pub(super) fn is_due(&self, schedule: &Schedule, now: Timestamp) -> bool {
+        self.schedule != schedule.text || schedule.after(self.until).is_some_and(|instant| instant <= now)
+    }
+
+    /// Queues the next instant if it has come, and returns whether it was skipped instead. Instants that were missed together count
+    /// as one.
+    pub(super) fn advance(
+        &mut self,
+        schedule: &Schedule,
+        overlap: Overlap,
+        is_busy: bool,
+        now: Timestamp,
+    ) -> bool {
+        if self.schedule != schedule.text {
+            (self.schedule, self.until) = (schedule.text.clone(), self.until.max(now));
+        }
+        let Some(instant) = schedule.after(self.until).filter(|instant| *instant <= now) else {
+            return false;
+        };
+        self.until = now;
+        let has_room = match overlap {
+            Overlap::Skip => !is_busy && self.queued.is_empty(),
+            Overlap::Queue => self.queued.len() < QUEUED_MAX,
+        };
+        self.queued.extend(has_room.then_some(instant));
+        !has_room
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,72 @@
+//! The durable position of an endpoint in all journals.
+//!
+//! Journals have no common order, so the position is a time. A frame can be committed later than its timestamp, or by a node whose
+//! clock is behind. So the position trails the scans by [`MARGIN`], and the messages handled within that margin are listed.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// The time for which scans must have succeeded without a break before the position passes the first of them.
+const MARGIN: Duration = Duration::from_mins(1);
+
+/// Maximum number of listed messages, which fit into a control row. Further ones are sent again after a restart.
+const HANDLED_MAX: usize = 1500;
+
+/// An endpoint's row.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Cursor {
+    /// Every event before this time was delivered or has a retry.
+    pub(super) until: Timestamp,
+    /// Later events that were handled too: their times and the hashes of their ids.
+    pub(super) handled: VecDeque<(Timestamp, u64)>,
+    /// The reason why the last delivery failed.
+    pub(super) problem: Option<String>,
+    /// The hash of the URL that responded with 410.
+    pub(super) gone: Option<u64>,
+}
+
+impl Cursor {
+    pub(super) fn has_handled(&self, id: u64) -> bool {
+        self.handled.iter().any(|(_, known)| *known == id)
+    }
+
+    pub(super) fn add_handled(&mut self, at: Timestamp, id: u64) {
+        if self.handled.len() >= HANDLED_MAX {
+            self.handled.pop_front();
+        }
+        self.handled.push_back((at, id));
+    }
+
+    fn advance(&mut self, until: Timestamp) {
+        // If the clock was set back, the position follows it.
+        self.until = until;
+        self.handled.retain(|(at, _)| *at >= until);
+    }
+}
+
+/// The starts of the latest scans, by the monotonic clock and the wall clock.
+#[derive(Default)]
+pub(super) struct Scans(VecDeque<(Duration, Timestamp)>);
+
+impl Scans {
+    /// Records a scan whose events were all handled, and advances the cursor.
+    pub(super) fn succeeded(&mut self, start: (Duration, Timestamp), cursor: &mut Cursor) {
+        self.0.push_back(start);
+        while let Some((_, at)) = self.0.pop_front_if(|(mono, _)| *mono + MARGIN <= start.0) {
+            cursor.advance(at);
+        }
+        cursor.until = cursor.until.min(start.1);
+    }
+
+    /// Records that the store was unavailable. Writes that waited for it get a whole margin to arrive.
+    pub(super) fn interrupted(&mut self) {
+        self.0.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! The webhook messages that the events of a journal give rise to.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::ToolCallId;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::event::{Frame, JobEvent};
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
+use anthill_contracts::ports::store::{JobRow, JobStatus};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::config::EventType;
+
+/// A message, which is the same in every attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Message {
+    /// The value of `webhook-id`.
+    pub(super) id: String,
+    /// The time of its event.
+    pub(super) at: Timestamp,
+    pub(super) body: String,
+}
+
+/// An event that an endpoint may want.
+pub(super) struct Notice {
+    pub(super) kind: EventType,
+    /// The call that must still wait for approval. Policy decides again after an approval, which is no new request.
+    pub(super) waiting: Option<ToolCallId>,
+    pub(super) message: Message,
+}
+
+/// Returns a short hash of a text.
+pub(super) fn hash(text: &str) -> u64 {
+    let digest = Digest::of(text.as_bytes());
+    digest
+        .as_bytes()
+        .first_chunk()
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}
+
+/// Returns the notices of a frame. `url` is the daemon's, if it has one.
+pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    for (index, event) in frame.events.iter().enumerate() {
+        for (part, (kind, mut data)) in described(event).into_iter().enumerate() {
+            // Every call of the model endpoint is a job.
+            if kind == EventType::JobEnded && job.bundle.as_deref() == Some(CALL_BUNDLE) {
+                continue;
+            }
+            let (job_id, mut waiting) = (job.job_id, None);
+            let mut id = format!("msg_{job_id}_{}_{index}_{part}", frame.seq);
+            if let JobEvent::CallDecided { call, .. } = event
+                && let Some(terms) = &call.approval
+            {
+                id = format!(
+                    "msg_{}_{:x}",
+                    call.call_id,
+                    hash(&format!("{}{}", terms.binding, terms.expires_at))
+                );
+                waiting = Some(call.call_id);
+            }
+            let page = if kind == EventType::JobEnded {
+                format!("jobs/{job_id}")
+            } else {
+                format!("?job={job_id}")
+            };
+            data["url"] = json!(url.map(|url| format!("{url}/console/{page}")));
+            (data["job_id"], data["job_name"], data["tenant"]) =
+                (json!(job_id), json!(job.name), json!(job.tenant));
+            let body = json!({ "type": kind, "timestamp": frame.at.to_string(), "data": data }).to_string();
+            notices.push(Notice {
+                kind,
+                waiting,
+                message: Message {
+                    id,
+                    at: frame.at,
+                    body,
+                },
+            });
+        }
+    }
+    notices
+}
+
+/// Returns the types and fields for an event. No field holds text from a model, a tool or a document.
+fn described(event: &JobEvent) -> Vec<(EventType, Value)> {
+    let ended = |status: JobStatus, reason: Option<&ReasonCode>| {
+        (EventType::JobEnded, json!({ "status": status, "reason": reason }))
+    };
+    let spent = |budget: &str, dimension| {
+        (
+            EventType::BudgetSpent,
+            json!({ "budget": budget, "dimension": dimension }),
+        )
+    };
+    match event {
+        JobEvent::CallDecided { call, .. } => Vec::from_iter(call.approval.as_ref().map(|terms| {
+            let data = json!({ "call_id": call.call_id, "tool": call.tool, "rule": call.rule, "expires_at": terms.expires_at.to_string() });
+            (EventType::ApprovalWanted, data)
+        })),
+        JobEvent::CallSettled { call_id, state: CallState::InDoubt, .. } => vec![(EventType::EffectInDoubt, json!({ "call_id": call_id }))],
+        JobEvent::QuestionAsked { task_id, .. } => vec![(EventType::QuestionAsked, json!({ "task_id": task_id }))],
+        JobEvent::JobPaused { reason, obstacle, .. } => match (reason, obstacle.as_deref()) {
+            (ReasonCode::BudgetExhausted(dimension), _) => vec![spent("job", *dimension)],
+            (_, Some(Obstacle::Budget(short))) => vec![spent(if short.whose.is_some() { "tenant" } else { "shared" }, short.dimension)],
+            _ if reason.ends_partial() => vec![ended(JobStatus::Paused, Some(reason))],
+            _ => Vec::new(),
+        },
+        JobEvent::JobFailed { reason, .. } => match reason {
+            ReasonCode::BudgetExhausted(dimension) => vec![spent("job", *dimension), ended(JobStatus::Failed, Some(reason))],
+            _ => vec![ended(JobStatus::Failed, Some(reason))],
+        },
+        JobEvent::JobSucceeded { .. } => vec![ended(JobStatus::Succeeded, None)],
+        JobEvent::JobCancelled { .. } => vec![ended(JobStatus::Cancelled, None)],
+        _ => Vec::new(),
+    }
+}
