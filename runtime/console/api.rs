@@ -31,6 +31,14 @@ impl Api {
         }
     }
 
+    /// Returns the API for a tenant; for the credential's own if the name is empty.
+    pub(crate) fn of_tenant(&self, tenant: &str) -> Self {
+        Self {
+            tenant: tenant.to_owned(),
+            ..self.clone()
+        }
+    }
+
     /// Starts a request to a path below `/v1/`.
     pub(crate) fn request(&self, method: Method, path: &str) -> Builder {
         Request::builder()

@@ -47,8 +47,7 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
         .try_acquire()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
     let (form, files) = read(visit, request).await?;
-    let (mut api, mut spec) = (visit.api.clone(), spec_of(&form)?);
-    form.get("tenant").clone_into(&mut api.tenant);
+    let (api, mut spec) = (visit.api.of_tenant(form.get("tenant")), spec_of(&form)?);
     let mut inputs = Vec::from_iter(
         Some(form.get("folder"))
             .filter(|folder| !folder.is_empty())

@@ -4,7 +4,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::{Amount, Usd};
-use anthill_contracts::job::why::Why;
+use anthill_contracts::job::why::{Kind, Why};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::operations::TenantRow;
 use anthill_contracts::ports::store::JobScore;
@@ -21,6 +21,15 @@ pub(crate) fn message(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
+/// Renders such a message with a capital first letter.
+pub(crate) fn sentence(text: &str) -> Markup {
+    let mut text = text.to_owned();
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    message(&text)
+}
+
 pub(crate) fn problem(problem: &UserError) -> Markup {
     // The remedies of these codes are for the command line, and their messages say what to do.
     let has_remedy = ![
@@ -32,8 +41,8 @@ pub(crate) fn problem(problem: &UserError) -> Markup {
     .contains(&problem.code);
     html! {
         div.problem role="alert" {
-            p.sentence { (message(&problem.message)) " " span.muted { "(" (problem.code.id) ")" } }
-            @if has_remedy { p.sentence.muted { (message(problem.code.remedy)) } }
+            p { (sentence(&problem.message)) " " span.muted { "(" (problem.code.id) ")" } }
+            @if has_remedy { p.muted { (sentence(problem.code.remedy)) } }
         }
     }
 }
@@ -123,8 +132,8 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
 pub(crate) fn reasons(why: &Why) -> Markup {
     html! {
         ul.reasons { @for reason in &why.reasons { li {
-            p.sentence { (message(&reason.text)) @if let Some(since) = reason.since { span.muted { " · since " (time(since)) } } }
-            @if let Some(remedy) = &reason.remedy { p.sentence.muted { (message(remedy)) } }
+            p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != Kind::Ended) { span.muted { " · since " (time(since)) } } }
+            @if let Some(remedy) = &reason.remedy { p.muted { (sentence(remedy)) } }
         } } }
     }
 }
@@ -144,8 +153,7 @@ pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
     if visit.me.tenant.is_some() {
         return html! {};
     }
-    let all = crate::api::Api::new(&visit.api.server, visit.api.credential.clone());
-    let tenants: Vec<TenantRow> = all.rows("tenants").await.unwrap_or_default();
+    let tenants: Vec<TenantRow> = visit.api.of_tenant("").rows("tenants").await.unwrap_or_default();
     html! {
         label { "Tenant" input name="tenant" value=(visit.api.tenant) placeholder=(unchosen) list="tenant-names" size="12"; }
         datalist #tenant-names { @for row in &tenants { option value=(row.tenant) {} } }

@@ -164,6 +164,19 @@ fn describe_automation() {
     );
 }
 
+/// Exports the counters of webhooks and triggers from 0, so that their first increase shows.
+pub(crate) fn start_automation() {
+    let outcomes = [
+        (WEBHOOKS, &["delivered", "failed", "abandoned"][..]),
+        (TRIGGERS, &["started", "skipped", "failed", "rejected"]),
+    ];
+    for (name, outcomes) in outcomes {
+        for outcome in outcomes {
+            counter!(name, "outcome" => *outcome).increment(0);
+        }
+    }
+}
+
 /// Counts an outgoing webhook.
 pub(crate) fn webhook(outcome: &'static str) {
     counter!(WEBHOOKS, "outcome" => outcome).increment(1);

@@ -100,6 +100,7 @@ impl Daemon {
             }
             started => started,
         }?;
+        metrics::start_automation();
         let mut watching = vitals.watch();
         let ground = Ground::open(startup, clock, vitals).await?;
         if let Some(certificate) = &ground.certificate {

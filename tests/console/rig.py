@@ -15,15 +15,15 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, TypeVar
 
-from playwright.sync_api import Browser, Page, Playwright
+from playwright.sync_api import Browser, Page, Playwright, ViewportSize
 
 T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = os.environ.get("ANTHILL_BIN", str(ROOT / "target/debug/anthill"))
 SECRET = "whsec_" + base64.b64encode(b"a secret of thirty-two bytes....").decode()
-DESKTOP = {"width": 1280, "height": 800}
-PHONE = {"width": 375, "height": 740}
+DESKTOP: ViewportSize = {"width": 1280, "height": 800}
+PHONE: ViewportSize = {"width": 375, "height": 740}
 
 
 def wait_for(look: Callable[[], T | None], seconds: float = 60) -> T:
@@ -98,6 +98,14 @@ class Daemon:
         self.write("desk/contracts/any.json", '{"type": "object"}')
         self.write("desk/roles/clerk.md", "---\ntools: [pay]\n---\nHandle the ticket.")
         self.write(
+            "desk/roles/each.md",
+            "---\ntools: [pay]\nanthill: {input: item}\n---\nDo it.",
+        )
+        self.write(
+            "desk/plans/default.toml",
+            'nodes = [{id = "a", kind = "agent", role = "clerk"}]',
+        )
+        self.write(
             "desk/tools/pay.toml",
             f"""description = "Pays."
             effect = "irreversible"
@@ -112,6 +120,7 @@ class Daemon:
             decision = "allow"
             [[rules]]
             name = "large-payments"
+            tools = ["pay"]
             when = "args.amount > 50"
             decision = "ask"
             message = "payments above 50 euros need approval" """,
@@ -216,6 +225,7 @@ def ask(question: str = "Continue?", **more: Any) -> dict[str, Any]:
 
 
 CLERK = {"id": "clerk", "kind": "agent", "role": "clerk"}
+EACH = {"id": "each", "kind": "map", "role": "each"}
 
 
 def launch(playwright: Playwright) -> Browser:

@@ -72,7 +72,7 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
 
 def capture(daemon: Daemon, pages: dict[str, str], directory: Path | None) -> None:
     with sync_playwright() as playwright:
-        page = launch(playwright).new_page(viewport=DESKTOP)  # type: ignore[arg-type]
+        page = launch(playwright).new_page(viewport=DESKTOP)
         sign_in(page, f"{daemon.url}/console/", daemon.admin)
         page.get_by_text("Live", exact=True).wait_for()
         page.screenshot(path=ROOT / "docs/console.png")

@@ -1,6 +1,7 @@
 //! Several daemons on one `PostgreSQL` database, as their users see them.
 
 mod budgets;
+mod console;
 mod control;
 mod database;
 mod example;

@@ -25,7 +25,9 @@ pub(super) fn open(common: &Common, is_opened: bool, console: &mut Console) -> R
             console.line(format!("  {}", words::name(&link)))?;
         }
         if is_opened && let Err(error) = launch(&link) {
-            anthill_daemon::notices::warning(&format!("cannot open a browser: {error}; open the link yourself"));
+            anthill_daemon::notices::warning(&format!(
+                "cannot open a browser: {error}; open the link yourself"
+            ));
         }
         Ok(true)
     };

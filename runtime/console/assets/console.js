@@ -5,8 +5,11 @@ const main = document.querySelector("main");
 const timeFormat = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 const page = (location.pathname + location.search).slice(new URL(document.baseURI).pathname.length);
 
-/** @param {ParentNode} root */
+/** Shows times in the local zone, and labels cells for narrow screens. @param {ParentNode} root */
 function localize(root) {
+  for (const cell of root.querySelectorAll("td")) {
+    cell.dataset.label = cell.closest("table")?.rows[0].cells[cell.cellIndex]?.textContent ?? "";
+  }
   for (const time of root.querySelectorAll("time")) {
     time.title = time.textContent ?? "";
     time.textContent = timeFormat.format(new Date(time.dateTime));

@@ -4,6 +4,7 @@
 
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::{Dimension, Millis, Usd};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::calls::{CallRow, CallView};
@@ -38,12 +39,12 @@ fn call(view: &CallView) -> (Markup, String) {
         arguments,
     ) = (&view.row, exact::indented(&view.arguments).join("\n"));
     let markup = html! {
-        h3 { code { (tool) } @if let Some(label) = label { " for " (label) } }
+        h3 { "Call of " code { (tool) } @if let Some(label) = label { " for " (label) } }
         p.muted {
             (job_link(*job_id)) " · " a href={ "jobs/" (job_id) "/tasks/" (task_id) } { "transcript" }
             @if let Some(role) = role { " · role " (role) } " · tenant " (tenant) " · " (time(view.row.updated_at))
         }
-        @if !detail.is_empty() { p { @if let Some(rule) = rule { "Rule " code { (rule) } ": " } (detail) } }
+        @if !detail.is_empty() { p { @if let Some(rule) = rule.as_ref().filter(|_| view.row.state == CallState::Waiting) { "Rule " code { (rule) } ": " } (detail) } }
         h4 { "Arguments" }
         // Never shortened or scrolled: a person approves all of it.
         pre.whole { (arguments) }

@@ -92,7 +92,7 @@ fn lines(periods: &[TrendPeriod], measure: &Measure) -> Markup {
         )
     };
     html! { figure.card {
-        figcaption { strong { (measure.title) } span.key.treated { "With lessons" } span.key.control { "Control group" } }
+        figcaption { strong { (measure.title) } span.key.treated { "With lessons" } span.key.control { "Control group" @if series[1].1.iter().all(Option::is_none) { ": no data" } } }
         svg.chart viewBox="0 0 460 170" role="img" aria-label={ (measure.title) " over time; the figures are in the table below" } {
             @for value in [0.0, top / 2.0, top] {
                 @let y = point(0, value).1;

@@ -14,7 +14,7 @@ use super::switches;
 use crate::layout::View;
 use crate::site::url;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, empty, job_link, loaded, message, section, table, time};
+use crate::widgets::{badge, cost, empty, job_link, loaded, message, section, sentence, table, time};
 
 /// Maximum number of leases that are listed.
 const LEASES_MAX: usize = 25;
@@ -38,7 +38,7 @@ pub(super) async fn page(visit: &Visit) -> View {
         h1 { "Fleet" }
         div #health { (loaded(&health, |health| html! {
             p.muted { (badge(if health.hindrances.is_empty() { "ok" } else { "failing" })) " anthill " (health.version) }
-            @for text in health.hindrances.iter().chain(&health.warnings) { div.problem { p.sentence { (message(text)) } } }
+            @for text in health.hindrances.iter().chain(&health.warnings) { div.problem { p { (sentence(text)) } } }
         })) }
         (section("Holds and levels", html! { (switches) (loaded(&holds.and_then(|holds| Ok((holds, levels?))), |(holds, levels)| restrictions(visit, holds, levels))) }))
         (section("Tenants", loaded(&tenants, |tenants| budgets(tenants))))

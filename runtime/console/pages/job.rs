@@ -68,8 +68,7 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
 }
 
 async fn compare(visit: &Visit, job: &JobRow) -> Markup {
-    let mut api = visit.api.clone();
-    api.tenant = job.tenant.to_string();
+    let api = visit.api.of_tenant(job.tenant.as_str());
     let recent = api
         .get::<Page<JobView>>(
             "jobs",
@@ -88,7 +87,8 @@ async fn compare(visit: &Visit, job: &JobRow) -> Markup {
     let previous = others
         .iter()
         .find(|other| other.job_id < job.job_id && other.name == job.name)
-        .or(others.first());
+        .or_else(|| others.iter().find(|other| other.job_id < job.job_id))
+        .or(others.last());
     let other = match visit.query.get("with") {
         "" => previous.map(|other| other.job_id.to_string()).unwrap_or_default(),
         chosen => chosen.to_owned(),
@@ -111,7 +111,7 @@ fn comparison(comparison: &Comparison) -> Markup {
     let differences = html! { @for difference in &comparison.different {
         tr {
             th scope="row" { (difference.subject.as_str()) @if let Some(part) = &difference.part { " " span.muted { (part) } } }
-            @for value in &difference.values { td.text { @match value { Some(value) => (value), None => span.muted { "none" } } } }
+            @for value in &difference.values { td.text { @match value.as_ref().filter(|value| !value.is_empty()) { Some(value) => (value), None => span.muted { "none" } } } }
         }
     } };
     let equal: Vec<&str> = comparison.equal.iter().map(|subject| subject.as_str()).collect();

@@ -128,8 +128,10 @@ pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserErro
 
 pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserError> {
     let life = life(visit, signal).await?;
+    // A lesson may be in use in several tenants, so this is not limited to the chosen one.
     let reach: Reach = visit
         .api
+        .of_tenant("")
         .get(&format!("knowledge/signals/{signal}/reach"), &[])
         .await?;
     let (back, number) = (
@@ -155,8 +157,8 @@ pub(super) async fn confirm(visit: &Visit, signal: &str) -> Result<View, UserErr
         @if let Some(elsewhere) = &reach.elsewhere { p {
             "On " (counted(elsewhere.nodes, "other node")) ": " (counted(elsewhere.runs, "run")) " in " (counted(elsewhere.jobs, "job")) "."
             @if !elsewhere.unanswered.is_empty() { " Unknown, because they did not respond: " (elsewhere.unanswered.join(", ")) "." }
-        } } @else if visit.me.tenant.is_some() || !visit.api.tenant.is_empty() { p.muted { "These figures cover the runs on this node." } }
-        (visit.form(&visit.link(&visit.path, &[]), html! {
+        } } @else if visit.me.tenant.is_some() { p.muted { "These figures cover the runs on this node." } }
+        (visit.form(&visit.path, html! {
             input type="hidden" name="then" value=(back);
             div.answers { button.danger { "Revoke " (counted(reach.revoked.len() as u64, "lesson")) } a.button href=(back) { "Back" } }
         }))

@@ -2,14 +2,15 @@
 
 use anthill_api::Page;
 use anthill_contracts::ports::inspection::CitedSource;
-use anthill_contracts::ports::store::{ArtifactRow, JobRow};
+use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
 use anthill_text::figures::count;
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::overview::task_link;
 use crate::site::url;
 use crate::visit::Visit;
-use crate::widgets::{badge, empty, loaded, section, table, text, time};
+use crate::widgets::{badge, empty, loaded, section, short_id, table, text, time};
 
 /// The parts of a brief that are shown.
 #[derive(Deserialize)]
@@ -106,11 +107,17 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
             &[("from", visit.query.get("from")), ("limit", "100")],
         )
         .await;
+    let tasks = visit
+        .api
+        .rows::<TaskRow>(&format!("jobs/{}/tasks", job.job_id))
+        .await
+        .unwrap_or_default();
     loaded(&page, |page| {
         let rows = html! { @for ArtifactRow { version, reviews, at } in &page.rows {
             @let (path, name) = (format!("jobs/{}/artifacts/{}", job.job_id, version.body), format!("{}, version {}", version.name, version.version));
             tr {
                 td.main { a href=(url(&path, &[("name", &name)])) { (version.name) } " " small.muted { (version.model) } }
+                td.text { @match tasks.iter().find(|task| task.task_id == version.owner) { Some(task) => (task_link(job, task)), None => (short_id(version.owner)) } }
                 td { (version.version) @if let Some(parent) = version.parent { " · " a href=(url(&path, &[("name", &name), ("from", &parent.to_string())])) { "diff" } } }
                 td.text { @match reviews.last() {
                     Some(review) if review.accepted() => (badge("accepted")),
@@ -122,7 +129,7 @@ pub(super) async fn artifacts(visit: &Visit, job: &JobRow) -> Markup {
             }
         } };
         html! {
-            (table(&["Artifact", "Version", "Review", "#Bytes", "Posted"], rows, "No task has posted an artifact yet."))
+            (table(&["Artifact", "Task", "Version", "Review", "#Bytes", "Posted"], rows, "No task has posted an artifact yet."))
             @if let Some(next) = &page.next { a.button href=(visit.changed(&visit.path, &[("from", next)])) { "Next" } }
         }
     })

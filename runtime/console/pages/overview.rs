@@ -55,7 +55,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
     }
 }
 
-fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
+pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
     html! { a href={ "jobs/" (job.job_id) "/tasks/" (task.task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
 }
 
@@ -66,7 +66,9 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
     );
     let link = |changes: &[(&str, &str)]| format!("{}#timeline", visit.changed(&visit.path, changes));
     let from: u64 = query.get("from").parse().unwrap_or(0);
-    let rows = html! { @for task in &tree.tasks {
+    let mut tasks: Vec<&TaskRow> = tree.tasks.iter().collect();
+    tasks.sort_by_key(|task| (task.started_at.is_none(), task.started_at));
+    let rows = html! { @for task in tasks {
         @let times = task.started_at.map(|start| (start.0.saturating_sub(job.submitted_at.0), task.ended_at.unwrap_or(job.updated_at).0.saturating_sub(start.0)));
         tr id=(task.task_id) {
             td.main { (task_link(job, task)) @if let Some(detail) = &task.detail { div.muted { (shortened(detail, 200)) } } }

@@ -22,8 +22,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
         steps,
         next,
     } = visit.api.get(&path, &[("from", visit.query.get("from"))]).await?;
-    let mut api = visit.api.clone();
-    api.tenant = job.tenant.to_string();
+    let api = visit.api.of_tenant(job.tenant.as_str());
     let mut shown = Vec::new();
     for signal in lessons {
         let found = api

@@ -125,7 +125,17 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 28] = [
+const UNMOVED: [(&str, &str, &str); 30] = [
+    (
+        "anthill_daemon_trigger_events_total",
+        "a trigger",
+        "tests/it/cluster/console.rs::sessions_triggers_and_webhooks_outlive_the_leader",
+    ),
+    (
+        "anthill_daemon_webhook_deliveries_total",
+        "a webhook endpoint",
+        "tests/it/cluster/console.rs::sessions_triggers_and_webhooks_outlive_the_leader",
+    ),
     (
         "anthill_actors_knowledge_damaged_rows",
         "a damaged disk",

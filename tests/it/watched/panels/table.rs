@@ -568,6 +568,12 @@ fn work() -> Vec<Panel> {
             .about("Rejected spans are lost, and the log has the cause. Delayed spans are retried.")
             .rate(&["outcome"], "anthill_daemon_spans_total{instance}")
             .moves(),
+        Panel::lines("Webhooks sent", PerMinute)
+            .about("Failed deliveries are retried for three days, and then abandoned. The console's Fleet page has the cause.")
+            .rate(&["outcome"], "anthill_daemon_webhook_deliveries_total{instance}"),
+        Panel::lines("Triggers", PerMinute)
+            .about("Scheduled times and incoming webhooks. Rejected ones had an unknown name or a wrong signature.")
+            .rate(&["outcome"], "anthill_daemon_trigger_events_total{instance}"),
         Panel::lines("Jobs not resumed", Count)
             .about("Open jobs that the daemon could not resume. See `anthill explain AnthillJobsLeft`.")
             .bad_from(1.0)
