@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from playwright.sync_api import sync_playwright
-from rig import EACH, Daemon, Receiver, launch, sign_in, wait_for
+from rig import ALL, EACH, Daemon, Receiver, launch, sign_in, wait_for
 
 JOBS, TASKS, CLIENTS, ROUNDS = 100_000, 10_000, 16, 21
 
@@ -49,7 +49,7 @@ def run(daemon: Daemon) -> None:
         parts = [range(first, JOBS, CLIENTS) for first in range(CLIENTS)]
         list(pool.map(submit, [daemon] * CLIENTS, parts))
     items = [f"item {number}" for number in range(TASKS)]
-    nodes = [EACH | {"items": items}]
+    nodes = [EACH | {"items": items}, ALL]
     large = daemon.submit(*nodes, work={"workers_max": 64})
     wait_for(lambda: not daemon.jobs("state=running"), 600)
     assert daemon.api(f"jobs/{large}")["tasks_succeeded"] >= TASKS

@@ -105,6 +105,7 @@ class Daemon:
             "desk/plans/default.toml",
             'nodes = [{id = "a", kind = "agent", role = "clerk"}]',
         )
+        self.write("desk/roles/all.md", "---\nanthill: {input: outputs}\n---\nSum up.")
         self.write(
             "desk/tools/pay.toml",
             f"""description = "Pays."
@@ -226,6 +227,7 @@ def ask(question: str = "Continue?", **more: Any) -> dict[str, Any]:
 
 CLERK = {"id": "clerk", "kind": "agent", "role": "clerk"}
 EACH = {"id": "each", "kind": "map", "role": "each"}
+ALL = {"id": "all", "kind": "reduce", "role": "all", "deps": ["each"]}
 
 
 def launch(playwright: Playwright) -> Browser:

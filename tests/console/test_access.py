@@ -7,7 +7,7 @@ import threading
 import oidc_provider_mock
 import pytest
 from playwright.sync_api import expect
-from rig import CLERK, EACH, ask, pay, request, sign_in, wait_for
+from rig import ALL, CLERK, EACH, ask, pay, request, sign_in, wait_for
 from werkzeug.serving import make_server
 
 
@@ -129,7 +129,7 @@ def fill_every_field(daemon, key, mark):
         daemon.submit(pay(**boundary), key=key),
         daemon.submit(pay(amount=1, note="lost", more=mark("doubt")), key=key),
         daemon.submit(ask(mark("question"), choices=[mark("choice"), "no"]), key=key),
-        daemon.submit(EACH | {"items": [mark("item")]}, key=key),
+        daemon.submit(EACH | {"items": [mark("item")]}, ALL, key=key),
     ]
     for job in jobs:
         daemon.until(job, "paused")

@@ -142,6 +142,7 @@ def test_filters_live_in_the_url_and_bulk_actions_keep_their_count(daemon, page)
     daemon.until(late, "paused")
     page.goto(f"{daemon.url}/console/jobs/resume?search=stuck")
     button(page, "Resume 1 job").click()
+    expect(page.locator("#notice")).to_have_text("Resumed 1 job.")
     daemon.until(stuck, "succeeded")
 
     page.goto(f"{daemon.url}/console/jobs/{jobs[2]}/compare?with={jobs[0]}")
@@ -152,10 +153,10 @@ def test_failures_restarts_and_diffs_of_a_job(daemon, page):
     daemon.write(
         "desk/roles/crasher.md", "---\nanthill:\n  run: {program: ['false']}\n---\n"
     )
-    daemon.write("desk/check.sh", "grep -q right || { echo no; exit 1; }")
+    daemon.write("desk/programs/check.sh", "grep -q right || { echo no; exit 1; }")
     daemon.write(
         "desk/roles/adder.md",
-        "---\nanthill:\n  output: text\n  checks: [{ program: [sh, check.sh] }]\n---\nAdd.",
+        "---\nanthill:\n  output: text\n  checks: [{ program: [sh, programs/check.sh] }]\n---\nAdd.",
     )
     daemon.script([{"text": "same\nwrong", "times": 1}, {"text": "same\nright"}])
     daemon.start()

@@ -6,13 +6,14 @@ import hmac
 import json
 import random
 import time
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from urllib.parse import urlencode
 
 import pytest
 from playwright.sync_api import expect
-from rig import CLERK, SECRET, ask, pay, request, sign_in, wait_for
+from rig import ALL, CLERK, EACH, SECRET, ask, pay, request, sign_in, wait_for
 from standardwebhooks import Webhook
 
 JOB = 'name = "fired"\ngoal = "Handle it."\ntenant = "web"\nbundle = "desk"\n'
@@ -152,10 +153,11 @@ def standard(delivery, body, secret=SECRET, age=0):
 
 
 def test_a_signed_delivery_starts_one_job_with_the_body_as_a_document(daemon):
-    nodes = '{id="in", kind="list"}, {id="a", kind="map", role="each", over="in", deps=["in"]}'
-    daemon.write("job.toml", f'{JOB}shape = "plan"\nplan.nodes = [{nodes}]')
+    nodes = [{"id": "in", "kind": "list"}, EACH | {"over": "in", "deps": ["in"]}, ALL]
+    spec = tomllib.loads(JOB) | {"shape": "plan", "plan": {"nodes": nodes}}
+    daemon.write("job.json", json.dumps(spec))
     daemon.script([{"text": "Done."}])
-    trigger = '{job = "job.toml", secrets = ["env:HOOK_SECRET"], events = ["ticket"]}'
+    trigger = '{job = "job.json", secrets = ["env:HOOK_SECRET"], events = ["ticket"]}'
     daemon.start(f"triggers.desk = {trigger}")
     url, body = (
         f"{daemon.url}/hooks/desk",
