@@ -12,6 +12,7 @@ mod audit;
 mod bundles;
 mod calls;
 mod client;
+mod decode;
 mod endpoint;
 mod events;
 mod extract;
@@ -46,6 +47,7 @@ pub use client::{
     Address, Client, SignInEndpoints, Tokens, cause_of, check_issuer, is_loopback, sign_in_endpoints,
     signing_keys,
 };
+pub use decode::Decode;
 pub use front::{Front, InProcess};
 pub use inspection::Identity;
 pub use mcp::McpServer;

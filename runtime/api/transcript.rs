@@ -270,7 +270,7 @@ impl Transcript {
     fn add(&mut self, event: JobEvent) {
         match event {
             JobEvent::TaskRetried { task_id, detail, .. } if task_id == self.task.task_id => {
-                self.restarts.push(detail)
+                self.restarts.push(detail);
             }
             JobEvent::SignalExposed { task_id, receipt } if task_id == self.task.task_id => {
                 self.control |= receipt.arm == Arm::Control;

@@ -1,7 +1,11 @@
 //! The changes that forms make. Each one is a request to the API.
 
+use std::time::Duration;
+
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::ports::calls::CallView;
 use anthill_text::figures::counted;
 use axum::body::Body;
 use axum::http::Method;
@@ -55,7 +59,7 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
             (
                 own,
                 json!({ "budget": { form.get("dimension"): limit } }),
-                "The budget was raised, and the job resumed.",
+                "The limit was changed, and the job resumed.",
             )
         }
         ["jobs", _, "resume"] => (own, json!({}), "The job was resumed."),
@@ -96,13 +100,40 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
         }
         _ => return Ok(None),
     };
-    let response = api.post(&path, &body).await?;
+    change(api, &path, &body, notice).await.map(Some)
+}
+
+/// Sends a change, and returns its notice with whatever else the person should know.
+async fn change(api: &Api, path: &str, body: &Value, notice: &str) -> Result<String, UserError> {
+    let response = api.post(path, body).await?;
+    if body.get("arguments").is_some()
+        && let Some(why) = denial(api, &response).await
+    {
+        return Ok(format!(
+            "The policy denied the edited call, so it was not sent: {why}"
+        ));
+    }
     let more = match response["warning"].as_str() {
         Some(warning) => format!(" Warning: {warning}"),
         None if response["state"] == "waiting" => " The call still waits for approval.".to_owned(),
         None => String::new(),
     };
-    Ok(Some(format!("{notice}{more}")))
+    Ok(format!("{notice}{more}"))
+}
+
+/// Returns why the policy has denied an edited call. It decides when the job resumes, so this waits for a moment.
+async fn denial(api: &Api, approved: &Value) -> Option<String> {
+    for _ in 0..20 {
+        let call: CallView = api
+            .get(&format!("effects/{}", approved["call_id"].as_str()?), &[])
+            .await
+            .ok()?;
+        if call.row.state != CallState::Allowed {
+            return (call.row.state == CallState::Denied).then_some(call.row.detail);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    None
 }
 
 /// Parses a JSON object that a person has typed.

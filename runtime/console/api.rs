@@ -1,6 +1,6 @@
 //! Requests to the HTTP API with one person's credential.
 
-use anthill_api::{InProcess, Page};
+use anthill_api::{Decode, InProcess, Page};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::colony::TENANT_HEADER;
@@ -8,7 +8,6 @@ use anthill_contracts::ports::identity::Credential;
 use axum::body::{self, Body, Bytes};
 use axum::http::request::Builder;
 use axum::http::{Method, Request};
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::site::{invalid, url};
@@ -63,7 +62,7 @@ impl Api {
         if head.status.is_success() {
             return Ok(bytes);
         }
-        let problem: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let problem = Value::decode(&bytes).unwrap_or_default();
         let code = problem["code"]
             .as_str()
             .and_then(codes::find)
@@ -79,16 +78,15 @@ impl Api {
             .await
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Result<T, UserError> {
+    pub(crate) async fn get<T: Decode>(&self, path: &str, query: &[(&str, &str)]) -> Result<T, UserError> {
         parse(&self.bytes(path, query).await?)
     }
 
     /// Returns the first page of a list.
-    pub(crate) async fn rows<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, UserError> {
+    pub(crate) async fn rows<T>(&self, path: &str) -> Result<Vec<T>, UserError>
+    where
+        Page<T>: Decode,
+    {
         Ok(self.get::<Page<T>>(path, &[]).await?.rows)
     }
 
@@ -97,13 +95,13 @@ impl Api {
         let bytes = self
             .send(self.request(Method::POST, path), body.to_string().into())
             .await?;
-        Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+        Ok(Value::decode(&bytes).unwrap_or_default())
     }
 }
 
 /// Parses a response.
-pub(crate) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, UserError> {
-    serde_json::from_slice(bytes).map_err(|error| {
+pub(crate) fn parse<T: Decode>(bytes: &[u8]) -> Result<T, UserError> {
+    T::decode(bytes).map_err(|error| {
         UserError::new(
             &codes::DEFECT,
             format!("cannot read a response of the API: {error}"),

@@ -3,6 +3,10 @@
 //! The console is a client of the HTTP API within the process. It sends every request with the credential of the person who signed
 //! in, so it has no permissions or tenant rules of its own. Templates escape every value, and the content security policy allows
 //! no inline script or style.
+#![expect(
+    clippy::needless_pass_by_value,
+    reason = "templates take the markup that they wrap"
+)]
 
 mod actions;
 mod api;

@@ -12,7 +12,7 @@ use anthill_contracts::fault::UserError;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::site::Site;
@@ -38,29 +38,21 @@ pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> 
         .of(visit.me.tenant.as_ref())
         .try_acquire_owned()
         .map_err(busy)?;
-    let (server, start) = (
-        site.api.clone(),
-        (
-            site.clone(),
-            visit.query.get("page").to_owned(),
-            String::new(),
-            Duration::ZERO,
-            permit,
-        ),
-    );
-    let events = stream::unfold(start, |(site, page, mut last, mut pause, permit)| async move {
+    let (server, site, page) = (site.api.clone(), site.clone(), visit.query.get("page").to_owned());
+    // Without a pause, the session has ended.
+    let start = (site, page, String::new(), Some(Duration::ZERO), permit);
+    let events = stream::unfold(start, |(site, page, last, mut pause, permit)| async move {
         loop {
-            sleep(pause).await;
+            sleep(pause?).await;
             let started = site.console.clock.mono();
             let update = update(&site, &page).await;
-            pause = (site.console.clock.mono().saturating_sub(started) * PAUSE_FACTOR)
-                .clamp(PAUSE_MIN, PAUSE_MAX);
+            let taken = site.console.clock.mono().saturating_sub(started);
+            pause =
+                (update["signed_out"] != true).then(|| (taken * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
+            let update = update.to_string();
             if update != last {
-                last.clone_from(&update);
-                return Some((
-                    Ok::<_, Infallible>(Event::default().data(update)),
-                    (site, page, last, pause, permit),
-                ));
+                let event = Event::default().data(&update);
+                return Some((Ok::<_, Infallible>(event), (site, page, update, pause, permit)));
             }
         }
     });
@@ -73,13 +65,12 @@ pub(crate) fn stream(site: &Site, visit: &Visit) -> Result<Response, UserError> 
 }
 
 /// Returns the page's content, or the reason why it is out of date, as JSON.
-async fn update(site: &Site, page: &str) -> String {
+async fn update(site: &Site, page: &str) -> Value {
     let rendering = async { pages::render(&Visit::open(site, page).await?).await };
-    let update = match rendering.await {
+    match rendering.await {
         Ok(view) => json!({ "title": view.title, "html": view.content.0 }),
         Err(problem) => {
             json!({ "problem": widgets::problem(&problem).0, "signed_out": problem.code == &codes::CALLER_UNKNOWN })
         }
-    };
-    update.to_string()
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use anthill_api::{Identity, Tokens, sign_in_endpoints};
+use anthill_api::{Decode as _, Identity, Tokens, sign_in_endpoints};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::identity::Credential;
@@ -103,7 +103,7 @@ pub(crate) async fn finish(site: &Site, callback: &Fields) -> Result<(Grant, Str
         .id_token
         .as_deref()
         .and_then(|token| URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok());
-    let claims: Value = serde_json::from_slice(&claims.unwrap_or_default()).unwrap_or_default();
+    let claims = Value::decode(&claims.unwrap_or_default()).unwrap_or_default();
     if claims["nonce"] != derive("nonce", secret) {
         return Err(failed("the ID token belongs to another attempt"));
     }

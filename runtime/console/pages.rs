@@ -2,6 +2,7 @@
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::identity::Role;
 
 use crate::layout::View;
 use crate::visit::Visit;
@@ -21,7 +22,11 @@ mod transcript;
 
 /// Renders the page of a visit.
 pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
-    match visit.path.split('/').collect::<Vec<_>>().as_slice() {
+    let path: Vec<&str> = visit.path.split('/').collect();
+    if matches!(path[..], ["jobs", "new" | "cancel" | "resume"] | ["fleet", _]) {
+        visit.require(Role::Developer)?;
+    }
+    match &path[..] {
         [""] => Ok(needs::page(visit).await),
         ["jobs"] => Ok(jobs::list(visit).await),
         ["jobs", "new"] => Ok(jobs::form(visit).await),

@@ -32,7 +32,7 @@ const HEADERS: [(&str, &str); 5] = [
     ("cross-origin-opener-policy", "same-origin"),
 ];
 
-/// The time within which a request is answered.
+/// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The same for an upload or a bulk action.
@@ -147,7 +147,7 @@ async fn respond(site: &Site, page: &str, request: Request) -> Response {
         (_, "sign-in" | "callback") => (status, sign_in::page(site, "", Some(&problem))).into_response(),
         _ if is_unknown => site.go_to(&url("sign-in", &[("next", if is_post { "" } else { page })]), ""),
         (Some(visit), _) => {
-            let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) p { "Use your browser's back button, or open " a href="jobs" { "Jobs" } "." } };
+            let content = html! { h1 { (widgets::sentence(problem.code.title)) } (shown) a.button href={ "./" (["jobs", "knowledge", "fleet"].into_iter().find(|section| path.starts_with(section)).unwrap_or_default()) } { "Back" } };
             (status, layout::page(site, &visit, &View::fixed("Error", content))).into_response()
         }
         (None, _) => (

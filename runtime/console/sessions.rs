@@ -67,6 +67,7 @@ pub(crate) struct Stored {
     version: u64,
 }
 
+#[expect(clippy::disallowed_methods, reason = "secrets must not come from a seed")]
 fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the operating system provides random numbers");

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::LazyLock;
 
+use anthill_api::Shares;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::id::ModelName;
+use anthill_contracts::ports::identity::Role;
 use axum::body::Body;
 use axum::extract::multipart::MultipartError;
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Multipart, Request};
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
-use tokio::sync::Semaphore;
 
 use crate::actions::object;
 use crate::api::parse;
@@ -20,8 +23,8 @@ use crate::visit::Visit;
 /// Maximum size of the form with its documents.
 pub(crate) const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Room for the forms that are in memory at once.
-static ROOM: Semaphore = Semaphore::const_new(4);
+/// Room for the forms that one tenant has in memory at once.
+static ROOM: LazyLock<Shares> = LazyLock::new(|| Shares::new(2));
 
 /// Returns a tar archive of files, given by name and content. The same files give the same bytes.
 pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::Result<Vec<u8>> {
@@ -37,14 +40,10 @@ pub fn archive<'a>(files: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> io::
 
 /// Submits the job of a form, and returns its page.
 pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, UserError> {
-    if !visit.is(anthill_contracts::ports::identity::Role::Developer) {
-        return Err(UserError::new(
-            &codes::CALLER_REFUSED,
-            "submitting a job requires the role developer",
-        ));
-    }
+    visit.require(Role::Developer)?;
     let _room = ROOM
-        .try_acquire()
+        .of(visit.me.tenant.as_ref())
+        .try_acquire_owned()
         .map_err(|_| UserError::new(&codes::SERVER_BUSY, "too many uploads are in flight"))?;
     let (form, files) = read(visit, request).await?;
     let (api, mut spec) = (visit.api.of_tenant(form.get("tenant")), spec_of(&form)?);
@@ -59,6 +58,11 @@ pub(crate) async fn submit(visit: &Visit, request: Request) -> Result<String, Us
                 .await?,
         )?;
         inputs.push(json!({ "path": upload["path"] }));
+    }
+    if inputs.is_empty() && spec.get("bundle").is_none() {
+        return Err(invalid(
+            "the built-in brief needs documents: choose some under Documents",
+        ));
     }
     spec["inputs"] = inputs.into();
     let request = api
@@ -136,6 +140,12 @@ fn spec_of(form: &Fields) -> Result<Value, UserError> {
     if spec.get("inputs").is_some() {
         return Err(invalid(
             "invalid further settings: choose `inputs` with the fields for documents and folder",
+        ));
+    }
+    if !form.get("model").is_empty() && serde_json::from_value::<ModelName>(json!(form.get("model"))).is_err()
+    {
+        return Err(invalid(
+            "invalid model: expected `PROVIDER/NAME`, such as `openai/gpt-5`",
         ));
     }
     spec["name"] = json!("job");

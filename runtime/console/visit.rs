@@ -48,6 +48,18 @@ impl Visit {
         self.me.role >= role
     }
 
+    /// Fails early for a page or form whose requests the API would reject.
+    pub(crate) fn require(&self, role: Role) -> Result<(), UserError> {
+        let message = format!(
+            "this requires the role {}, and you have the role {}",
+            role.as_str(),
+            self.me.role.as_str()
+        );
+        self.is(role)
+            .then_some(())
+            .ok_or_else(|| UserError::new(&codes::CALLER_REFUSED, message))
+    }
+
     /// Returns a link that keeps the chosen tenant.
     pub(crate) fn link(&self, path: &str, parameters: &[(&str, &str)]) -> String {
         url(path, &[parameters, &[("tenant", &self.api.tenant)]].concat())

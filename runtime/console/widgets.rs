@@ -6,7 +6,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::{Amount, Usd};
 use anthill_contracts::job::why::{Kind, Why};
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::operations::TenantRow;
+use anthill_contracts::ports::operations::{Hold, Scope, TenantRow};
 use anthill_contracts::ports::store::JobScore;
 use anthill_text::figures::{count, counted};
 use maud::{Markup, html};
@@ -83,7 +83,7 @@ pub(crate) fn badge(state: &str) -> Markup {
     let tone = match state {
         "succeeded" | "active" | "up" | "here" | "accepted" | "ok" => "good",
         "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" => "bad",
-        "paused" | "probation" | "draft" | "draining" | "unknown" => "warn",
+        "paused" | "waiting" | "probation" | "draft" | "draining" | "unknown" => "warn",
         "running" => "busy",
         _ => "plain",
     };
@@ -111,11 +111,11 @@ pub(crate) fn cost(amount: &Amount) -> Markup {
 }
 
 pub(crate) fn score(score: Option<&JobScore>) -> Markup {
-    match score.filter(|score| score.tasks() > 0) {
-        Some(score) => {
-            html! { ((score.with.sum_milli + score.control.sum_milli + score.unaided.sum_milli) / score.tasks() / 10) " %" }
-        }
-        None => html! { span.muted { "not scored" } },
+    let Some(score) = score.filter(|score| score.tasks() > 0) else {
+        return html! { span.muted { "not scored" } };
+    };
+    {
+        html! { ((score.with.sum_milli + score.control.sum_milli + score.unaided.sum_milli + 5 * score.tasks()) / score.tasks() / 10) " %" }
     }
 }
 
@@ -129,11 +129,20 @@ pub(crate) fn job_link(job_id: JobId) -> Markup {
     html! { a href={ "jobs/" (job_id) } { "job " (short_id(job_id)) } }
 }
 
+/// Whether the first page has a card for this kind of reason.
+pub(crate) const fn is_answerable(kind: Kind) -> bool {
+    matches!(
+        kind,
+        Kind::Approval | Kind::InDoubt | Kind::Question | Kind::JobBudget
+    )
+}
+
 pub(crate) fn reasons(why: &Why) -> Markup {
     html! {
         ul.reasons { @for reason in &why.reasons { li {
             p { (sentence(&reason.text)) @if let Some(since) = reason.since.filter(|_| reason.kind != Kind::Ended) { span.muted { " · since " (time(since)) } } }
-            @if let Some(remedy) = &reason.remedy { p.muted { (sentence(remedy)) } }
+            // The console has its own buttons for these.
+            @if let Some(remedy) = reason.remedy.as_ref().filter(|_| !is_answerable(reason.kind)) { p.muted { (sentence(remedy)) } }
         } } }
     }
 }
@@ -158,4 +167,15 @@ pub(crate) async fn tenant_field(visit: &Visit, unchosen: &str) -> Markup {
         label { "Tenant" input name="tenant" value=(visit.api.tenant) placeholder=(unchosen) list="tenant-names" size="12"; }
         datalist #tenant-names { @for row in &tenants { option value=(row.tenant) {} } }
     }
+}
+
+/// Renders a notice of the holds that are in effect, other than those on single jobs.
+pub(crate) async fn holds_notice(visit: &Visit) -> Markup {
+    let mut holds: Vec<Hold> = visit.api.rows("holds").await.unwrap_or_default();
+    holds.retain(|hold| !matches!(hold.scope, Scope::Job(_)));
+    html! { @if !holds.is_empty() { p.banner #holds {
+        @if holds.iter().any(|hold| hold.scope == Scope::Draft) { "Draft mode is on: new jobs record their writes without executing them. " }
+        "On hold: " @for hold in &holds { code { (hold.scope) } @if let Some(tenant) = &hold.tenant { " for " (tenant) } " · " }
+        a href="fleet" { "See Fleet" }
+    } } }
 }

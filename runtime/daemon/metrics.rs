@@ -156,7 +156,7 @@ pub(crate) fn count_tasks() {
 fn describe_automation() {
     describe_counter!(
         WEBHOOKS,
-        "Outgoing webhooks, by `outcome` (delivered, failed or abandoned). Moves with each attempt, and when retries end."
+        "Outgoing webhooks, by `outcome` (delivered, failed or abandoned). Moves when an attempt ends."
     );
     describe_counter!(
         TRIGGERS,

@@ -43,6 +43,12 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
+    /// Lets holds put tenants in draft mode.
+    pub(crate) fn switch_drafts_of(&self, policy: &anthill_rules::LivePolicy) {
+        let holds = Arc::clone(&self.holds);
+        policy.set_draft_switch(Box::new(move |tenant| holds.is_draft(tenant)));
+    }
+
     /// The shares that a configuration names, with what was spent as the store tells it.
     pub(crate) fn new(config: &Config, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
         let models = Arc::<AllowedModels>::default();

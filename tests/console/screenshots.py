@@ -46,7 +46,7 @@ def populate(daemon: Daemon, receiver: Receiver) -> dict[str, str]:
     daemon.submit(ask("Send the reply?", choices=["yes", "no"]), name="reply", **shared)
     daemon.submit(CLERK, name="triage", budget={"tokens_in": 5}, **shared)
     wait_for(lambda: len(daemon.jobs("state=paused")) == 4)
-    daemon.api("holds", {"scope": "tool:fetch", "because": "The vendor is down."})
+    daemon.api("holds", {"scope": f"job:{refund}", "because": "Under review."})
     task = daemon.api(f"jobs/{brief}/steps")["rows"][0]["task_id"]
     lesson = daemon.api("knowledge/signals")["rows"][0]["signal"]
     return {

@@ -3,12 +3,17 @@
 import json
 import re
 import threading
+import time
 
 import oidc_provider_mock
 import pytest
+from joserfc import jwt
+from joserfc.jwk import RSAKey
 from playwright.sync_api import expect
 from rig import ALL, CLERK, EACH, ask, pay, request, sign_in, wait_for
 from werkzeug.serving import make_server
+from werkzeug.utils import redirect
+from werkzeug.wrappers import Request, Response
 
 
 def token_of(page):
@@ -77,6 +82,8 @@ def test_a_session_ends_with_its_key_or_by_signing_out(daemon, page, errors):
     stored = b"".join(f.read_bytes() for f in daemon.place.glob(".anthill/control*"))
     cookies = page.context.cookies()
     assert all(cookie["httpOnly"] for cookie in cookies)
+    (token,) = (c["value"] for c in cookies if "session" in c["name"])
+    assert round((int(token.split(".")[0], 16) / 1000 - time.time()) / 3600) == 12
     assert not any(c["value"][-20:].encode() in stored for c in cookies)
     assert stored and made["key"][-20:].encode() not in stored
 
@@ -231,3 +238,55 @@ def test_the_console_can_be_switched_off(daemon):
     daemon.start("console = false")
     assert request(f"{daemon.url}/console/sign-in")[0] == 401
     assert "serve.console = true" in daemon.run("console").stderr
+
+
+def test_an_access_token_is_used_and_renewed(daemon, page):
+    key, issued = RSAKey.generate_key(2048, {"kid": "a"}), []
+
+    @Request.application
+    def provider(request):
+        url = request.host_url.rstrip("/")
+        if request.path == "/authorize":
+            issued.append(request.args["nonce"])
+            query = f"code=c&state={request.args['state']}"
+            return redirect(f"{request.args['redirect_uri']}?{query}")
+        body = {"issuer": url, "jwks_uri": url, "keys": [key.as_dict(private=False)]}
+        body |= {
+            "authorization_endpoint": f"{url}/authorize",
+            "token_endpoint": f"{url}/token",
+        }
+        if request.path == "/token":
+            issued.append(request.form["grant_type"])
+            # Only the second token has the group that the reload below asks for.
+            claims = {
+                "iss": url,
+                "sub": "bo",
+                "nonce": issued[0],
+                "groups": issued[-1],
+                "exp": int(time.time()) + 600,
+            }
+            body = {"refresh_token": "r"}
+            for name, audience in [("id_token", "console"), ("access_token", "api")]:
+                body[name] = jwt.encode(
+                    {"alg": "RS256", "kid": "a"}, claims | {"aud": audience}, key
+                )
+        return Response(json.dumps(body), content_type="application/json")
+
+    server = make_server("127.0.0.1", 0, provider, threaded=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    config = f"""[serve.oidc.corp]
+        issuer = "http://127.0.0.1:{server.server_port}"
+        audience = "api"
+        client_id = "console"
+        tenant = "web"
+        role_claim = "groups"
+        roles."""
+    daemon.start(config + 'authorization_code = "viewer"')
+    page.goto(f"{daemon.url}/console/sign-in?provider=corp")
+    expect(page.locator(".account")).to_contain_text("viewer")
+    daemon.configure(config + 'refresh_token = "developer"')
+    daemon.run("reload").check_returncode()
+    page.reload()
+    expect(page.locator(".account")).to_contain_text("developer")
+    assert issued[1:] == ["authorization_code", "refresh_token"]
+    server.shutdown()

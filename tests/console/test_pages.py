@@ -36,6 +36,7 @@ def test_submit_watch_cite_and_revoke(daemon, page):
     job = page.url
 
     page.get_by_role("link", name="Open the result").click()
+    expect(page.locator(".banner")).to_contain_text("double-bridge.png")
     quotes = page.locator("#sources blockquote").all_text_contents()
     for number, quote in enumerate(quotes, 1):
         page.goto(f"{job}/citations/{number}")
@@ -94,7 +95,8 @@ def test_everything_that_needs_a_person_is_answered_on_a_phone(
     jobs.append(daemon.submit(CLERK, key=key, budget={"tokens_in": 5}))
     button(cards[0], "Approve").click()
     expect(page.locator("#counts strong")).to_have_text(["2", "1", "1", "1", "0"])
-    expect(cards[0]).to_have_attribute("inert", "")
+    expect(cards[0]).to_contain_text("61")
+    expect(cards[0].locator(".answers")).to_have_attribute("inert", "")
     button(cards[1], "Approve with changes").click()
     expect(cards[1].get_by_role("alert")).to_contain_text("expected a JSON object")
     assert "400" in errors.pop()
@@ -151,7 +153,8 @@ def test_filters_live_in_the_url_and_bulk_actions_keep_their_count(daemon, page)
 
 def test_failures_restarts_and_diffs_of_a_job(daemon, page):
     daemon.write(
-        "desk/roles/crasher.md", "---\nanthill:\n  run: {program: ['false']}\n---\n"
+        "desk/roles/crasher.md",
+        "---\nanthill:\n  run: {program: [sh, -c, 'kill -9 $$']}\n---\n",
     )
     daemon.write("desk/programs/check.sh", "grep -q right || { echo no; exit 1; }")
     daemon.write(
@@ -208,6 +211,10 @@ def test_switches_need_a_confirmation(daemon, receiver, page):
     daemon.api(f"jobs/{running}/tasks/{task}/answer", {"text": "yes"})
     wait_for(lambda: daemon.api(f"jobs/{running}")["reason"] == "held")
     assert receiver.requests == []
+    assert "cannot be killed" in daemon.run("kill", "draft").stderr
+    page.goto(f"{daemon.url}/console/")
+    expect(page.get_by_text("Nothing needs you.")).to_be_visible()
+    expect(page.locator("#holds")).to_contain_text("Draft mode is on")
     page.goto(f"{daemon.url}/console/fleet")
     page.get_by_role("row").filter(has_text="draft").get_by_text("Lift…").click()
     button(page, "Confirm").click()
@@ -301,3 +308,16 @@ def test_a_changed_source_is_not_shown_as_cited(daemon):
     daemon.write("docs/a.txt", "Something else entirely, which no job has read.")
     with pytest.raises(AssertionError, match="has changed since"):
         daemon.api(f"jobs/{job}/citations/1")
+
+
+def test_an_edit_that_the_policy_denies_is_reported(daemon, receiver, page):
+    rule = '\n[[rules]]\nname = "huge"\nwhen = "args.amount > 500"\ndecision = "deny"'
+    daemon.write("policy.toml", (daemon.place / "policy.toml").read_text() + rule)
+    daemon.start()
+    daemon.until(daemon.submit(pay(amount=60), key=daemon.key()), "paused")
+    sign_in(page, f"{daemon.url}/console/", daemon.admin)
+    page.get_by_text("Edit", exact=True).click()
+    page.get_by_label("Arguments, as JSON").fill('{"amount": 900}')
+    button(page, "Approve with changes").click()
+    expect(page.locator("#notice")).to_contain_text("The policy denied the edited call")
+    assert receiver.requests == []

@@ -133,7 +133,6 @@ def test_a_name_must_not_lead_to_a_private_address(daemon, receiver):
         ('triggers.a = {job = "j.toml", cron = "0 0 30 2 *"}', "no date that exists"),
         ('triggers.a = {job = "j.toml", cron = "@daily", timezone = "X"}', "Berlin"),
         ('triggers.a = {job = "j.toml"}', "set `cron`"),
-        ('triggers.a = {job = "j.toml", cron = "@daily"}', "serve.triggers.a.job"),
         ('url = "example.org/x"', "serve.url"),
     ],
 )
@@ -246,3 +245,68 @@ def test_overlapping_instants_are_skipped_or_queued(daemon):
         daemon.api(f"jobs/{trigger['last_job']}/cancel", {})
     wait_for(lambda: len(daemon.jobs()) == 4)
     assert daemon.api("activity", key=daemon.key())["triggers"] is None
+
+
+def test_pending_messages_outlast_another_configuration_and_obey_a_new_filter(
+    daemon, receiver
+):
+    receiver.status = lambda _: 503
+    daemon.start(endpoint(receiver))
+    jobs = [daemon.submit(ask(), key=daemon.key(tenant)) for tenant in ("web", "other")]
+    wait_for(lambda: daemon.api("activity")["webhooks"][0]["retrying"] >= 2)
+    daemon.kill()
+    daemon.start()
+    daemon.until(daemon.submit(ask()), "paused")
+    daemon.kill()
+    receiver.status = lambda _: 200
+    daemon.start(endpoint(receiver) + '\ntenant = "other"')
+    wait_for(lambda: daemon.api("activity")["webhooks"][0]["retrying"] == 0)
+    assert {event["data"]["job_id"] for event in receiver.accepted("/hook")} == {
+        jobs[1]
+    }
+
+
+def test_a_partial_result_ends_a_job_and_a_model_call_is_no_job(daemon, receiver):
+    refused = {"when": {"prompt": "bad.txt"}, "fault": "refused"}
+    daemon.script(
+        [{"when": {"prompt": "ping"}, "text": "pong"}, refused, {"extract": True}]
+    )
+    for name in ("good", "bad"):
+        daemon.write(f"docs/{name}.txt", "Ants follow trails of pheromone.")
+    daemon.start('folders.docs = "docs"' + endpoint(receiver))
+    daemon.api(
+        "chat/completions",
+        {"model": "scripted/script", "messages": [{"role": "user", "content": "ping"}]},
+    )
+    wait_for(lambda: daemon.jobs("state=succeeded"))
+    spec = {"name": "a", "goal": "What do ants follow?", "inputs": [{"path": "docs"}]}
+    daemon.api("jobs", spec | {"model": "scripted/script"})
+    (event,) = wait_for(lambda: receiver.accepted("/hook"))
+    assert (event["type"], event["data"]["reason"]) == ("job.ended", "documents_unread")
+
+
+def test_a_schedule_retries_and_catches_nothing_up_after_its_removal(daemon):
+    config = 'triggers.a = {job = "job.toml", cron = "* * * * * *", overlap = "queue"}'
+    daemon.write("job.toml", ASKING.replace('"desk"', '"missing"'))
+    daemon.start(config)
+
+    def status():
+        return daemon.api("activity")["triggers"][0]
+
+    assert "missing" in wait_for(lambda: status()["problem"])
+    daemon.write("job.toml", ASKING)
+    wait_for(lambda: status()["last_job"])
+    assert status()["queued"] >= 5 and status()["problem"] is None
+    for text in ("", config.replace("* * * * * *", "0 0 1 1 *")):
+        daemon.configure(text)
+        daemon.run("reload").check_returncode()
+        time.sleep(1)
+    wait_for(lambda: status()["queued"] == 0)
+
+
+def test_a_broken_file_or_secret_is_a_warning_at_the_start(daemon, receiver):
+    trigger = 'triggers.a = {job = "gone.toml", cron = "@daily"}'
+    daemon.start(trigger + endpoint(receiver, more='secrets = ["env:UNSET"]'))
+    for text in (daemon.log(), str(daemon.api("health")["warnings"])):
+        assert "gone.toml" in text and "env:UNSET" in text
+    assert "serve.triggers.a.job" in daemon.run("reload").stderr

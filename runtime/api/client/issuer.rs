@@ -51,13 +51,13 @@ pub struct Tokens {
 /// Returns an issuer's endpoints for signing in.
 pub async fn sign_in_endpoints(issuer: &str) -> Result<SignInEndpoints, String> {
     let (http, document) = discover(issuer).await?;
-    let told = checked(&document, issuer)?;
+    let discovery = checked(&document, issuer)?;
     let endpoint = |address: Option<String>| {
         address_of(&address.ok_or_else(|| format!("the issuer `{issuer}` offers no sign-in"))?)
     };
     Ok(SignInEndpoints {
-        authorization: endpoint(told.authorization_endpoint)?,
-        token: endpoint(told.token_endpoint)?,
+        authorization: endpoint(discovery.authorization_endpoint)?,
+        token: endpoint(discovery.token_endpoint)?,
         http,
     })
 }
@@ -117,15 +117,15 @@ fn keys_address(document: &[u8], issuer: &str) -> Result<Url, String> {
 
 /// Parses a discovery document, and rejects one that was written for another issuer.
 fn checked(document: &[u8], issuer: &str) -> Result<Discovery, String> {
-    let told: Discovery = serde_json::from_slice(document)
+    let discovery: Discovery = serde_json::from_slice(document)
         .map_err(|error| format!("invalid discovery document of the issuer `{issuer}`: {error}"))?;
-    if told.issuer != issuer {
+    if discovery.issuer != issuer {
         return Err(format!(
             "invalid discovery document of the issuer `{issuer}`: it names the issuer `{}`",
-            told.issuer
+            discovery.issuer
         ));
     }
-    Ok(told)
+    Ok(discovery)
 }
 
 fn client(issuer: &Url) -> Result<Client, String> {

@@ -35,6 +35,11 @@ pub(super) fn serve_with(
 ) -> Result<u8, Failure> {
     let log = telemetry::filter_of(&setting.config.telemetry, telemetry::DAEMON_LOG)?;
     setting.log.change(log);
+    if setting.config_file.is_none() && std::path::Path::new("anthill.toml").is_file() {
+        anthill_daemon::notices::warning(
+            "`anthill.toml` is not read: pass `--config anthill.toml` to use it",
+        );
+    }
     blocking::block_on_all_cores(async { Box::pin(run(setting, console, when_ready)).await })
 }
 

@@ -29,6 +29,12 @@ function isLocal(node) {
   return node instanceof Element && node.matches("[data-keep], [data-local]");
 }
 
+/** Disables the controls of a card that needs no answer any more. @param {HTMLElement} card */
+function retire(card) {
+  card.dataset.gone = "";
+  for (const controls of card.querySelectorAll(":scope > form, :scope > .answers")) controls.setAttribute("inert", "");
+}
+
 /** @param {Node} node */
 function keyOf(node) {
   return node.nodeName + (node instanceof Element ? `#${node.getAttribute("id") ?? ""}` : "");
@@ -48,7 +54,7 @@ function morph(old, next) {
   });
   for (const node of unused) {
     if (!isLocal(node)) node.remove();
-    else if (node instanceof HTMLElement && node.matches("[data-keep]")) node.inert = true;
+    else if (node instanceof HTMLElement && node.matches("[data-keep]")) retire(node);
   }
   let position = old.firstChild;
   wanted.forEach((node, index) => {
@@ -105,7 +111,9 @@ async function send(form, submitter) {
   const card = form.closest("[data-keep]");
   if (card instanceof HTMLElement && form.querySelector("[name=then]") === null) {
     // Other cards may hold typed text, so the page is not reloaded.
-    card.inert = true;
+    retire(card);
+    card.tabIndex = -1;
+    card.focus({ preventScroll: true });
     showNotice();
   } else if (target.pathname + target.search === location.pathname + location.search) location.reload();
   else location.assign(target);

@@ -8,7 +8,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::calls::{CallRow, CallView};
-use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::identity::{Role, caller_id};
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use anthill_text::exact;
 use anthill_text::line::shortened;
@@ -68,6 +68,9 @@ pub(super) fn approval(visit: &Visit, view: &CallView) -> Markup {
                 "Expires " (time(approval.terms.expires_at))
                 @if approval.terms.quorum > 1 { " · " (approval.approved_by.len()) " of " (approval.terms.quorum) " approvals" }
                 @if !approval.approved_by.is_empty() { " · approved by " (approval.approved_by.join(", ")) }
+            }
+            @if view.row.submitter.as_deref().is_some_and(|name| caller_id(name) == caller_id(&visit.me.name)) {
+                p.muted { (message("You submitted this job. Unless the daemon has `policy.self_approval = true`, someone else must approve it.")) }
             }
             @if visit.me.approver {
                 div.answers {

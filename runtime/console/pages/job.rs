@@ -3,6 +3,7 @@
 use anthill_api::Page;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -45,7 +46,8 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
         div.heading #heading {
             h1 { (job.name) " " (jobs::status(&job)) }
             @if visit.is(Role::Developer) && !job.status.is_terminal() { div.answers {
-                @if job.status == JobStatus::Paused { (visit.form(&format!("jobs/{id}/resume"), html! { button { "Resume" } })) }
+                @if matches!(job.reason, Some(ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered)) {}
+                @else if job.status == JobStatus::Paused { (visit.form(&format!("jobs/{id}/resume"), html! { button { "Resume" } })) }
                 @else { a.button href=(url("fleet/pause", &[("scope", &format!("job:{id}"))])) { "Pause…" } }
                 a.button href=(url("jobs/cancel", &[("job", &id)])) { "Cancel…" }
             } }

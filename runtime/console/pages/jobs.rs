@@ -14,7 +14,9 @@ use crate::actions::BULK_JOBS_MAX;
 use crate::layout::View;
 use crate::site::invalid;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, empty, loaded, score, select, short_id, table, tenant_field, time};
+use crate::widgets::{
+    badge, cost, empty, holds_notice, loaded, score, select, short_id, table, tenant_field, time,
+};
 use crate::{sessions, upload};
 
 /// Number of jobs that a confirmation lists.
@@ -169,6 +171,7 @@ pub(super) async fn form(visit: &Visit) -> View {
     let bundles = visit.api.rows::<BundleRow>("bundles").await.unwrap_or_default();
     let content = html! {
         h1 { "New job" }
+        (holds_notice(visit).await)
         form.card.column method="post" action="jobs/new" enctype="multipart/form-data" {
             (visit.csrf_field())
             input type="hidden" name="key" value=(sessions::random());
@@ -178,7 +181,7 @@ pub(super) async fn form(visit: &Visit) -> View {
                 small.muted { "Files, or one zip or tar archive, up to " (upload::BYTES_MAX >> 20) " MiB in all." }
             }
             div.filters {
-                label.wide { "Name" input name="name" placeholder="job" pattern="[a-z0-9_\\-]{1,63}" title="Lowercase letters, digits, - and _"; }
+                label.wide { "Name (a-z, 0-9, - and _)" input name="name" placeholder="job" pattern="[a-z0-9_\\-]{1,63}" title="Lowercase letters, digits, - and _"; }
                 label.wide { "Bundle" input name="bundle" placeholder="built-in brief" list="bundles"; }
                 datalist #bundles { @for bundle in bundles.iter().filter(|bundle| bundle.is_in_use) { option value=(bundle.name) {} } }
                 (tenant_field(visit, "default").await)

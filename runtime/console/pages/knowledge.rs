@@ -67,7 +67,7 @@ fn lessons(visit: &Visit, rows: &[SignalRow]) -> Markup {
         td.main { a href=(visit.link(&format!("knowledge/{}", row.signal), &[])) { (shortened(&wording(&row.body), 160)) } div.muted { (row.scope) " · " (row.source) } }
         td { (badge(row.state.as_str())) @if row.pinned { " " (badge("pinned")) } }
         td.number { (format!("{:.0}", row.runs)) }
-        td.number { (gain((row.runs > 0.0 || !row.shipped.is_empty()).then_some(&row.gain))) }
+        td.number { (gain((row.runs > 0.0 || row.gain.mean.abs() > 0.0005).then_some(&row.gain))) }
     } } }
 }
 
@@ -110,12 +110,12 @@ pub(super) async fn lesson(visit: &Visit, signal: &str) -> Result<View, UserErro
     let content = html! {
         div.heading {
             h1 { "Lesson " (badge(life.row.state.as_str())) }
-            @if visit.is(Role::Operator) { a.button href=(visit.link(&format!("knowledge/{signal}/revoke"), &[])) { "Revoke…" } }
+            @if visit.is(Role::Operator) && (visit.me.tenant.is_none() || life.author != Origin::BUILTIN) { a.button href=(visit.link(&format!("knowledge/{signal}/revoke"), &[])) { "Revoke…" } }
         }
         blockquote.goal { (wording(&life.row.body)) }
         p.muted { code.id { (life.row.signal) } " · scope " (life.row.scope) " · source " (life.row.source) @for reason in &life.reasons { " · " (reason) } }
         (stats(&[
-            ("Gain in points, 95 % interval", gain((life.row.runs > 0.0 || !life.row.shipped.is_empty()).then_some(&life.row.gain))),
+            ("Gain in points, 95 % interval", gain((life.row.runs > 0.0 || life.row.gain.mean.abs() > 0.0005).then_some(&life.row.gain))),
             ("Against runs without it", gain(life.measured.as_ref())),
             ("Runs shown it", html! { (count(life.row.exposures)) }),
             ("Born on node", html! { (node(&life.author)) @if life.author != Origin::BUILTIN { small.muted { (time(life.created)) } } @if let Some(job_id) = life.born_in { small { (job_link(job_id)) } } }),

@@ -15,7 +15,7 @@ use maud::{Markup, html};
 use super::cards;
 use crate::layout::View;
 use crate::visit::Visit;
-use crate::widgets::{job_link, problem, section};
+use crate::widgets::{holds_notice, job_link, problem, section};
 
 /// Maximum number of cards of one kind.
 const CARDS_MAX: usize = 25;
@@ -47,9 +47,9 @@ pub(super) async fn page(visit: &Visit) -> View {
     let unchecked = add_jobs(visit, job, &mut of_jobs)
         .await
         .unwrap_or_else(|problem| {
-            of_jobs
-                .iter_mut()
-                .for_each(|cards| cards.problem = Some(problem.clone()));
+            for cards in &mut of_jobs {
+                cards.problem = Some(problem.clone());
+            }
             false
         });
     let [questions, budgets, stuck] = of_jobs;
@@ -67,6 +67,7 @@ pub(super) async fn page(visit: &Visit) -> View {
             h1 { "Needs me" }
             @if let Some(job_id) = job { p { "Only " (job_link(job_id)) " · " a href="./" { "Show all" } } }
         }
+        (holds_notice(visit).await)
         nav.stats #counts aria-label="Counts" { @for (title, cards) in &all {
             a.attention[!cards.shown.is_empty()] href={ (visit.changed("", &[])) "#" (title.to_lowercase().replace(' ', "-")) } {
                 span { (title) }
@@ -160,7 +161,7 @@ async fn add_jobs(
     job: Option<JobId>,
     [questions, budgets, stuck]: &mut [Cards; 3],
 ) -> Result<bool, UserError> {
-    let (jobs, has_more) = open_jobs(visit, job).await?;
+    let (jobs, mut has_more) = open_jobs(visit, job).await?;
     for job in jobs.iter().filter(|job| !job.status.is_terminal()) {
         let explain = async || {
             visit
@@ -174,7 +175,9 @@ async fn add_jobs(
         );
         let cards = match (job.reason, job.obstacle.as_deref()) {
             _ if job.status == JobStatus::Running => {
-                let why = explain().await?;
+                let Ok(why) = explain().await.map_err(|problem| stuck.problem = Some(problem)) else {
+                    continue;
+                };
                 let has = |kinds: &[Kind]| why.reasons.iter().any(|reason| kinds.contains(&reason.kind));
                 may_ask = has(&[Kind::Question]);
                 if !why.moves
@@ -196,6 +199,7 @@ async fn add_jobs(
             (Some(ReasonCode::BudgetExhausted(_)), _) | (_, Some(Obstacle::Budget(_))) => Some(&mut *budgets),
             // An operator has paused it on purpose.
             (_, Some(Obstacle::Hold(_))) => None,
+            (_, Some(Obstacle::Other(why))) if why.contains(Obstacle::DRAFT_MODE) => None,
             _ => (!may_ask).then_some(&mut *stuck),
         };
         if let Some(cards) = cards
@@ -204,17 +208,21 @@ async fn add_jobs(
             cards.shown.push(cards::stopped(visit, job, &explain().await));
         }
         // A job that waits for approval may have a question too. That is checked only while few jobs are open.
-        if may_ask
-            && (job.reason.is_none_or(|reason| reason == ReasonCode::Unanswered) || jobs.len() <= RUNNING_MAX)
-            && questions.has_room()
-        {
-            let tree: Tree = visit
+        let is_checked =
+            job.reason.is_none_or(|reason| reason == ReasonCode::Unanswered) || jobs.len() <= RUNNING_MAX;
+        has_more |= may_ask && !is_checked;
+        if may_ask && is_checked && questions.has_room() {
+            let tree = visit
                 .api
-                .get(&format!("jobs/{}/tree", job.job_id), &[("only", "asking")])
-                .await?;
-            for task in &tree.tasks {
+                .get::<Tree>(&format!("jobs/{}/tree", job.job_id), &[("only", "asking")])
+                .await;
+            for task in tree
+                .map_err(|problem| questions.problem = Some(problem))
+                .unwrap_or_default()
+                .tasks
+            {
                 if questions.has_room() {
-                    questions.shown.push(cards::question(visit, job, task));
+                    questions.shown.push(cards::question(visit, job, &task));
                 }
             }
         }

@@ -1,9 +1,10 @@
 //! The outputs of a job: its result, the sources of a brief's citations, and artifacts with their diffs.
 
 use anthill_api::Page;
+use anthill_contracts::job::document::Skipped;
 use anthill_contracts::ports::inspection::CitedSource;
 use anthill_contracts::ports::store::{ArtifactRow, JobRow, TaskRow};
-use anthill_text::figures::count;
+use anthill_text::figures::{count, counted};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -17,6 +18,8 @@ use crate::widgets::{badge, empty, loaded, section, short_id, table, text, time}
 struct Brief {
     sections: Vec<Section>,
     citations: Vec<Citation>,
+    #[serde(default)]
+    skipped: Vec<Skipped>,
 }
 
 #[derive(Deserialize)]
@@ -46,7 +49,7 @@ fn download(job: &JobRow, digest: &str, name: &str) -> Markup {
 pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
     let Some(digest) = job.output.map(|digest| digest.to_string()) else {
         return empty(if job.status.is_terminal() {
-            "The job ended without a result. The overview says why."
+            "The job ended without a result. The overview shows why."
         } else {
             "There is no result yet. It appears here when the job ends."
         });
@@ -69,6 +72,10 @@ pub(super) async fn result(visit: &Visit, job: &JobRow) -> Markup {
 fn brief(job: &JobRow, brief: &Brief) -> Markup {
     let source = |number: u32| format!("jobs/{}/citations/{number}#quote", job.job_id);
     html! {
+        @if !brief.skipped.is_empty() { details.banner open[brief.skipped.len() < 10] {
+            summary { "Not read: " (counted(brief.skipped.len() as u64, "file")) }
+            ul { @for file in brief.skipped.iter().take(200) { li { (file.path) ": " (file.reason.words()) } } }
+        } }
         @if brief.sections.is_empty() { (empty("The documents do not answer the question.")) } @else {
             div.card.prose { @for part in &brief.sections {
                 h2 { (part.title) }

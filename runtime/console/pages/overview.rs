@@ -2,7 +2,8 @@
 
 use anthill_api::tree::{PAGE_TASKS, Tree};
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::job::why::{Kind, Why};
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::why::Why;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
 use anthill_text::figures::{self, count, counted};
 use anthill_text::line::shortened;
@@ -10,7 +11,7 @@ use maud::{Markup, html};
 
 use super::graph;
 use crate::visit::Visit;
-use crate::widgets::{badge, cost, empty, loaded, reasons, score, section, stats, table};
+use crate::widgets::{badge, cost, empty, is_answerable, loaded, reasons, score, section, stats, table};
 
 /// Maximum number of agents that the supervision tree lists for one node.
 const AGENTS_MAX: usize = 5;
@@ -24,11 +25,15 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
         &visit.query,
     );
     let filter = ["only", "node", "from"].map(|name| (name, query.get(name)));
-    let (why, plan, tree) = tokio::join!(
+    let (why, plan, mut tree) = tokio::join!(
         visit.api.get::<Why>(&why, &[]),
         visit.api.get::<Plan>(&plan, &[]),
         visit.api.get::<Tree>(&tree, &filter)
     );
+    if let (Ok(plan), Ok(tree)) = (&plan, &mut tree) {
+        tree.nodes
+            .sort_by_cached_key(|totals| plan.iter().position(|node| node.id == totals.node));
+    }
     let title = match &why {
         Ok(why) if why.moves => "Activity",
         _ if job.status.is_terminal() => "Outcome",
@@ -39,12 +44,12 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             ("Tasks succeeded", html! { (count(job.tasks_succeeded)) " of " (count(job.tasks)) }),
             ("Cost", cost(&job.spent)),
             ("Score", score(job.score.as_ref())),
-            ("Time to last event", html! { (figures::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
+            ("Elapsed", html! { (figures::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
         ]))
         (section(title, loaded(&why, |why| html! { div.card {
             (reasons(why))
             @for warning in &job.warnings { p.muted { (warning) } }
-            @if why.reasons.iter().any(|reason| matches!(reason.kind, Kind::Approval | Kind::InDoubt | Kind::Question | Kind::JobBudget)) {
+            @if why.reasons.iter().any(|reason| is_answerable(reason.kind)) {
                 a.button.primary href={ "./?job=" (job.job_id) } { "Answer in Needs me" }
             }
             @if job.output.is_some() { " " a.button href={ "jobs/" (job.job_id) "/result" } { "Open the result" } }
@@ -57,6 +62,15 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
 
 pub(super) fn task_link(job: &JobRow, task: &TaskRow) -> Markup {
     html! { a href={ "jobs/" (job.job_id) "/tasks/" (task.task_id) } { (task.node) @if let Some(label) = &task.label { " · " (shortened(label, 60)) } } }
+}
+
+/// Renders a task's state. One that has started and is pending again waits for something.
+fn state(task: &TaskRow) -> Markup {
+    badge(if task.status == TaskStatus::Pending && task.attempt > 0 {
+        "waiting"
+    } else {
+        task.status.as_str()
+    })
 }
 
 fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
@@ -73,7 +87,7 @@ fn timeline(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
         tr id=(task.task_id) {
             td.main { (task_link(job, task)) @if let Some(detail) = &task.detail { div.muted { (shortened(detail, 200)) } } }
             td {
-                (badge(task.status.as_str()))
+                (state(task))
                 @if task.attempt > 1 { " " small.muted { "attempt " (task.attempt) } } @if task.reused.is_some() { " " small.muted { "reused" } }
             }
             td.bar { @if let Some((start, length)) = times {
@@ -116,7 +130,7 @@ fn supervision(visit: &Visit, job: &JobRow, tree: &Tree) -> Markup {
                     @if totals.restarts > 0 { a href={ (visit.changed(&visit.path, &[("node", &totals.node), ("only", "restarted"), ("from", "")])) "#timeline" } { (restarts(totals.restarts)) } }
                     @if !agents.is_empty() { ul {
                         @for task in agents.iter().take(AGENTS_MAX) {
-                            li { (task_link(job, task)) " " small.muted { (task.role.as_deref().unwrap_or_default()) } " " (badge(task.status.as_str())) " " (restarts(u64::from(task.attempt - 1))) }
+                            li { (task_link(job, task)) " " small.muted { (task.role.as_deref().unwrap_or_default()) } " " (state(task)) " " (restarts(u64::from(task.attempt - 1))) }
                         }
                         @let more = totals.tasks.saturating_sub(agents.len().min(AGENTS_MAX) as u64);
                         @if more > 0 { li.muted { "and " (count(more)) " more" } }

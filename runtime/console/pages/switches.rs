@@ -42,6 +42,11 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserE
         .tenant
         .as_ref()
         .map_or_else(|| visit.api.tenant.clone(), ToString::to_string);
+    let action = if action == "pause" && scope == Scope::Draft {
+        "draft"
+    } else {
+        action
+    };
     let (verb, consequence) = match action {
         "pause" => ("Pause", "No new work starts in this scope. Calls in flight finish, and jobs pause until the hold is lifted.".to_owned()),
         "kill" => ("Kill", "Calls and programs in flight are aborted, and jobs pause until the hold is lifted. A write that is aborted may end up in doubt.".to_owned()),
@@ -57,7 +62,7 @@ pub(super) fn confirm(visit: &Visit, action: &str) -> Result<Option<View>, UserE
         "degrade" => {
             let level = level.parse::<u8>().ok().and_then(|level| Level::try_from(level).ok()).ok_or_else(|| invalid("invalid level: expected 0 to 4"))?;
             let meanings: Vec<_> = Level::ALL[usize::from(level != Level::Usual)..=usize::from(u8::from(level))].iter().map(|level| level.meaning()).collect();
-            ("Set the level of", format!("Level {}: tasks that start from now on get {}.", u8::from(level), meanings.join(", ")))
+            (if level == Level::Usual { "End the degradation of" } else { "Degrade" }, format!("Level {}: tasks that start from now on get {}.", u8::from(level), meanings.join(", ")))
         }
         _ => return Ok(None),
     };

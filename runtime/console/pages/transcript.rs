@@ -36,7 +36,7 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
             ("State", badge(task.status.as_str())),
             ("Role", html! { (task.role.as_deref().unwrap_or("none")) }),
             ("Cost", cost(&task.spent)),
-            ("Score", html! { @match &task.score { Some(score) => { (score.score_milli / 10) " %" }, None => span.muted { "not scored" } } }),
+            ("Score", html! { @match &task.score { Some(score) => { ((score.score_milli + 5) / 10) " %" }, None => span.muted { "not scored" } } }),
         ]))
         @if let Some(detail) = &task.detail { div.problem { p { (detail) } } }
         @if !restarts.is_empty() { (section("Restarts", html! { ol.card { @for reason in &restarts { li { (reason) } } } })) }

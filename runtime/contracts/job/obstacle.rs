@@ -46,6 +46,9 @@ pub struct Shortfall {
 }
 
 impl Obstacle {
+    /// The words by which [`Self::Other`] reports draft mode.
+    pub const DRAFT_MODE: &str = "is in draft mode";
+
     /// Whether it stays until a person changes something for this job. A hold is not counted: it is told of as such.
     pub const fn needs_person(&self) -> bool {
         match self {

@@ -61,6 +61,10 @@ impl WebhookConfig {
             url.host_str().unwrap_or_default(),
             url.port_or_known_default().unwrap_or_default()
         );
-        page_url::refusal(&url, &[own]).map_or(Ok(()), Err)
+        page_url::refusal(&url, &[own]).map_or(Ok(()), |why| {
+            Err(format!(
+                "{why}, or a literal address such as `http://127.0.0.1:8080`"
+            ))
+        })
     }
 }

@@ -63,7 +63,7 @@ use crate::services::intake::needs::Equipment;
 use crate::services::keys::{Keys, KeysAndTokens};
 use crate::services::private_paths::PrivatePaths;
 use crate::services::settings;
-use crate::services::triggers::{self, Schedules};
+use crate::services::triggers::Schedules;
 use crate::services::upkeep::UpkeepService;
 use crate::services::webhooks::Webhooks;
 use crate::shares::Shares;
@@ -119,7 +119,6 @@ impl Ground {
         vitals: Vitals,
     ) -> Result<Self, UserError> {
         let policy = crate::boot::policy(&startup.config)?;
-        triggers::check_files(&startup.config.serve)?;
         // Before any database is migrated.
         crate::boot::check_formats(&startup.config)?;
         let data_dir = &startup.config.data.dir;
@@ -275,10 +274,7 @@ impl Incarnation {
         } = parts;
         let (control, store) = (Arc::clone(&ground.control), Arc::clone(&own.store));
         shares.open_accounts(cluster, control, store).await?;
-        let drafts = Arc::clone(&shares.holds);
-        ground
-            .policy
-            .set_draft_switch(Box::new(move |tenant| drafts.is_draft(tenant)));
+        shares.switch_drafts_of(&ground.policy);
         // Before any job resumes, so that held work stays held.
         let holds = HoldService::open(HoldServiceArguments {
             control: Arc::clone(&ground.control) as _,
@@ -311,6 +307,7 @@ impl Incarnation {
             cluster: cluster.clone(),
         };
         let gateway = inspector.gateway.clone();
+        inspector.report_warnings().await;
         ground.gate.open(LocalGate {
             gateway: gateway.clone(),
             inspector: Arc::clone(&inspector),
@@ -325,7 +322,7 @@ impl Incarnation {
             holds,
             tenants: tenants.clone(),
             private_paths: ground.private_paths.clone(),
-            upkeep: upkeep(ground, parts, &collector),
+            upkeep: upkeep(ground, parts, &collector, &inspector),
         });
         let mut services = services(ground, parts, (collector, fleet.clone(), tenants), knowledge);
         services = services
@@ -490,6 +487,7 @@ fn inspector(
             control: Arc::clone(&ground.control) as _,
             cluster: cluster.clone(),
             serve: ground.live.clone(),
+            vault: Arc::clone(&ground.vault),
             clock: Arc::clone(&own.clock),
         },
         webhooks: Webhooks {
@@ -532,8 +530,14 @@ fn collector(ground: &Ground, config: &Config, parts: &RuledParts, cluster: &Clu
 }
 
 /// Returns the service for reloads, garbage collection and diagnosis.
-fn upkeep(ground: &Ground, parts: &RuledParts, collector: &Arc<Collector>) -> UpkeepService {
+fn upkeep(
+    ground: &Ground,
+    parts: &RuledParts,
+    collector: &Arc<Collector>,
+    inspector: &Arc<Inspector>,
+) -> UpkeepService {
     UpkeepService {
+        inspector: Arc::clone(inspector),
         serve: ground.live.clone(),
         vitals: ground.vitals.clone(),
         jobs: parts.jobs.clone(),

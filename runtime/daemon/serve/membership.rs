@@ -31,7 +31,11 @@ pub(super) async fn join(
         name: config.cluster.node_name(&config.data.dir),
         version: crate::version::with_commit(),
         lease_ms: u64::try_from(config.cluster.lease.duration().as_millis()).unwrap_or(u64::MAX),
-        formats: anthill_store::formats(),
+        // Holds of format 2 may have the scope `draft`.
+        formats: anthill_store::formats()
+            .into_iter()
+            .chain([("holds".to_owned(), 2)])
+            .collect(),
         ..NodeCard::default()
     };
     let coordinator = PgCoordinator::new(prompt);

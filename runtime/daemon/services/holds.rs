@@ -357,6 +357,11 @@ impl HoldControl for HoldDesk {
 
     fn hold(&self, request: HoldRequest) -> Answer<'_, Hold> {
         Box::pin(async move {
+            if request.cuts_off && request.scope == Scope::Draft {
+                let message =
+                    "draft mode cannot be killed: switch it on with a pause, or kill the scope `effects`";
+                return Err(UserError::new(&codes::REQUEST_INVALID, message));
+            }
             self.check(&request.scope, &request.because).await?;
             self.make_room().await;
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());

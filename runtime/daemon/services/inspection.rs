@@ -35,6 +35,39 @@ pub(crate) struct Inspector {
     pub(crate) open_sources: OpenSources,
 }
 
+impl Inspector {
+    /// Prints the warnings.
+    pub(crate) async fn report_warnings(&self) {
+        for text in self.warnings().await {
+            crate::notices::warning(&text);
+        }
+    }
+
+    /// Returns a warning for each trigger and webhook endpoint that has a problem.
+    pub(crate) async fn warnings(&self) -> Vec<String> {
+        let triggers = self
+            .schedules
+            .status()
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .map(|status| ("triggers", status.name, status.problem));
+        let endpoints = self
+            .webhooks
+            .status()
+            .await
+            .unwrap_or_default()
+            .into_iter()
+            .map(|status| ("webhooks", status.name, status.problem));
+        triggers
+            .chain(endpoints)
+            .filter_map(|(table, name, problem)| {
+                Some(format!("`serve.{table}.{name}` is failing: {}", problem?))
+            })
+            .collect()
+    }
+}
+
 /// The reports for one caller.
 pub(crate) struct Reports(pub(crate) Arc<Inspector>, pub(crate) Caller);
 

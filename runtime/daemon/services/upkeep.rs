@@ -28,6 +28,8 @@ use crate::services::keys::{Keys, KeysAndTokens};
 /// The parts that do the work. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct UpkeepService {
+    /// The source of warnings about triggers and webhooks.
+    pub(crate) inspector: Arc<super::inspection::Inspector>,
     /// The current `[serve]` settings.
     pub(crate) serve: LiveConfig,
     /// How the process is.
@@ -76,6 +78,7 @@ impl UpkeepService {
             database.extend(state.check().err().as_ref().map(ToString::to_string));
             database.extend(state.warnings());
         }
+        let automation = self.inspector.warnings().await;
         // Where it cannot be read, that is told of the journal.
         let spent = self.accounts.common_statement().await.ok();
         let budget = spent.and_then(|spent| {
@@ -111,6 +114,7 @@ impl UpkeepService {
             .chain(self.reloader.cluster_warnings())
             .chain(budget)
             .chain(providers)
+            .chain(automation)
             .collect()
     }
 }

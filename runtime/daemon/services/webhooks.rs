@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anthill_contracts::ports::control::ControlSpace;
+use anthill_contracts::ports::control::{ControlRow, ControlSpace};
 use anthill_contracts::ports::inspection::WebhookStatus;
 use anthill_contracts::ports::store::StoreError;
 use futures::future::join_all;
@@ -11,7 +11,8 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use super::rows;
-use crate::config::WebhookConfig;
+use super::signing::Secrets;
+use crate::config::{SignatureForm, WebhookConfig};
 
 mod cursor;
 mod events;
@@ -57,18 +58,33 @@ impl Webhooks {
         }
     }
 
-    /// Removes the rows of endpoints that are not configured. In a cluster other nodes may have more, so only those that this node
-    /// had are removed.
+    /// Removes the rows of endpoints that a reload has dropped, or that no daemon has served for as long as a message is retried.
+    /// A start with another configuration must not lose messages.
     async fn forget(
         &self,
         previous: &BTreeMap<String, WebhookConfig>,
         endpoints: &BTreeMap<String, WebhookConfig>,
     ) -> Result<(), StoreError> {
-        for row in rows::all(&*self.control, ControlSpace::Webhooks).await? {
-            let name = row.name.split('/').next().unwrap_or_default();
-            if !endpoints.contains_key(name) && (previous.contains_key(name) || !self.cluster.is_shared()) {
+        let (rows, now) = (
+            rows::all(&*self.control, ControlSpace::Webhooks).await?,
+            self.clock.now(),
+        );
+        let is_stale = |row: &&ControlRow| {
+            serde_json::from_slice::<cursor::Cursor>(&row.value)
+                .is_ok_and(|cursor| cursor.until.0 + sender::RETRY_MS_MAX < now.0)
+        };
+        let stale: Vec<&String> = rows
+            .iter()
+            .filter(|row| !row.name.contains('/'))
+            .filter(is_stale)
+            .map(|row| &row.name)
+            .collect();
+        // The cursor comes first in the list, and is removed last.
+        for row in rows.iter().rev() {
+            let name = row.name.split('/').next().unwrap_or_default().to_owned();
+            if !endpoints.contains_key(&name) && (previous.contains_key(&name) || stale.contains(&&name)) {
                 self.control
-                    .remove(ControlSpace::Webhooks, row.name, row.version)
+                    .remove(ControlSpace::Webhooks, row.name.clone(), row.version)
                     .await?;
             }
         }
@@ -78,13 +94,14 @@ impl Webhooks {
     /// Returns the status of each endpoint.
     pub(crate) async fn status(&self) -> Result<Vec<WebhookStatus>, StoreError> {
         let mut all = Vec::new();
-        for name in self.serve.now().webhooks.keys() {
+        for (name, config) in &self.serve.now().webhooks {
+            let secrets = Secrets::read(&self.vault, &config.secrets, SignatureForm::Standard).await;
             let (_, cursor) =
                 rows::load::<cursor::Cursor>(&*self.control, ControlSpace::Webhooks, name).await?;
             all.push(WebhookStatus {
                 name: name.clone(),
                 retrying: sender::retries(&*self.control, name, 1000).await?.len() as u64,
-                problem: cursor.and_then(|cursor| cursor.problem),
+                problem: secrets.err().or(cursor.and_then(|cursor| cursor.problem)),
             });
         }
         Ok(all)

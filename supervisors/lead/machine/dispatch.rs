@@ -101,8 +101,9 @@ impl<B: Bugs> Lead<B> {
         } else {
             drafted.map(|spec| {
                 let why = format!(
-                    "tenant `{}` is in draft mode, so this job's writes wait until that ends",
-                    spec.tenant
+                    "tenant `{}` {}, so this job's writes wait until that ends",
+                    spec.tenant,
+                    Obstacle::DRAFT_MODE
                 );
                 AfterStop::Hold(Box::new(Obstacle::Other(why)))
             })

@@ -20,17 +20,21 @@ const SECRET: &str = "whsec_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 const BODY: &str = r#"{"text": "Ants follow trails."}"#;
 
 /// Starts an endpoint, and returns its address and the heads of its requests.
+#[expect(clippy::disallowed_methods, reason = "the thread ends with the process")]
 fn endpoint() -> (String, Arc<Mutex<String>>) {
     let (listener, heads) = (
-        TcpListener::bind("127.0.0.1:0").unwrap(),
+        TcpListener::bind("127.0.0.1:0").expect("a free port"),
         Arc::<Mutex<String>>::default(),
     );
-    let (address, seen) = (listener.local_addr().unwrap().to_string(), Arc::clone(&heads));
+    let (address, seen) = (
+        listener.local_addr().expect("an address").to_string(),
+        Arc::clone(&heads),
+    );
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
             let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            seen.lock().unwrap().push_str(&head);
+            seen.lock().expect("no panic").push_str(&head);
             let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
         }
     });
@@ -61,27 +65,32 @@ fn sign_in(node: &Served) -> String {
         cookie.ends_with("; Secure") && cookie.contains("Path=/ops/console/"),
         "{cookie}"
     );
-    format!("Cookie: {}\r\n", cookie.split(';').next().unwrap())
+    format!("Cookie: {}\r\n", cookie.split(';').next().expect("a value"))
 }
 
-#[test]
-fn sessions_triggers_and_webhooks_outlive_the_leader() {
-    let Some(postgres) = Postgres::start() else { return };
-    let ((address, heads), files) = (endpoint(), Workplace::default());
+/// Writes the job files, and returns the configuration of every node.
+fn config(files: &Workplace, address: &str) -> String {
     files.write("notes/a.txt", "Ants follow trails.");
     let tick = files.write(
         "tick.toml",
         "name = \"tick\"\ngoal = \"What do ants follow?\"\ninputs = [{ path = \"notes\" }]",
     );
     let hook = files.write("hook.toml", "name = \"hooked\"\ngoal = \"What do ants follow?\"");
-    let config = format!(
+    format!(
         "[serve]\nurl = \"https://example.org/ops\"\n\
          webhooks.all = {{ url = \"http://{address}/\", secrets = [\"env:SECRET\"] }}\n\
          triggers.tick = {{ job = \"{}\", cron = \"* * * * * *\", overlap = \"queue\" }}\n\
          triggers.hook = {{ job = \"{}\", secrets = [\"env:SECRET\"], form = \"github\" }}\n",
         tick.display(),
         hook.display()
-    );
+    )
+}
+
+#[test]
+fn sessions_triggers_and_webhooks_outlive_the_leader() {
+    let Some(postgres) = Postgres::start() else { return };
+    let ((address, heads), files) = (endpoint(), Workplace::default());
+    let config = config(&files, &address);
     let mut cluster = Cluster::start(&postgres.url(), 0, "");
     for _ in 0..3 {
         cluster.add(Workplace::default().with_variable("SECRET", SECRET), &config);
@@ -97,9 +106,12 @@ fn sessions_triggers_and_webhooks_outlive_the_leader() {
     };
     let delivered: BTreeSet<String> = thread::scope(|scope| {
         let sending: Vec<_> = cluster.iter().map(|node| scope.spawn(|| deliver(node))).collect();
-        sending.into_iter().map(|thread| thread.join().unwrap()).collect()
+        sending
+            .into_iter()
+            .map(|thread| thread.join().expect("no panic"))
+            .collect()
     });
-    let hooked = delivered.first().unwrap();
+    let hooked = delivered.first().expect("a value");
     cluster[1].wait_until(hooked, "succeeded");
     let before = wait_for("scheduled jobs", || {
         Some(jobs_of(&cluster[1], "tick").len()).filter(|jobs| *jobs >= 2)
@@ -114,7 +126,7 @@ fn sessions_triggers_and_webhooks_outlive_the_leader() {
         &postgres.url(),
         "SELECT count(*) FROM anthill.control WHERE name LIKE '/trigger:tick:%'",
     );
-    assert!(ticks.len() <= keys.trim().parse().unwrap());
+    assert!(ticks.len() <= keys.trim().parse().expect("a value"));
     assert_eq!(
         (
             delivered.len(),
@@ -124,9 +136,9 @@ fn sessions_triggers_and_webhooks_outlive_the_leader() {
         (1, hooked, 1)
     );
     for job in ticks {
-        let job_id = job["job_id"].as_str().unwrap();
+        let job_id = job["job_id"].as_str().expect("a value");
         wait_for("a webhook for each job", || {
-            heads.lock().unwrap().contains(job_id).then_some(())
+            heads.lock().expect("no panic").contains(job_id).then_some(())
         });
     }
     for metric in [

@@ -3,8 +3,9 @@
 use super::*;
 
 fn secrets(letters: &[&str]) -> Secrets {
-    let key =
-        |letter: &&str| key_of(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).unwrap();
+    let key = |letter: &&str| {
+        key_of(&format!("whsec_{}", letter.repeat(32)), SignatureForm::Standard).expect("valid test data")
+    };
     Secrets(letters.iter().map(key).collect())
 }
 
@@ -18,7 +19,7 @@ fn only_a_fresh_unchanged_message_verifies() {
             ("webhook-timestamp", "1000"),
             ("webhook-signature", &signature),
         ] {
-            headers.insert(name, value.parse().unwrap());
+            headers.insert(name, value.parse().expect("valid test data"));
         }
         secrets(&["z", letter])
             .verify(SignatureForm::Standard, &headers, body, Timestamp(now * 1000))

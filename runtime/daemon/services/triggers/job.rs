@@ -19,7 +19,7 @@ pub(crate) fn check_files(serve: &ServeConfig) -> Result<(), UserError> {
     for (name, trigger) in &serve.triggers {
         read(&trigger.job).map_err(|problem| {
             UserError::new(
-                &codes::CONFIG_INVALID,
+                problem.code,
                 format!("invalid `serve.triggers.{name}.job`: {}", problem.message),
             )
         })?;

@@ -1,6 +1,6 @@
 //! Starts the jobs of schedules, on the single daemon or the cluster's leader.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::{ControlSpace, ControlStore};
 use anthill_contracts::ports::inspection::TriggerStatus;
 use anthill_contracts::ports::store::{JobStatus, StoreError};
+use anthill_contracts::secret::Vault;
 use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::job;
 use super::timetable::Timetable;
@@ -21,6 +22,7 @@ use crate::metrics;
 use crate::services::cluster::Cluster;
 use crate::services::jobs::JobService;
 use crate::services::rows;
+use crate::services::signing::Secrets;
 
 const SPACE: ControlSpace = ControlSpace::Schedules;
 
@@ -36,25 +38,49 @@ pub(crate) struct Schedules {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) cluster: Cluster,
     pub(crate) serve: LiveConfig,
+    pub(crate) vault: Arc<dyn Vault>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Schedules {
     /// Starts jobs for as long as it is polled.
     pub(crate) async fn run(self) {
-        let mut retry_at = HashMap::new();
+        let (mut retry_at, mut failing, mut serve) = (HashMap::new(), HashSet::new(), self.serve.now());
         loop {
-            let serve = self.serve.now();
+            let previous = std::mem::replace(&mut serve, self.serve.now());
+            for name in previous.triggers.keys().filter(|name| {
+                serve
+                    .triggers
+                    .get(*name)
+                    .is_none_or(|trigger| trigger.cron.is_none())
+            }) {
+                if previous.triggers[name].cron.is_some()
+                    && let Err(error) = self.forget(name).await
+                {
+                    warn!(trigger = name, %error, "cannot remove the state of a former schedule");
+                }
+            }
             retry_at.retain(|_, at| *at > self.clock.mono());
             for (name, trigger) in serve.triggers.iter().filter(|_| self.cluster.is_leader()) {
                 match self.tick(name, trigger, !retry_at.contains_key(name)).await {
-                    Ok(true) => {}
+                    Ok(true) => drop(failing.remove(name)),
                     Ok(false) => drop(retry_at.insert(name.clone(), self.clock.mono() + RETRY_WAIT)),
-                    Err(problem) => debug!(trigger = name, %problem, "cannot advance a schedule"),
+                    Err(problem) if failing.insert(name.clone()) => {
+                        warn!(trigger = name, %problem, "cannot advance a schedule; retrying");
+                    }
+                    Err(_) => {}
                 }
             }
             sleep(TICK).await;
         }
+    }
+
+    /// Removes a schedule's row, so that it catches nothing up if it is added again.
+    async fn forget(&self, name: &str) -> Result<(), StoreError> {
+        while let Some(row) = self.control.get(SPACE, name.to_owned()).await? {
+            self.control.remove(SPACE, row.name, row.version).await?;
+        }
+        Ok(())
     }
 
     /// Advances a schedule, and starts its next job if `may_start`. Returns false if that failed.
@@ -114,7 +140,9 @@ impl Schedules {
             return Ok(false);
         };
         let job = match self.jobs.reads(&job::caller(name)).show(job_id).await {
-            Err(problem) if problem.code == &codes::JOB_NOT_FOUND => return Ok(false),
+            Err(problem) if [&codes::JOB_NOT_FOUND, &codes::DATA_CORRUPT].contains(&problem.code) => {
+                return Ok(false);
+            }
             job => job?.row,
         };
         let is_partial =
@@ -142,6 +170,10 @@ impl Schedules {
                     (table.queued.len() as u64, table.last_job, table.problem);
                 status.schedule = Some(schedule.text);
             }
+            let secrets =
+                Secrets::read(&self.vault, &trigger.secrets, trigger.form.unwrap_or_default()).await;
+            let unreadable = job::load(&trigger.job).await.err().map(|problem| problem.message);
+            status.problem = secrets.err().or(unreadable).or(status.problem);
             all.push(status);
         }
         Ok(all)

@@ -1,7 +1,7 @@
 //! The webhook messages that the events of a journal give rise to.
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::ToolCallId;
+use anthill_contracts::id::{TenantId, ToolCallId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::obstacle::Obstacle;
@@ -21,12 +21,13 @@ pub(super) struct Message {
     pub(super) id: String,
     /// The time of its event.
     pub(super) at: Timestamp,
+    pub(super) kind: EventType,
+    pub(super) tenant: TenantId,
     pub(super) body: String,
 }
 
 /// An event that an endpoint may want.
 pub(super) struct Notice {
-    pub(super) kind: EventType,
     /// The call that must still wait for approval. Policy decides again after an approval, which is no new request.
     pub(super) waiting: Option<ToolCallId>,
     pub(super) message: Message,
@@ -72,9 +73,10 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
                 (json!(job_id), json!(job.name), json!(job.tenant));
             let body = json!({ "type": kind, "timestamp": frame.at.to_string(), "data": data }).to_string();
             notices.push(Notice {
-                kind,
                 waiting,
                 message: Message {
+                    kind,
+                    tenant: job.tenant.clone(),
                     id,
                     at: frame.at,
                     body,

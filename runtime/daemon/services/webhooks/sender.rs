@@ -63,7 +63,7 @@ const READ_FRAMES: u64 = 256;
 const BACKOFF_SECONDS_MAX: u64 = 3600;
 
 /// The time after its first attempt at which a message is abandoned, in milliseconds.
-const RETRY_MS_MAX: u64 = 3 * 24 * 3_600_000;
+pub(super) const RETRY_MS_MAX: u64 = 3 * 24 * 3_600_000;
 
 /// The service. Clones are the same.
 #[derive(Clone)]
@@ -88,6 +88,16 @@ struct Delivery {
     first_at: Timestamp,
 }
 
+impl Delivery {
+    /// Returns the time of the attempt after a failed one; `None` if the message is abandoned.
+    fn next_attempt(&self, now: Timestamp, retry_after_seconds: u64) -> Option<Timestamp> {
+        let seconds = (2 << self.attempts.min(12))
+            .max(retry_after_seconds)
+            .min(BACKOFF_SECONDS_MAX);
+        (now.0 <= self.first_at.0 + RETRY_MS_MAX).then_some(Timestamp(now.0 + seconds * 1000))
+    }
+}
+
 /// A failed attempt.
 #[derive(Clone, Default)]
 struct Failure {
@@ -95,6 +105,8 @@ struct Failure {
     /// The response's status, if there was one.
     status: Option<StatusCode>,
     retry_after_seconds: u64,
+    /// Whether it concerns only this message: the endpoint was reached.
+    is_own: bool,
 }
 
 struct Sender<'a> {
@@ -183,7 +195,7 @@ impl Sender<'_> {
             match self.scan(job_id, &mut messages).await {
                 Ok(seq) => drop(seqs.insert(job_id, seq)),
                 Err(error @ StoreError::Corrupt { .. }) => {
-                    debug!(%job_id, %error, "cannot read a job's events for webhooks")
+                    debug!(%job_id, %error, "cannot read a job's events for webhooks");
                 }
                 Err(error) => return Err(error),
             }
@@ -248,8 +260,7 @@ impl Sender<'_> {
     }
 
     async fn wants(&self, job: &JobRow, notice: &Notice) -> Result<bool, StoreError> {
-        let is_listed = self.config.events.is_empty() || self.config.events.contains(&notice.kind);
-        if !is_listed || self.is_gone() || self.cursor.has_handled(events::hash(&notice.message.id)) {
+        if !self.accepts(&notice.message) || self.cursor.has_handled(events::hash(&notice.message.id)) {
             return Ok(false);
         }
         let Some(call_id) = notice.waiting else {
@@ -264,8 +275,17 @@ impl Sender<'_> {
         Ok(calls.iter().any(|call| call.state == CallState::Waiting))
     }
 
-    fn is_gone(&self) -> bool {
-        self.cursor.gone == Some(events::hash(&self.config.url))
+    /// Returns whether the endpoint, as it is configured now, takes a message.
+    fn accepts(&self, message: &Message) -> bool {
+        let WebhookConfig {
+            url,
+            events: kinds,
+            tenant,
+            ..
+        } = self.config;
+        (kinds.is_empty() || kinds.contains(&message.kind))
+            && tenant.as_ref().is_none_or(|tenant| *tenant == message.tenant)
+            && self.cursor.gone != Some(events::hash(url))
     }
 
     async fn deliver_new(&mut self, messages: Vec<Message>) -> Result<(), StoreError> {
@@ -296,15 +316,15 @@ impl Sender<'_> {
             if self.outage.is_some() {
                 break;
             }
-            if !self.is_gone() {
-                self.deliver(
-                    batch
-                        .iter()
-                        .filter_map(|row| serde_json::from_slice(&row.value).ok())
-                        .collect(),
-                )
-                .await?;
-            }
+            let deliveries = batch
+                .iter()
+                .filter_map(|row| serde_json::from_slice::<Delivery>(&row.value).ok());
+            self.deliver(
+                deliveries
+                    .filter(|delivery| self.accepts(&delivery.message))
+                    .collect(),
+            )
+            .await?;
             for row in batch {
                 control.remove(SPACE, row.name.clone(), row.version).await?;
             }
@@ -342,27 +362,19 @@ impl Sender<'_> {
                 self.cursor.gone = Some(events::hash(&self.config.url));
                 self.cursor.problem =
                     Some("it responded with 410 and is disabled until its name or `url` changes".to_owned());
-            } else if now.0 > delivery.first_at.0 + RETRY_MS_MAX {
+            } else if let Some(due) = delivery.next_attempt(now, failure.retry_after_seconds) {
+                delivery.attempts += 1;
+                let name = format!("{}/{:016x}/{}", self.name, due.0, delivery.message.id);
+                rows::save(&*self.service.control, SPACE, (&name, 0), &delivery).await?;
+            } else {
                 metrics::webhook("abandoned");
                 warn!(
                     endpoint = self.name,
                     id = delivery.message.id,
                     "abandoned a webhook after three days"
                 );
-            } else {
-                let seconds = (2 << delivery.attempts.min(12))
-                    .max(failure.retry_after_seconds)
-                    .min(BACKOFF_SECONDS_MAX);
-                delivery.attempts += 1;
-                let name = format!(
-                    "{}/{:016x}/{}",
-                    self.name,
-                    now.0 + seconds * 1000,
-                    delivery.message.id
-                );
-                rows::save(&*self.service.control, SPACE, (&name, 0), &delivery).await?;
             }
-            if failure.status.is_none() {
+            if !failure.is_own {
                 self.outage = Some(failure);
             }
         }
@@ -393,10 +405,10 @@ impl Sender<'_> {
             )
             .header("webhook-timestamp", seconds)
             .body(message.body.clone());
-        let response = request
-            .send()
-            .await
-            .map_err(|error| failure(&cause_of(&error.without_url())))?;
+        let response = request.send().await.map_err(|error| Failure {
+            is_own: !error.is_connect(),
+            ..failure(&cause_of(&error.without_url()))
+        })?;
         if response.status().is_success() {
             return Ok(());
         }
@@ -408,6 +420,7 @@ impl Sender<'_> {
             problem: format!("it responded with {}", response.status()),
             status: Some(response.status()),
             retry_after_seconds: retry_after.unwrap_or(0),
+            is_own: true,
         })
     }
 
@@ -430,3 +443,6 @@ impl Sender<'_> {
         Err(StoreError::LeaseLost)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,23 +7,23 @@ const MINUTE: u64 = 60_000;
 fn at(text: &str) -> Timestamp {
     Timestamp(
         text.parse::<jiff::Timestamp>()
-            .unwrap()
+            .expect("valid test data")
             .as_millisecond()
             .try_into()
-            .unwrap(),
+            .expect("valid test data"),
     )
 }
 
 /// Returns the instants of three days in Berlin. The row is reloaded each minute, and the daemon is down during `down`.
 fn fired(cron: &str, from: &str, down: std::ops::Range<Timestamp>) -> Vec<String> {
     let (schedule, mut row, mut instants) = (
-        Schedule::new(cron, "Europe/Berlin").unwrap(),
+        Schedule::new(cron, "Europe/Berlin").expect("valid test data"),
         b"{}".to_vec(),
         Vec::new(),
     );
     let minutes = (0..3 * 24 * 60).map(|minute| Timestamp(at(from).0 + minute * MINUTE + 300));
     for now in minutes.filter(|now| !down.contains(now)) {
-        let mut table: Timetable = serde_json::from_slice(&row).unwrap();
+        let mut table: Timetable = serde_json::from_slice(&row).expect("valid test data");
         table.advance(&schedule, Overlap::Skip, false, now);
         instants.extend(
             table
@@ -31,7 +31,7 @@ fn fired(cron: &str, from: &str, down: std::ops::Range<Timestamp>) -> Vec<String
                 .pop_front()
                 .map(|instant| instant.to_string()[5..16].to_owned()),
         );
-        row = serde_json::to_vec(&table).unwrap();
+        row = serde_json::to_vec(&table).expect("valid test data");
     }
     instants
 }
@@ -67,7 +67,7 @@ fn missed_instants_count_as_one() {
 
 #[test]
 fn overlapping_instants_are_skipped_or_queued() {
-    let schedule = Schedule::new("* * * * *", "UTC").unwrap();
+    let schedule = Schedule::new("* * * * *", "UTC").expect("valid test data");
     for (overlap, queued) in [(Overlap::Skip, 0), (Overlap::Queue, QUEUED_MAX)] {
         let mut table = Timetable::default();
         let skipped = (0..=150)
@@ -79,9 +79,12 @@ fn overlapping_instants_are_skipped_or_queued() {
 
 #[test]
 fn a_new_expression_or_an_earlier_clock_fires_nothing() {
-    let (mut table, hourly) = (Timetable::default(), Schedule::new("0 * * * *", "UTC").unwrap());
+    let (mut table, hourly) = (
+        Timetable::default(),
+        Schedule::new("0 * * * *", "UTC").expect("valid test data"),
+    );
     table.advance(
-        &Schedule::new("0 0 1 1 *", "UTC").unwrap(),
+        &Schedule::new("0 0 1 1 *", "UTC").expect("valid test data"),
         Overlap::Skip,
         false,
         Timestamp(MINUTE),

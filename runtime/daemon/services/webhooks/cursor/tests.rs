@@ -41,5 +41,5 @@ fn a_full_cursor_fits_into_a_row() {
         ..Cursor::default()
     };
     (0..5000).for_each(|_| cursor.add_handled(Timestamp(1 << 42), u64::MAX));
-    assert!(serde_json::to_vec(&cursor).unwrap().len() < ControlRow::VALUE_BYTES_MAX);
+    assert!(serde_json::to_vec(&cursor).expect("valid test data").len() < ControlRow::VALUE_BYTES_MAX);
 }

@@ -1,0 +1,65 @@
+//! Parsers of responses, for clients in other crates.
+//!
+//! A generic parser is compiled again in each crate that uses it. These are compiled here and shared with the typed client, which
+//! saves most of a megabyte.
+
+use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::why::Why;
+use anthill_contracts::knowledge::report::{KnowledgeStats, Reach, SignalLife, SignalRow};
+use anthill_contracts::ports::calls::CallView;
+use anthill_contracts::ports::colony::{BundleRow, JobView};
+use anthill_contracts::ports::fleet::FleetNode;
+use anthill_contracts::ports::inspection::{Activity, CitedSource};
+use anthill_contracts::ports::operations::{Degradation, Health, Hold, TenantRow};
+use anthill_contracts::ports::store::{ArtifactRow, TaskRow};
+use serde_json::Value;
+
+use crate::inspection::Identity;
+use crate::transcript::Transcript;
+use crate::tree::Tree;
+use crate::trend::Trend;
+use crate::wire::Page;
+
+/// The body of a response.
+pub trait Decode: Sized {
+    /// Parses its JSON.
+    fn decode(json: &[u8]) -> serde_json::Result<Self>;
+}
+
+macro_rules! decode {
+    ($($body:ty),*) => {$(
+        impl Decode for $body {
+            #[inline(never)]
+            fn decode(json: &[u8]) -> serde_json::Result<Self> {
+                serde_json::from_slice(json)
+            }
+        }
+    )*};
+}
+
+decode!(
+    Activity,
+    CallView,
+    CitedSource,
+    Comparison,
+    Health,
+    Identity,
+    JobView,
+    KnowledgeStats
+);
+decode!(Plan, Reach, SignalLife, Transcript, Tree, Trend, Value, Why);
+decode!(
+    Page<ArtifactRow>,
+    Page<BundleRow>,
+    Page<CallView>,
+    Page<Degradation>,
+    Page<FleetNode>
+);
+decode!(
+    Page<Hold>,
+    Page<JobView>,
+    Page<SignalRow>,
+    Page<TaskRow>,
+    Page<TenantRow>
+);
