@@ -14,7 +14,7 @@ from pathlib import Path
 from playwright.sync_api import sync_playwright
 from rig import ALL, EACH, Daemon, Receiver, launch, sign_in, wait_for
 
-JOBS, TASKS, CLIENTS, ROUNDS = 100_000, 10_000, 16, 21
+JOBS, TASKS, SIGNALS, CLIENTS, ROUNDS = 100_000, 10_000, 10_000, 16, 21
 
 
 def submit(daemon: Daemon, numbers: range) -> None:
@@ -48,6 +48,13 @@ def run(daemon: Daemon) -> None:
     with ThreadPoolExecutor(CLIENTS) as pool:
         parts = [range(first, JOBS, CLIENTS) for first in range(CLIENTS)]
         list(pool.map(submit, [daemon] * CLIENTS, parts))
+    for number in range(SIGNALS):
+        words = (f"w{number * prime % 99991}" for prime in (3, 7, 11, 13, 17, 19))
+        proposal = {"polarity": "do", "body": {"text": {"text": " ".join(words)}}}
+        daemon.api(
+            "knowledge/signals", {"scope": f"s{number % 100}", "proposal": proposal}
+        )
+    print("signals:", daemon.api("knowledge/stats")["stats"]["signals"])
     items = [f"item {number}" for number in range(TASKS)]
     nodes = [EACH | {"items": items}, ALL]
     large = daemon.submit(*nodes, work={"workers_max": 64})

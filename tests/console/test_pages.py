@@ -321,3 +321,14 @@ def test_an_edit_that_the_policy_denies_is_reported(daemon, receiver, page):
     button(page, "Approve with changes").click()
     expect(page.locator("#notice")).to_contain_text("The policy denied the edited call")
     assert receiver.requests == []
+
+
+def test_a_comparison_notices_other_documents(daemon, page):
+    daemon.start()
+    for name in ("first", "first", "second"):
+        daemon.run("run", str(ROOT / f"examples/learn/{name}.toml")).check_returncode()
+    second, again, _ = (job["job_id"] for job in daemon.jobs())
+    sign_in(page, f"{daemon.url}/console/jobs/{second}/compare", daemon.admin)
+    expect(page.get_by_role("rowheader", name="inputs")).to_be_visible()
+    page.goto(f"{daemon.url}/console/jobs/{again}/compare")
+    expect(page.get_by_text("Equal: goal, inputs")).to_be_visible()

@@ -30,7 +30,9 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
 pub(crate) fn pages() -> Vec<String> {
     let entries = Walk::new(Path::new(ROOT).join("docs"));
     let paths = entries.map(|entry| entry.expect("a directory entry").into_path());
-    let pages = paths.filter(|path| path.is_file()).map(read);
+    let pages = paths
+        .filter(|path| path.extension().is_some_and(|ending| ending == "md"))
+        .map(read);
     let written = pages.filter(|page| !page.starts_with(GENERATED));
     written.chain([read("README.md")]).collect()
 }

@@ -43,7 +43,7 @@ pub struct Difference {
 pub enum Subject {
     /// The goal.
     Goal,
-    /// The inputs, compared by document content.
+    /// The inputs, compared by document content, or by name if no task was given a document.
     Inputs,
     /// The bundle's address.
     Bundle,

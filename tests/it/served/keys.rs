@@ -57,6 +57,7 @@ fn least(method: &str, path: &str) -> &'static str {
             | "/v1/jobs/{job_id}/keep"
             | "/v1/audit"
             | "/v1/audit/calls"
+            | "/v1/knowledge/signals/{signal}/reach"
             | "/v1/audit/journals",
         )
         | ("POST", "/v1/levels") => "operator",

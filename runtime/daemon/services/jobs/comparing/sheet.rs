@@ -98,6 +98,23 @@ impl Account {
         }
     }
 
+    /// Returns the hash of the documents that tasks were given. If agents found them through tools, only the inputs' names are known.
+    fn inputs(&self) -> String {
+        let documents = self
+            .state
+            .tasks
+            .values()
+            .filter_map(|task| task.item.as_ref()?.document.as_ref());
+        let contents: BTreeSet<Digest> = documents.map(|document| document.digest).collect();
+        if !contents.is_empty() {
+            return Digest::of_parts(contents.iter().map(|content| content.as_bytes().as_slice()))
+                .to_string();
+        }
+        let inputs = self.state.spec.iter().flat_map(|spec| &spec.inputs);
+        let names = inputs.filter_map(|input| Some(input.path.file_name()?.to_string_lossy()));
+        names.collect::<Vec<_>>().join(", ")
+    }
+
     fn role_of(&self, task_id: TaskId) -> String {
         match self.state.node_of(task_id) {
             Some((_, node)) => node.role.clone().unwrap_or_else(|| node.id.clone()),
@@ -112,9 +129,7 @@ impl Account {
             sheet.insert((subject, part.map(str::to_owned)), pieces);
         };
         write(Subject::Goal, None, vec![job.goal.clone()]);
-        if let Some(beginning) = &self.state.beginning {
-            write(Subject::Inputs, None, vec![beginning.inputs.to_string()]);
-        }
+        write(Subject::Inputs, None, vec![self.inputs()]);
         let own = || "built-in".to_owned();
         let named = self.bundle().map(|named| String::from(named.clone()));
         write(Subject::Bundle, None, vec![named.unwrap_or_else(own)]);
