@@ -1,7 +1,7 @@
 //! Parsers of responses, for clients in other crates.
 //!
-//! A generic parser is compiled again in each crate that uses it. These are compiled here and shared with the typed client, which
-//! saves most of a megabyte.
+//! A generic parser is compiled again in each crate that uses it. These are compiled here, beside the typed client's, so that the
+//! console needs no copies.
 
 use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::plan::Plan;

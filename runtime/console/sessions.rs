@@ -37,7 +37,7 @@ impl Kind {
     }
 }
 
-/// The credential that a token stands for.
+/// The credential that a token represents.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Grant {
     Key(String),
