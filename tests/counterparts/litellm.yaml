@@ -11,7 +11,12 @@ model_list:
     litellm_params: {model: openai/gpt-mock, api_key: none, mock_response: "litellm.InternalServerError"}
   # The llama.cpp server behind the proxy.
   - model_name: llama-real
-    litellm_params: {model: openai/t, api_key: os.environ/LLAMA_KEY, api_base: os.environ/LLAMA_API_BASE}
+    litellm_params:
+      model: openai/t
+      api_key: os.environ/LLAMA_KEY
+      api_base: os.environ/LLAMA_API_BASE
+      # A pooled connection may have been closed by the server, and the proxy does not retry.
+      extra_headers: {Connection: close}
 general_settings:
   master_key: os.environ/LITELLM_MASTER_KEY
 litellm_settings:
