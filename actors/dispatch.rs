@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::ToolCallId;
 use anthill_contracts::job::protocol::StepEffect;
+use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, WriteStep};
 use serde_json::Value;
 
@@ -57,6 +58,8 @@ pub enum CallOrder {
         /// The blob that holds its text, if the outcome comes from the ledger.
         stored: Option<Digest>,
     },
+    /// Record a page of these steps as the outcome of `expand`. The exchange ends.
+    Page(Vec<StepRecord>),
     /// Stop; the lead has already decided what becomes of the task.
     Stop,
 }

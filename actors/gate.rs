@@ -194,6 +194,13 @@ impl Gate {
             .unwrap_or_default())
     }
 
+    /// Whether an operator holds work of this origin back.
+    pub fn is_held(&self, origin: &Origin) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|parts| parts.holds.check(origin, None).is_err())
+    }
+
     /// Refuses a call that a program runs itself, if an operator holds its tool back.
     pub fn may_call(&self, origin: &Origin, tool: &str) -> Result<(), Box<Obstacle>> {
         let parts = self.0.as_ref();

@@ -9,6 +9,7 @@ use anthill_contracts::job::bundle::{CLAIM_TOOL, CheckSpec, EVERY_TOOL, RoleInpu
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::tool::EffectClass;
 use serde_json::{Value, json};
@@ -49,8 +50,14 @@ pub fn memo_key(
         // What its tools have shown it of other documents stands in no key.
         return None;
     }
-    if role.spec.tools.iter().any(|tool| tool == CLAIM_TOOL) {
-        // What it did depends on what others had claimed, and work that is taken over would claim nothing.
+    let is_for_lead = |tool: &str| LEAD_TOOLS.contains(&tool) && !roles.bundle().tools.contains_key(tool);
+    if role
+        .spec
+        .tools
+        .iter()
+        .any(|tool| tool == CLAIM_TOOL || is_for_lead(tool))
+    {
+        // Its work depends on other tasks, and reused work would neither claim nor coordinate.
         return None;
     }
     let own_tools = own_tools(roles, role)?;

@@ -29,7 +29,7 @@ mod subplans;
 mod validate;
 
 pub use estimate::Costing;
-pub use spec::{asking, validate_spec};
+pub use spec::{asking, is_advised, validate_spec};
 pub use subplans::{another_round, collapse, expand, free_name};
 pub use validate::{PlanFlaw, validate};
 
@@ -164,7 +164,7 @@ pub fn parse_plan(reply_text: &str, roles: &Roles) -> Result<Plan, Vec<String>> 
 }
 
 /// The kinds of nodes that a role can work on.
-fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
+pub fn kinds_of(input: RoleInput) -> &'static [NodeKind] {
     match input {
         RoleInput::None | RoleInput::Inputs => &[NodeKind::Agent],
         RoleInput::Item => &[NodeKind::Map],

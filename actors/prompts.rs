@@ -16,8 +16,10 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{NodeKind, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
+use anthill_contracts::job::shape::Part as NodePart;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::knowledge::signal::{Exposure, Polarity, Receipt, SelectionReason};
 use anthill_contracts::ports::model::{ModelRequest, ModelSettings};
 use anthill_contracts::ports::native::Material;
@@ -30,7 +32,8 @@ use crate::step_loop::{Asks, Turn};
 mod assemble;
 mod body;
 mod class;
-mod fence;
+mod compaction;
+pub(crate) mod fence;
 mod signals;
 mod turns;
 
@@ -72,6 +75,8 @@ pub struct WorkOrder {
     pub settings: ModelSettings,
     /// Whether it is one of a map's tasks, whose prompts begin alike.
     pub is_of_map: bool,
+    /// Whether free text precedes the answer, so that no schema can be enforced.
+    pub thinks_aloud: bool,
 }
 
 /// What a prompt is made of, for people and for accounts.
@@ -129,6 +134,7 @@ impl WorkOrder {
             answer_tokens_max: spec.work.answer_tokens_max,
             settings: role.spec.settings.or(spec.work.settings()),
             is_of_map: false,
+            thinks_aloud: false,
         }
     }
 
@@ -140,6 +146,7 @@ impl WorkOrder {
         Self {
             instructions: node.instructions.clone(),
             is_of_map: node.kind == NodeKind::Map,
+            thinks_aloud: node.part.as_deref() == Some(&NodePart::Collapsed),
             tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
             takes_lessons: spec.knowledge.used && writes_words && self.role.takes_lessons(),
             ..self
@@ -152,6 +159,14 @@ impl WorkOrder {
         if !tool.only_reads() && self.roles.own_tools().tools.contains_key(&tool.name) {
             offered.description +=
                 " This tool changes things: in the message that calls it, say in one sentence why.";
+        }
+        let delegates = self.roles.bundle().delegates_of(&self.role.name);
+        if tool.name == DELEGATE && delegates.len() > 1 {
+            for role in delegates.into_iter().filter_map(|name| self.roles.get(name)) {
+                offered
+                    .description
+                    .extend([" Role `", &role.name, "`: ", &role.spec.description]);
+            }
         }
         offered
     }
@@ -279,6 +294,9 @@ impl Asks for Prompts {
 
     fn continuation(&self, turns: &[Turn]) -> Option<ModelRequest> {
         let (request, manifest) = self.assemble(turns);
+        if self.needs_summary(turns) && !self.needs_new_conversation(turns, manifest.tokens()) {
+            return Some(compaction::summary_request(request));
+        }
         (!self.needs_new_conversation(turns, manifest.tokens())).then_some(request)
     }
 

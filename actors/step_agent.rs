@@ -42,9 +42,11 @@ use crate::step_loop::Replay;
 use crate::workspace::JobWorkspace;
 
 mod asking;
+mod cache;
 mod calling;
 mod mismatch;
 mod own_steps;
+mod paging;
 mod program;
 mod question;
 mod shell;
@@ -118,6 +120,8 @@ pub struct AgentArguments {
     pub is_fallback: bool,
     /// Whether its output limit must not be lowered.
     pub needs_full_limit: bool,
+    /// Tells it from agents with the same prompt whose cached answers it must not get.
+    pub sample: u64,
     /// What its task is like, for the guards of its tool calls.
     pub setting: Arc<Setting>,
     /// For which part of the work it begins.

@@ -54,6 +54,10 @@ pub enum Turn {
     Rejected(Vec<Violation>),
     /// Its searches bring nothing new: it is to answer, and may call no tool for that.
     Enough,
+    /// The model summarized the turns so far, and this text replaces them.
+    Summary(String),
+    /// A write that took effect before a summary.
+    Wrote(Arc<ToolCall>),
     /// The conversation has outgrown its limit. A new one starts here, whose first message recounts the turns so far.
     NewConversation,
 }
@@ -396,6 +400,11 @@ impl<P: Asks> Talk<P> {
         if reply.is_retried() {
             return Then::GoOn;
         }
+        if reply.is_summary {
+            self.turns
+                .extend([Turn::Summary(reply.text.clone()), Turn::NewConversation]);
+            return Then::GoOn;
+        }
         self.turns.push(Turn::Reply(Arc::clone(reply)));
         if !is_final(reply) {
             self.calls = reply.tool_calls.iter().cloned().collect();
@@ -460,7 +469,10 @@ impl<P: Asks> Talk<P> {
         match self.turns.last() {
             Some(Turn::Reply(reply)) => Ending::answer_of(reply),
             Some(Turn::Tool { call, .. }) => posted_text(call),
-            Some(Turn::Rejected(_) | Turn::Enough | Turn::NewConversation) | None => String::new(),
+            Some(
+                Turn::Rejected(_) | Turn::Enough | Turn::Summary(_) | Turn::Wrote(_) | Turn::NewConversation,
+            )
+            | None => String::new(),
         }
     }
 

@@ -19,6 +19,7 @@ use anthill_contracts::job::level::Level;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::plan::{Item, PlanNode};
 use anthill_contracts::job::protocol::EarlierEffect;
+use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskCopy;
 use anthill_contracts::job::task::ReasonCode;
@@ -42,9 +43,11 @@ use crate::prompts::WorkOrder;
 use crate::step_agent::{AgentPorts, Answer, Behavior, Composed, POST_ARTIFACT, Past, Prepared, replay};
 use crate::step_loop::Ending;
 
+pub use peers::{Peers, Statement, standing_of};
 pub use refused::RefusedWork;
 
 mod call;
+mod peers;
 pub(crate) mod program;
 mod refused;
 
@@ -97,6 +100,8 @@ pub struct WorkerTask {
     pub copy: TaskCopy,
     /// Its span, which its program is told.
     pub span: TraceParent,
+    /// What it reads of its peers, if it is a speaker or a judge.
+    pub peers: Peers,
 }
 
 /// A write that has taken effect.
@@ -251,7 +256,11 @@ impl Behavior for WorkerBehavior {
                 ),
                 Run::Model | Run::Native(_) => None,
             };
-            if let Some(started) = started {
+            let node = self.instructed(ports).await?;
+            if let Some(mut started) = started {
+                if let Prepared::Run(program) = &mut started {
+                    program.begin.task.instructions.clone_from(&node.instructions);
+                }
                 let _ = self.gathered.set(Gathered { role, work, newest });
                 return Ok(started);
             }
@@ -261,7 +270,7 @@ impl Behavior for WorkerBehavior {
             };
             let spec = &self.task.spec;
             let order = WorkOrder::new(spec, (&ports.roles, &role), material)
-                .for_worker(spec, &self.task.node, &ports.tools)
+                .for_worker(spec, &node, &ports.tools)
                 .called_wrong(&self.task.objections)
                 .called_wrong(self.task.past.untold())
                 .having_done(&earlier_effects(ports, &self.task.effects).await?)
@@ -366,6 +375,17 @@ impl WorkerBehavior {
         }
     }
 
+    /// Returns its node, with the instructions for a speaker or a judge.
+    async fn instructed(&self, ports: &AgentPorts) -> Result<Arc<PlanNode>, AgentFailure> {
+        let WorkerTask {
+            node, peers, spec, ..
+        } = &self.task;
+        if node.part.is_none() {
+            return Ok(Arc::clone(node));
+        }
+        peers::instruct(ports, node, peers, &spec.all_params()).await
+    }
+
     fn take_listener(&self) -> Option<Listener> {
         self.listener
             .lock()
@@ -431,8 +451,12 @@ impl WorkerBehavior {
         answer: &Answer,
     ) -> Result<Vec<u8>, AnswerError> {
         let takes_lessons = self.task.spec.knowledge.used;
+        let text = match self.task.node.part.as_deref() {
+            Some(Part::Collapsed) => peers::conclusion(&answer.text),
+            _ => &answer.text,
+        };
         let value = match gathered.role.contract(takes_lessons) {
-            Some(contract) => answer::parse_answer(&answer.text, contract)?,
+            Some(contract) => answer::parse_answer(text, contract)?,
             // Any text would do, so the way it ended is all that tells a whole one.
             None if answer.ending != Ending::Whole => {
                 return Err(AnswerError::Violations(vec![Violation {
@@ -440,7 +464,7 @@ impl WorkerBehavior {
                     detail: "the response is incomplete".to_owned(),
                 }]));
             }
-            None => answer.text.as_str().into(),
+            None => text.into(),
         };
         self.composed(ports, gathered, value).await
     }
@@ -516,6 +540,7 @@ impl WorkerBehavior {
         let is_from_outside = !self.task.spec.inputs.is_empty()
             // Who has made what it builds on is not known here.
             || !self.task.inputs.is_empty()
+            || self.task.node.part.is_some()
             || matches!(role.spec.run, Run::Program(_) | Run::Tool(_) | Run::Worker(_));
         let version = ArtifactVersion {
             artifact_id: self.artifact_id(role),

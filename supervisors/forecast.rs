@@ -14,6 +14,11 @@ use anthill_contracts::ports::sources::Listing;
 
 use crate::lead::machine::Listed;
 
+/// Returns the items of a listing, unless there are too many.
+pub fn listed(listing: &Listing) -> Result<Listed, UserError> {
+    Listed::of(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))
+}
+
 /// The forecast for a job that finds these documents. Refuses unknown models, and a plan that its lead would refuse.
 pub fn of(
     spec: &JobSpec,
@@ -21,7 +26,7 @@ pub fn of(
     listing: &Listing,
     models: &dyn Models,
 ) -> Result<Forecast, UserError> {
-    let listed = Listed::of(listing).map_err(|failure| UserError::new(&codes::SPEC_VALUE, failure.detail))?;
+    let listed = listed(listing)?;
     let asking = planner::asking(spec, roles);
     let asked = spec.models(asking.iter().map(|role| &role.spec)).into_iter();
     let mut unpriced = Vec::new();
@@ -43,6 +48,7 @@ pub fn of(
         most: None,
         unpriced,
         budget: spec.budget,
+        choices: Vec::new(),
     };
     let Some((plan, author)) = planner::plan_of(spec, roles, (listed.documents, None)) else {
         return Ok(forecast);

@@ -1,5 +1,6 @@
 //! The tree node, tenant, lead: who supervises whom, and how a job comes to its end.
 
+pub mod choosing;
 pub mod forecast;
 pub mod lead;
 pub mod metrics;

@@ -12,7 +12,7 @@
 //! ```
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
@@ -28,6 +28,7 @@ use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::GuardMode;
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::gateway::WorkerDirectory;
 use anthill_contracts::ports::knowledge::{Embedder, Knowledge, KnowledgeStore};
 use anthill_contracts::ports::model::{ModelDelay, Models};
 use anthill_contracts::ports::native::Natives;
@@ -55,6 +56,7 @@ use crate::{forecast, tenant};
 pub use bundles::OpenBundle;
 
 pub(crate) mod bundles;
+mod choices;
 mod draft;
 mod outcome_replay;
 mod parked;
@@ -161,6 +163,7 @@ pub struct Node {
     runs: Runs,
     knowledge: KnowledgeHandle,
     outcome_replay: OutcomeReplay,
+    workers: Arc<OnceLock<Weak<dyn WorkerDirectory>>>,
 }
 
 impl Node {
@@ -209,7 +212,8 @@ impl Node {
             .ok_or_else(|| defect("the tenants have no supervisor"))?;
         let tools = arguments.toolbox.specs().into_iter();
         let tools: Arc<[ToolSpec]> = tools
-            .chain([arguments.answer_tool.clone(), anthill_actors::claims::spec()])
+            .chain([arguments.answer_tool.clone()])
+            .chain(anthill_actors::lead_tools::specs())
             .collect();
         let services = LeadServices {
             node_id: arguments.node_id,
@@ -244,6 +248,7 @@ impl Node {
             runs,
             knowledge,
             outcome_replay,
+            workers: Arc::default(),
         })
     }
 
@@ -277,6 +282,7 @@ impl Node {
         let (spec, bundle) = self.services.ports.bundles.of_new(spec.into()).await?;
         let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy)?;
         planner::validate_spec(&spec, &bundle.roles)?;
+        let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         self.check_models(&spec, &bundle.roles)?;
         let sources = self.open(&spec, Listing::Demanded).await?;
         let (spec, copy) = workspace::copy(spec, &sources).await?;
@@ -289,6 +295,7 @@ impl Node {
                 copy,
             ]
             .concat(),
+            choices,
             sources: Arc::clone(&sources),
             ..arguments
         });
@@ -304,12 +311,14 @@ impl Node {
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
         let (spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
         planner::validate_spec(&spec, &bundle.roles)?;
+        let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let sources = self.open(&spec, Listing::Spared).await?;
         let models = Arc::clone(&self.arguments.models);
         let working = tokio::task::spawn_blocking(move || {
             forecast::of(&spec, &bundle.roles, &sources.list()?, &*models)
         });
-        working.await.map_err(|error| defect(error.to_string()))?
+        let forecast = working.await.map_err(|error| defect(error.to_string()))??;
+        Ok(Forecast { choices, ..forecast })
     }
 
     /// Cancels a job, running or not. Returns when that is durable.
@@ -472,6 +481,7 @@ impl Node {
             job_id,
             spec: None,
             bundle: Vec::new(),
+            choices: Vec::new(),
             topup: None,
             invalid: None,
             request: None,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
+use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Receipt, SignalBody, Visibility};
@@ -114,6 +115,13 @@ enum KnowledgeMessage {
         signals: Vec<SignalId>,
         tenant: u128,
         reply: Reply<Vec<SignalId>>,
+    },
+    /// Reads the track records of options.
+    GetRecords {
+        options: Vec<SignalId>,
+        scope: ScopePath,
+        tenant: u128,
+        reply: Reply<Vec<TrackRecord>>,
     },
     /// A request of an external agent, or a change by curation.
     External { message: ExternalMessage },
@@ -347,6 +355,14 @@ impl KnowledgeState {
                 signals.retain(|signal| self.base.is_readable(*signal, tenant));
                 let _ = reply.send(Ok(signals));
             }
+            KnowledgeMessage::GetRecords {
+                options,
+                scope,
+                tenant,
+                reply,
+            } => {
+                drop(reply.send(Ok(self.base.track_records(tenant, &scope, &options, self.now()))));
+            }
             KnowledgeMessage::Contribute { contribution, reply } => {
                 self.on_contribute(&contribution, reply, permit);
             }
@@ -491,7 +507,11 @@ impl KnowledgeState {
 
     fn conclude(&mut self, mut conclusion: RunReport) -> Result<(), KnowledgeError> {
         let id = conclusion.receipt.receipt_id;
-        if self.arguments.archive.is_some() {
+        if option_of(&conclusion.receipt).is_some() {
+            // The receipt of a choice is derived from the job's journal.
+            conclusion.receipt.at = conclusion.at;
+            self.accept(&conclusion.receipt);
+        } else if self.arguments.archive.is_some() {
             // After a failover the receipt is known only from the job's journal.
             self.accept(&conclusion.receipt);
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::choice::{TrackRecord, signal_of};
 use anthill_contracts::job::spec::{JobSpec, RoutingSpec};
 use anthill_contracts::knowledge::external::Reporting;
 use anthill_contracts::knowledge::report::Rating;
@@ -148,6 +149,26 @@ impl KnowledgeHandle {
     /// Returns a copy of the current knowledge for reports, with the index for queries of `scope`.
     pub async fn report(&self, scope: Option<ScopePath>) -> Result<KnowledgeReport, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::Report { scope, reply }).await
+    }
+
+    /// Returns the track records of options, in their order.
+    pub async fn track_records(
+        &self,
+        tenant: &TenantId,
+        scope: ScopePath,
+        options: &[String],
+    ) -> Result<Vec<TrackRecord>, KnowledgeError> {
+        let (tenant, options) = (
+            Origin::tenant_number(tenant),
+            options.iter().map(|name| signal_of(name)).collect(),
+        );
+        self.call(|reply| KnowledgeMessage::GetRecords {
+            options,
+            scope,
+            tenant,
+            reply,
+        })
+        .await
     }
 
     /// Returns those of the signals that a tenant may read.

@@ -5,10 +5,11 @@
 
 use anthill_bundle::roles::{ReadyRole, Roles};
 use anthill_contracts::id::ModelName;
-use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::forecast::NodeCost;
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode, ROUNDS_USUAL};
+use anthill_contracts::job::shape::{DebateForm, Selector};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::model::Price;
 
@@ -47,8 +48,16 @@ impl Costing<'_> {
             let (tasks, tasks_guessed) = self.tasks((plan, node));
             let role = node.role.as_ref().and_then(|name| self.roles.get(name));
             let (usual, most) = role.map_or((Amount::ZERO, Some(Amount::ZERO)), |role| {
-                let usual = self.usual((plan, node), (role, tasks));
-                let most = self.most(node, (role, tasks));
+                let (runs, runs_max) = runs(node);
+                let usual = times(self.usual((plan, node), (role, tasks)), runs);
+                // Subtasks are bounded only by the node's budget.
+                let delegates = node
+                    .roles()
+                    .any(|name| !self.roles.bundle().delegates_of(name).is_empty());
+                let of_roles = node.roles().filter_map(|name| self.roles.get(name));
+                let mut each = of_roles.map(|role| self.most(node, (role, tasks)).filter(|_| !delegates));
+                let most = each.try_fold(Amount::ZERO, |most, other| Some(most.plus(other?.minus(most))));
+                let most = most.map(|most| within_budget(times(most, runs_max), node));
                 (usual, most.map(|most| times(most, rounds_max(plan, node))))
             });
             let is_bounded = !tasks_guessed || most.is_some_and(|most| most.is_zero());
@@ -201,6 +210,49 @@ fn rounds_max(plan: &Plan, node: &PlanNode) -> u64 {
     repeated
         .map(|subplan| u64::from(subplan.rounds_max.unwrap_or(ROUNDS_USUAL)))
         .product()
+}
+
+/// Returns how often a node's role typically runs for one task, and how often at most.
+fn runs(node: &PlanNode) -> (u64, u64) {
+    match (&node.width, &node.debate) {
+        (Some(width), _) => {
+            let (n, judges) = (u64::from(width.n), u64::from(width.select == Selector::Judge));
+            let first_wave = width.wave.map_or(n / 2 + 1, u64::from);
+            let usual = match width.select {
+                Selector::All => n,
+                Selector::Check | Selector::FirstValid => first_wave,
+                Selector::Majority | Selector::Judge => {
+                    first_wave.max(width.agree.map_or(n / 2 + 1, u64::from))
+                }
+            };
+            (usual + judges, n + judges)
+        }
+        (None, Some(debate)) if debate.form == Some(DebateForm::Collapsed) => (1, 1),
+        (None, Some(debate)) => {
+            let (speakers, rounds) = (count(debate.with.len() + 1), u64::from(debate.rounds));
+            (speakers * rounds.min(2), speakers * rounds + 1)
+        }
+        (None, None) => (1, 1),
+    }
+}
+
+/// Caps the cost of all attempts or statements of a node at its budget.
+fn within_budget(most: Amount, node: &PlanNode) -> Amount {
+    let cap = |dimension| {
+        most.get(dimension).min(
+            node.budget
+                .get(dimension)
+                .filter(|_| node.is_shaped())
+                .unwrap_or(u64::MAX),
+        )
+    };
+    Amount {
+        tokens_in: cap(Dimension::TokensIn),
+        tokens_out: cap(Dimension::TokensOut),
+        usd_micro: cap(Dimension::Usd),
+        steps: cap(Dimension::Steps),
+        ..most
+    }
 }
 
 fn times(amount: Amount, number: u64) -> Amount {

@@ -11,7 +11,8 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, is_name};
 use anthill_contracts::job::budget::Dimension;
-use anthill_contracts::job::bundle::{EVERY_TOOL, Run};
+use anthill_contracts::job::bundle::{Bundle, EVERY_TOOL, Run};
+use anthill_contracts::job::choice::ADVISED;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
 use anthill_contracts::ports::model::ToolChoice;
@@ -63,6 +64,11 @@ fn texts(spec: &JobSpec) -> Result<(), UserError> {
             "name `{name}`: use 1 to 63 characters of a-z, 0-9, - and _"
         )));
     }
+    if spec.knowledge.kind.as_ref().is_some_and(|kind| !is_name(kind)) {
+        return Err(refused(
+            "knowledge.kind: use 1 to 63 characters of a-z, 0-9, - and _",
+        ));
+    }
     if spec.goal.trim().is_empty() {
         return Err(refused(
             "goal is empty: describe what you want, usually as a question",
@@ -94,13 +100,18 @@ fn budget(spec: &JobSpec) -> Result<(), UserError> {
     }
 }
 
+/// Whether the advisor chooses the job's plan.
+pub fn is_advised(spec: &JobSpec, bundle: &Bundle) -> bool {
+    matches!(&spec.shape, Shape::Named(name) if name == ADVISED && !bundle.plans.contains_key(name))
+}
+
 /// The plans that the job may be carried out by, as far as they are known.
 fn plans(spec: &JobSpec, roles: &Roles) -> Vec<Plan> {
     let (bundle, plans) = (roles.bundle(), &roles.bundle().plans);
     let known: Vec<&Plan> = match &spec.shape {
         Shape::Plan => spec.plan.iter().collect(),
-        Shape::Named(name) => plans.get(name).into_iter().collect(),
-        Shape::Auto | Shape::Model => [0, 2]
+        Shape::Named(name) if !is_advised(spec, bundle) => plans.get(name).into_iter().collect(),
+        Shape::Named(_) | Shape::Auto | Shape::Model => [0, 2]
             .into_iter()
             .filter_map(|documents| plans.get(bundle.usual_plan(documents)))
             .collect(),
@@ -121,7 +132,7 @@ pub fn asking<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<ReadyRole>> {
         Shape::Model => None,
     };
     let is_at_work = |name: &String| {
-        let is_its = |node: &PlanNode| node.role.as_ref() == Some(name);
+        let is_its = |node: &PlanNode| bundle.with_delegates(node.roles()).contains(name.as_str());
         let has_it = |plan: &Plan| plan.iter().any(is_its);
         plans.as_ref().is_none_or(|plans| plans.iter().any(has_it))
     };
@@ -138,7 +149,8 @@ pub fn asking<'a>(spec: &JobSpec, roles: &'a Roles) -> Vec<&'a Arc<ReadyRole>> {
 fn model(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = plans(spec, roles);
     let nodes = plans.iter().flat_map(Plan::iter);
-    let mut working = nodes.filter_map(|node| roles.get(node.role.as_ref()?));
+    let named = roles.bundle().with_delegates(nodes.flat_map(PlanNode::roles));
+    let mut working = named.into_iter().filter_map(|name| roles.get(name));
     let builtin = ModelName::default();
     let critics = spec.review.model.as_ref().unwrap_or(&spec.model);
     let lacks_model = |role: &&Arc<ReadyRole>| {
@@ -190,7 +202,7 @@ fn is_all_optional(schema: &Value) -> bool {
 /// A named plan must be there, and one for jobs that name none.
 fn shape(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     let plans = &roles.bundle().plans;
-    if spec.shape == Shape::Auto {
+    if spec.shape == Shape::Auto || is_advised(spec, roles.bundle()) {
         let usual = [0, 2].map(|documents| roles.bundle().usual_plan(documents));
         return match usual.into_iter().find(|name| !plans.contains_key(*name)) {
             Some(_) if !plans.is_empty() => {
@@ -215,7 +227,7 @@ fn shape(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
     if plans.contains_key(name) {
         return Ok(());
     }
-    let known = ["auto", "plan", "model"].into_iter();
+    let known = ["auto", ADVISED, "plan", "model"].into_iter();
     let known: Vec<&str> = known.chain(plans.keys().map(String::as_str)).collect();
     let name: String = name.chars().take(64).collect();
     let hint = hint(&name, &known);

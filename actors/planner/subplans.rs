@@ -72,9 +72,14 @@ fn role_of(node: &PlanNode) -> Option<String> {
 
 /// The plan without what [`expand`] has added. After a round, `rounds_max` and `instructions` are those of the next.
 pub fn collapse(plan: &Plan) -> Plan {
-    let own = plan.iter().filter(|node| node.within.is_none()).cloned();
+    let own = plan
+        .iter()
+        .filter(|node| node.within.is_none() && node.part.is_none())
+        .cloned();
     own.map(|mut node| {
         node.deps.retain(|dep| !node.after.contains(dep));
+        node.after
+            .retain(|name| plan.node(name).is_some_and(|other| other.part.is_none()));
         match node.kind {
             NodeKind::Subplan => drop(node.deps.pop()),
             NodeKind::Tool => node.role = None,
@@ -131,6 +136,12 @@ impl<'a> Growing<'a> {
 
     /// Adds a node behind the nodes of its subplan, if it is one. `path` names the plans that it stands in.
     fn add(&mut self, mut node: PlanNode, path: &[&'a str]) {
+        if node.part.is_some() {
+            self.refuse(
+                format!("`{}` has `part`, which only the runtime sets", node.id),
+                "remove it",
+            );
+        }
         if node.kind == NodeKind::Subplan
             && let Some(result) = self.inner(&node, path)
         {

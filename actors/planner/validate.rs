@@ -16,6 +16,7 @@ use super::{expand, graph, kinds_of, works};
 mod calls;
 mod lists;
 mod questions;
+mod shapes;
 
 /// Most reasons that are given at once.
 const REASONS_MAX: usize = 32;
@@ -135,6 +136,7 @@ pub fn validate(plan: &Plan, spec: &JobSpec, (roles, documents): (&Roles, usize)
                 }
             },
         );
+        check.each_node("", |check, node| check.shape(node, spec));
         check.each_node("shorten or remove `instructions`", Check::texts);
         check.each_node("choose limits within those of the job", |check, node| {
             check.budget(node, spec);
@@ -250,6 +252,26 @@ impl<'a> Check<'a> {
         }
     }
 
+    fn shape(&mut self, node: &PlanNode, spec: &JobSpec) {
+        let id = quoted(&node.id);
+        if let Err((problem, remedy)) = shapes::flaw(node, self.roles, spec) {
+            self.refuse_with(remedy, format!("{id} {problem}"));
+        }
+        let is_its_check = |other: &PlanNode| other.kind == NodeKind::Check && other.deps.contains(&node.id);
+        if node.keeps_all() && self.plan.iter().any(is_its_check) {
+            self.refuse_with(
+                "check a node that combines them",
+                format!("{id} keeps all answers, but a `check` takes one"),
+            );
+        }
+        if node.needs.is_some() && spec.shape == Shape::Model && node.role.is_none() {
+            self.refuse_with(
+                "name its role",
+                format!("{id} has `needs`, which a model's plan cannot use"),
+            );
+        }
+    }
+
     fn role(&mut self, node: &PlanNode) {
         let (id, kind) = (quoted(&node.id), node.kind.as_str());
         if node.kind == NodeKind::Tool {
@@ -258,7 +280,7 @@ impl<'a> Check<'a> {
         }
         let takes_role = matches!(node.kind, NodeKind::Map | NodeKind::Reduce | NodeKind::Agent);
         let Some(name) = &node.role else {
-            if matches!(node.kind, NodeKind::Reduce | NodeKind::Agent) {
+            if matches!(node.kind, NodeKind::Reduce | NodeKind::Agent) && node.needs.is_none() {
                 let fitting = self.fitting(node.kind);
                 self.refuse(format!(
                     "{id} has no role, but a node of kind `{kind}` needs one: {fitting}"
@@ -522,7 +544,11 @@ impl<'a> Check<'a> {
                 user.kind,
                 NodeKind::Check | NodeKind::Join | NodeKind::Subplan | NodeKind::Ask
             );
-            builds_on || is_joined || user.after.contains(&node.id) || self.changes(user, &node.id)
+            builds_on
+                || user.needs.is_some()
+                || is_joined
+                || user.after.contains(&node.id)
+                || self.changes(user, &node.id)
         };
         if node.kind == NodeKind::Map && !users.iter().any(is_used) {
             self.refuse(format!("no node uses the per-item output of {id}"));
@@ -600,7 +626,7 @@ impl<'a> Check<'a> {
 const fn needs_role(node: &PlanNode) -> bool {
     match node.kind {
         NodeKind::Reduce | NodeKind::Agent | NodeKind::Tool => true,
-        NodeKind::Map => node.over.is_some(),
+        NodeKind::Map => node.over.is_some() || node.needs.is_some(),
         NodeKind::List | NodeKind::Check | NodeKind::Join | NodeKind::Subplan | NodeKind::Ask => false,
     }
 }

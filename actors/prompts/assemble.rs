@@ -22,7 +22,7 @@ use minijinja::{Value, context};
 use serde_json::Value as Json;
 
 use super::turns::{self, Drafted, FenceNames};
-use super::{Manifest, Part, WorkOrder, body, fence, signals};
+use super::{Manifest, Part, WorkOrder, body, compaction, fence, signals};
 use crate::step_loop::{POST_ARTIFACT, Turn};
 
 /// Tokens that a provider adds to a message for its frame.
@@ -79,6 +79,8 @@ impl Prompts {
 
     /// The request that follows these turns, and what it is made of.
     pub fn assemble(&self, turns: &[Turn]) -> (ModelRequest, Manifest) {
+        let settings = self.settings(turns);
+        let turns = &*compaction::shown(turns, &self.order.roles);
         let start = turns.iter().rposition(|turn| *turn == Turn::NewConversation);
         let (folded, later) = turns.split_at(start.map_or(0, |start| start + 1));
         let words = (&*self.order.roles, &self.fence_names);
@@ -95,7 +97,28 @@ impl Prompts {
         draft.shorten();
         draft.later.extend(turns::draft(later, words));
         let manifest = draft.manifest();
-        (draft.finish(self.settings(turns)), manifest)
+        (draft.finish(settings), manifest)
+    }
+
+    /// Whether the turns since the last summary have outgrown the role's `compact_tokens`.
+    pub(super) fn needs_summary(&self, turns: &[Turn]) -> bool {
+        let Some(limit) = self
+            .order
+            .role
+            .spec
+            .compact_tokens
+            .filter(|_| matches!(turns.last(), Some(Turn::Tool { .. })))
+        else {
+            return false;
+        };
+        let fresh = compaction::fresh(turns);
+        // The model must have seen a result before it is summarized away, so the latest reply's do not count.
+        let seen = &fresh[..fresh
+            .iter()
+            .rposition(|turn| matches!(turn, Turn::Reply(_)))
+            .unwrap_or(0)];
+        let drafted = turns::draft(seen, (&self.order.roles, &self.fence_names));
+        usual_tokens(drafted.iter().map(Drafted::bytes).sum()) > u64::from(limit)
     }
 
     /// Whether a request of this many tokens exceeds the cap, and a new conversation would be clearly shorter.
@@ -355,7 +378,10 @@ impl<'a> Draft<'a> {
             system: prompts.system.clone(),
             messages: std::iter::once(Message::user(first)).chain(later).collect(),
             tools: order.tools.clone(),
-            answer_schema: prompts.contract().map(|contract| contract.schema.clone()),
+            answer_schema: prompts
+                .contract()
+                .filter(|_| !order.thinks_aloud)
+                .map(|contract| contract.schema.clone()),
             answer_tokens_max: order.answer_tokens_max,
             data,
             settings,

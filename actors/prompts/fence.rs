@@ -22,7 +22,7 @@ fn candidate(text: &str, draw: u64) -> String {
 }
 
 /// The text between its fences.
-pub(super) fn wrap(text: &str) -> String {
+pub(crate) fn wrap(text: &str) -> String {
     wrap_in(&name(text), text)
 }
 

@@ -8,6 +8,7 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::document::Passage;
 use anthill_contracts::ports::model::{Message, ModelReply};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, json_bytes};
+use anthill_text::line::shortened;
 use minijinja::{Value, context};
 
 use super::{Turn, fence};
@@ -139,6 +140,18 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
             Turn::Enough => {
                 close(&mut open, &mut drafted);
                 drafted.push(Drafted::new("enough", Message::user(ENOUGH)));
+            }
+            Turn::Summary(text) => {
+                let summary = format!("Your summary of it:\n{}", fence::wrap(text));
+                drafted.push(Drafted::new("summary", Message::user(summary)));
+            }
+            Turn::Wrote(call) => {
+                let args = shortened(&call.args.to_string(), FLAW_CHARS_MAX).to_string();
+                let text = format!(
+                    "You called {} {args}. It took effect, so do not call it again.",
+                    call.tool
+                );
+                drafted.push(Drafted::new("wrote", Message::user(text)));
             }
             Turn::NewConversation => {}
         }

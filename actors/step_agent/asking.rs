@@ -8,8 +8,8 @@ use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::step::CallDetails;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{
-    AfterFailure, DeltaSink, ModelError, ModelReply, ModelRequest, ModelWarning, RequestTurn, RequestTurns,
-    Retry, StopReason, WorstCase,
+    AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ModelWarning,
+    RequestTurn, RequestTurns, Retry, StopReason, WorstCase,
 };
 use anthill_contracts::trace::TraceParent;
 use anthill_otp::mailbox::Mail;
@@ -18,6 +18,7 @@ use ractor::ActorProcessingErr;
 use tokio::sync::SetOnce;
 use tracing::debug_span;
 
+use super::cache::CacheSlot;
 use super::state::{AgentMessage, AgentState, ModelCall, Stage};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::gate::BrokenOff;
@@ -87,7 +88,18 @@ impl AgentState {
             ..full
         };
         let step = self.step_of(step_id, &request.model);
+        let (cache, is_summary) = (CacheSlot::of(&self.arguments, &request), request.hints.is_summary);
+        let replied = move |reply: Result<ModelReply, ModelError>| AgentMessage::Replied {
+            step_id,
+            reply: Box::new(reply.map(|reply| ModelReply { is_summary, ..reply })),
+        };
         let asking = async move {
+            if let Some(cache) = &cache
+                && let Some(reply) = cache.find().await
+            {
+                deltas(ModelDelta::Text(reply.text.clone()));
+                return replied(Ok(reply));
+            }
             let model = request.model.clone();
             let asking = |turns: Arc<dyn RequestTurns>| async move {
                 let reserved = turns.tokens_out_max().unwrap_or(worst.amount.tokens_out);
@@ -109,10 +121,12 @@ impl AgentState {
                 }
             };
             match gate.ask(&origin, (&model, worst), asking).await {
-                Ok(reply) => AgentMessage::Replied {
-                    step_id,
-                    reply: Box::new(reply),
-                },
+                Ok(mut reply) => {
+                    if let (Some(cache), Ok(reply)) = (cache, &mut reply) {
+                        cache.fill(reply);
+                    }
+                    replied(reply)
+                }
                 Err(BrokenOff { obstacle, lost }) => AgentMessage::Held {
                     obstacle,
                     lost: lost.map(|reply| (step_id, reply)),
@@ -259,6 +273,12 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         warnings: reply.warnings.clone(),
         new_conversation: request.starts_new_conversation(),
         mismatch: None,
+        summary: reply.is_summary,
+        cached: reply.cache.as_deref() == Some(&CacheUse::Served),
+        cache_key: match reply.cache.as_deref() {
+            Some(CacheUse::Stored { key, .. }) => Some(*key),
+            _ => None,
+        },
     };
     (details != CallDetails::default()).then(|| Box::new(details))
 }

@@ -10,6 +10,7 @@ use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::StepEffect;
+use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Mail;
@@ -19,7 +20,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{Span, debug_span};
 
 use super::state::{AgentMessage, AgentState, Stage, StepOrder};
-use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, transcript};
+use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, paging, transcript};
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
 use crate::dispatch::{CallIntent, CallOrder, edit_note};
 use crate::gate::Origin;
@@ -49,6 +50,7 @@ impl AgentState {
         };
         let refusal = own_step.is_none().then(|| self.refusal(&call.tool)).flatten();
         let is_offered = refusal.is_none() && own_step.is_none();
+        let is_for_lead = is_offered && own.is_none() && LEAD_TOOLS.contains(&call.tool.as_str());
         let refusal = refusal.or_else(|| (is_of_server && has_answers(&call.args)).then(forged));
         let task_id = self.arguments.key.task_id;
         let span = debug_span!(parent: &self.arguments.span, "execute_tool", %task_id, %step_id, tool_call_id = %call_id, tool = call.tool);
@@ -78,7 +80,13 @@ impl AgentState {
             ports,
         };
         // An MCP server may ask a question, and the lead has the answer.
-        if !writes && !is_of_server && refusal.is_none() && !caller.ports.rules.may_apply(&call.tool) {
+
+        if !writes
+            && !is_of_server
+            && !is_for_lead
+            && refusal.is_none()
+            && !caller.ports.rules.may_apply(&call.tool)
+        {
             let reading = async move {
                 let output = caller.read(&call, None).await;
                 output.map_or_else(AgentMessage::held, |output| ended(step_id, output))
@@ -227,6 +235,10 @@ impl Caller {
                     }
                 }
                 CallOrder::Return { output, stored } => return Ok(self.returned(*output, stored).await),
+                CallOrder::Page(steps) => {
+                    let page = paging::page(&self.ports, &steps, &intent.call).await;
+                    return Ok(ended(self.step_id, page.unwrap_or_else(ToolOutput::not_begun)));
+                }
                 CallOrder::Stop | CallOrder::Write { .. } => return Ok(AgentMessage::Stop),
             }
             if question.is_some() {

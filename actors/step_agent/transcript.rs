@@ -94,7 +94,7 @@ async fn recorded(ports: &AgentPorts, step: &StepRecord) -> Result<Recorded, Age
     })
 }
 
-async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest) -> Result<T, AgentFailure> {
+pub(super) async fn body<T: DeserializeOwned>(ports: &AgentPorts, digest: Digest) -> Result<T, AgentFailure> {
     let failure = |detail: String| AgentFailure {
         reason: ReasonCode::Defect,
         detail,

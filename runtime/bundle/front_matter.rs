@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use anthill_contracts::codes;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::bundle::{RoleInput, Run};
+use anthill_contracts::job::shape::Card;
 use anthill_contracts::job::spec::RoutingSpec;
 use anthill_contracts::ports::model::{Effort, Temperature, ToolChoice};
 use schemars::JsonSchema;
@@ -136,6 +137,15 @@ pub struct Own {
     pub strategies: Vec<String>,
     /// Template for the first user message.
     pub user: Option<String>,
+    /// The capability card, by which nodes with `needs` find the role.
+    pub card: Option<Card>,
+    /// The roles to which the tool `delegate` may give subtasks. Default: this role.
+    pub delegates: Vec<String>,
+    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 2.
+    pub depth_max: Option<u32>,
+    /// Tokens of turns after which the model summarizes its conversation and continues from the summary; at least 500.
+    /// Default: never.
+    pub compact_tokens: Option<u32>,
 }
 
 impl Own {

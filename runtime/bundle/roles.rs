@@ -12,7 +12,9 @@ use anthill_contracts::job::bundle::{
 };
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
 use anthill_contracts::job::plan::{Plan, PlanNode, leave_out_calls, leave_out_questions, refuse_questions};
+use anthill_contracts::job::shape::{SELECTION, SelectionAnswer};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::ports::model::OpinionAnswer;
 use anthill_contracts::ports::program::{ProgramFiles, Speech};
@@ -199,6 +201,14 @@ impl Roles {
         })
     }
 
+    /// Returns the roles of a changed copy of the bundle, with the same files and the same tools of the node.
+    pub fn with_bundle(&self, bundle: Bundle) -> Result<Self, NotReady> {
+        let tools: Vec<ToolSpec> = self.tools.values().cloned().collect();
+        Ok(Self::new(Arc::new(bundle))?
+            .with_files(ProgramFiles::clone(&self.files))
+            .with_node_tools(&tools))
+    }
+
     /// The same with the files that programs of the bundle need.
     #[must_use]
     pub fn with_files(self, files: ProgramFiles) -> Self {
@@ -337,6 +347,20 @@ impl Roles {
         self.filled(&Slot::System.of(&role.name), words)
     }
 
+    /// Returns the standing instructions of a role for a model that plays it, or its description if they need more values.
+    pub fn persona(&self, role: &ReadyRole, params: &serde_json::Map<String, serde_json::Value>) -> String {
+        let words =
+            minijinja::context! { params => Value::from(Serde(params)), can_post => false, lessons => false };
+        let system = self.system(role, words).ok().filter(|text| !text.is_empty());
+        system.unwrap_or_else(|| role.spec.description.clone())
+    }
+
+    /// Whether a role answers with the number of the statement that it selects.
+    pub fn selects(&self, role: &str) -> bool {
+        let output = self.get(role).map(|role| role.spec.output.as_str());
+        output == Some(SELECTION) && !self.bundle.contracts.contains_key(SELECTION)
+    }
+
     /// The first turn of a role.
     pub fn user(&self, role: &ReadyRole, words: Value) -> Result<String, NotReady> {
         match role.spec.user {
@@ -436,6 +460,7 @@ pub(crate) fn named_only(bundle: &Bundle) -> impl Iterator<Item = &str> {
         .filter(|(_, tool)| tool.effect.writes() || matches!(tool.run, ToolRun::SkillScript(_)));
     let code = CODE_TOOLS
         .into_iter()
+        .chain(LEAD_TOOLS)
         .filter(|name| !bundle.tools.contains_key(*name));
     writes
         .map(|(name, _)| name.as_str())
@@ -470,6 +495,7 @@ fn contract_of(bundle: &Bundle, role: &RoleSpec) -> Result<Option<Contract>, Str
     let schema = match (bundle.contracts.get(name), name.as_str()) {
         (Some(schema), _) => Arc::clone(schema),
         (None, OPINION) => Arc::new(schema_of::<OpinionAnswer>()),
+        (None, SELECTION) => Arc::new(schema_of::<SelectionAnswer>()),
         // Models answer with objects alone.
         (None, JSON) if role.run == Run::Model => Arc::new(json!({ "type": "object" })),
         (None, JSON) => Arc::new(json!({})),

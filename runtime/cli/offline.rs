@@ -117,7 +117,7 @@ fn drawn_number() -> u64 {
 
 /// The knowledge of a data directory that a command holds.
 pub(crate) struct OfflineKnowledge {
-    handle: KnowledgeHandle,
+    pub(crate) handle: KnowledgeHandle,
     store: Arc<KnowledgeDb>,
     stop: Box<dyn FnOnce() + Send>,
     task: JoinHandle<()>,
@@ -125,7 +125,7 @@ pub(crate) struct OfflineKnowledge {
 
 impl OfflineKnowledge {
     /// Opens the directory and starts the actor.
-    async fn start(config: &Config) -> Result<Self, UserError> {
+    pub(crate) async fn start(config: &Config) -> Result<Self, UserError> {
         let store = boot::open_knowledge(config)?;
         let arguments = KnowledgeArguments {
             builtins: learning::builtins(config.knowledge.shipped).into(),

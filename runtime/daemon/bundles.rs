@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use anthill_actors::{claims, planner};
+use anthill_actors::{lead_tools, planner};
 use anthill_bundle::checks::{ANSWERS, Answers, QUOTES, Quotes};
 use anthill_bundle::folder::lock::{LOCK, Lock};
 use anthill_bundle::folder::{self, Files, Flaw, Known, MANIFEST, Reading, SERVERS};
@@ -359,7 +359,10 @@ pub(crate) fn node_tools() -> &'static [ToolSpec] {
     static SPECS: OnceLock<Vec<ToolSpec>> = OnceLock::new();
     SPECS.get_or_init(|| {
         let tools = StandardToolbox::new().specs().into_iter();
-        tools.chain([post_artifact_spec(), claims::spec()]).collect()
+        tools
+            .chain([post_artifact_spec()])
+            .chain(lead_tools::specs())
+            .collect()
     })
 }
 

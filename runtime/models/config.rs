@@ -70,6 +70,13 @@ pub struct ProviderConfig {
     /// provider `gemini`, and otherwise `https://api.openai.com/v1`.
     #[serde(default)]
     pub base_url: Option<String>,
+    /// Base URLs of further servers with the same models. Requests that share a long prefix go to the same one. Default: none.
+    #[serde(default)]
+    pub replicas: Vec<String>,
+    /// The number of slots of each llama.cpp server (its `--parallel`). Requests that share a long prefix go to the same slot.
+    /// Default: the server chooses.
+    #[serde(default)]
+    pub slots: Option<u32>,
     /// Name of the environment variable that contains the API key. Default: `ANTHROPIC_API_KEY`, `GEMINI_API_KEY` or
     /// `OPENAI_API_KEY` for the provider of that name, and no key for other providers. The empty string means no key.
     #[serde(default)]
@@ -159,6 +166,8 @@ impl ProviderConfig {
         Self {
             kind,
             base_url: None,
+            replicas: Vec::new(),
+            slots: None,
             key_env: None,
             key_header: None,
             body: Map::new(),
@@ -216,6 +225,14 @@ impl ProviderConfig {
         }
     }
 
+    /// Returns the same provider at another base URL.
+    pub(crate) fn at(&self, base_url: &str) -> Self {
+        Self {
+            base_url: Some(base_url.to_owned()),
+            ..self.clone()
+        }
+    }
+
     /// Where requests of the configured protocol are sent.
     pub(crate) fn endpoint(&self, name: &str) -> Result<Url, ConfigError> {
         self.url(name, self.kind.path())
@@ -259,6 +276,9 @@ impl ProviderConfig {
 
     fn check(&self, name: &str) -> Result<(), ConfigError> {
         self.endpoint(name)?;
+        for replica in &self.replicas {
+            self.at(replica).endpoint(name)?;
+        }
         self.extras().check().map_err(|detail| ConfigError::Entry {
             table: format!("models.providers.{name}"),
             detail,
@@ -289,6 +309,12 @@ impl ProviderConfig {
             .find(|(_, span)| span.duration() == Duration::ZERO)
         {
             return Err(out_of_range(key, "above 0".to_owned()));
+        }
+        if self
+            .slots
+            .is_some_and(|slots| !(1..=CONCURRENCY_MAX_LIMIT).contains(&slots))
+        {
+            return Err(out_of_range("slots", format!("1 to {CONCURRENCY_MAX_LIMIT}")));
         }
         if self.retries_max > RETRIES_MAX_LIMIT {
             return Err(out_of_range("retries_max", format!("0 to {RETRIES_MAX_LIMIT}")));

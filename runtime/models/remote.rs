@@ -7,6 +7,7 @@
 //! Always streaming, also where no caller listens: silence is then told apart from slowness. An answer counts only when
 //! the model has said why it stopped; everything else is a failure.
 
+mod affinity;
 mod alike;
 mod anthropic;
 pub(crate) mod backoff;
@@ -41,6 +42,7 @@ mod wire;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use affinity::Affinity;
 use alike::Alike;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
@@ -95,6 +97,7 @@ pub(crate) struct Remote {
     dialects: Mutex<BTreeMap<String, Dialect>>,
     /// Refusals since the last answer.
     alike: Alike,
+    affinity: Affinity,
     limiters: Arc<Limiters>,
     retries: Mutex<RetryBudget>,
     clock: Arc<dyn Clock>,
@@ -129,6 +132,7 @@ impl Remote {
             catalog,
             dialects: Mutex::default(),
             alike: Alike::default(),
+            affinity: Affinity::default(),
             limiters: Arc::new(Limiters::new(&name, &config, Arc::clone(&clock), account)),
             retries: Mutex::default(),
             clock,

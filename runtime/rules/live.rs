@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::call::Decision;
 use anthill_contracts::ports::policy::{CallFacts, Policy, PolicyRuling, Rules};
 
 use crate::file::{Author, Flaw, PolicyFile};
-use crate::ruling;
+use crate::ruling::{self, RuleResult};
 
 /// Maximum number of cached bundle files.
 const CACHED_MAX: usize = 64;
@@ -135,6 +136,14 @@ impl Rules for BundleRules {
         let settings = self.current.get();
         let mut rules = settings.file.rules.iter().chain(&self.file.rules);
         rules.any(|rule| rule.covers(tool))
+    }
+
+    fn forbids(&self, facts: &CallFacts<'_>) -> bool {
+        let mut is_denied = false;
+        ruling::decide(&self.current.get().file, &self.file, facts, |rule, result| {
+            is_denied |= rule.decision == Decision::Deny && *result == RuleResult::Match;
+        });
+        is_denied
     }
 
     fn is_draft(&self, tenant: &TenantId) -> bool {

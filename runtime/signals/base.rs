@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::id::{ModelName, ScopePath, SignalId};
+use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
 use anthill_contracts::ports::clock::Timestamp;
@@ -29,6 +30,7 @@ use crate::facts::fact::{Fact, Why};
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
+mod choices;
 mod choose;
 mod curate;
 mod cut;
@@ -256,8 +258,39 @@ impl KnowledgeBase {
 
     /// Takes in how a run ended. Who calls it makes sure that a receipt is concluded once.
     pub fn conclude(&mut self, conclusion: &RunReport, now: u64) -> Concluded {
+        if let Some(option) = option_of(&conclusion.receipt) {
+            let facts = choices::measure(&mut self.held, option, conclusion, now);
+            return Concluded {
+                facts,
+                ..Concluded::default()
+            };
+        }
         self.end_trials(&conclusion.receipt);
         self.learner().conclude(conclusion, now)
+    }
+
+    /// Returns the track records of options, as a tenant sees them.
+    pub fn track_records(
+        &mut self,
+        tenant: u128,
+        scope: &ScopePath,
+        options: &[SignalId],
+        now: u64,
+    ) -> Vec<TrackRecord> {
+        self.views.refresh(&self.held, tenant, now);
+        let record = |option: &SignalId| {
+            Some(choices::record(
+                &self.held,
+                self.views.get(tenant)?,
+                *option,
+                scope,
+                now,
+            ))
+        };
+        options
+            .iter()
+            .map(|option| record(option).unwrap_or_default())
+            .collect()
     }
 
     /// Lets other runs try the new signals that this one was shown.

@@ -316,7 +316,10 @@ impl JobFold {
                 self.ask(step_id, at, delta);
                 self.held.remove(&step_id);
             }
-            JobEvent::StepRecorded { task_id, step } => self.record(task_id, step, at, delta),
+            JobEvent::StepRecorded { task_id, step } => {
+                delta.memos.extend(self.cached_answer(&step, at));
+                self.record(task_id, step, at, delta);
+            }
             JobEvent::ArtifactPosted { version, .. }
             | JobEvent::TextExtracted { version }
             | JobEvent::WorkspaceChanged { version } => {
@@ -402,6 +405,22 @@ impl JobFold {
             review,
         });
         entry.reviews += 1;
+    }
+
+    /// Returns a model's answer as an entry of the answer cache. A task has many, so the step's id takes the place of the task's.
+    fn cached_answer(&self, step: &StepRecord, at: Timestamp) -> Option<MemoEntry> {
+        Some(MemoEntry {
+            key: step.details.as_ref()?.cache_key?,
+            tenant: self.state.spec.as_ref()?.tenant.clone(),
+            at,
+            memo: Memo {
+                job_id: self.state.job_id,
+                task_id: TaskId::from_bytes(*step.step_id.as_bytes()),
+                output: step.answer,
+                cost: step.cost,
+                score: None,
+            },
+        })
     }
 
     /// Finished work, as a later job finds it.

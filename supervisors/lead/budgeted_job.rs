@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension, Limits, Millis, Usd};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::JobState;
 use anthill_policy::ledger::Ledger;
@@ -50,6 +50,9 @@ impl BudgetedJob {
             JobEvent::StepAsked { step_id, .. } => self.ledger.ask(*step_id),
             JobEvent::StepLost { step_id, cost, .. } => self.ledger.lose(*step_id, *cost),
             JobEvent::TaskStarted { task_id, .. } if self.has_agent(*task_id) => self.charge_agent(*task_id),
+            JobEvent::WaitEnded { task_id, outcome } if !outcome.spent.is_zero() => {
+                self.open_account(*task_id)
+            }
             JobEvent::JobPaused { wall_ms, .. }
             | JobEvent::JobSucceeded { wall_ms, .. }
             | JobEvent::JobFailed { wall_ms, .. }
@@ -80,21 +83,49 @@ impl BudgetedJob {
         self.ledger.left(Dimension::Wall)
     }
 
+    /// Sets a task's limits: those of its node, counted from the start of its present work, less what its subtasks have cost.
+    fn open_account(&mut self, task_id: TaskId) {
+        let Some((_, node)) = self.state.node_of(task_id) else {
+            return;
+        };
+        let (before, delegated) = (
+            self.state.tasks[&task_id].base().spent,
+            self.waits.delegated(task_id, &self.tasks),
+        );
+        let steps_max = self
+            .state
+            .spec
+            .as_ref()
+            .map(|spec| u64::from(spec.work.steps_per_task_max));
+        // A subtask that overran its share must not put its parent over the limit.
+        let least = if delegated.is_zero() {
+            Amount::ZERO
+        } else {
+            self.ledger
+                .task_committed(task_id)
+                .plus(self.ledger.task_reserved(task_id))
+        };
+        let limits = Limits::from_fn(|dimension| {
+            let own = node
+                .budget
+                .get(dimension)
+                .map(|limit| limit.saturating_sub(delegated.get(dimension)));
+            let limit = own
+                .into_iter()
+                .chain(steps_max.filter(|_| dimension == Dimension::Steps))
+                .min()?;
+            Some(
+                limit
+                    .saturating_add(before.get(dimension))
+                    .max(least.get(dimension)),
+            )
+        });
+        self.ledger.open_task(task_id, limits);
+    }
+
     /// Charges the agent of an attempt. The task's account opens with it: a task that waits owns none.
     fn charge_agent(&mut self, task_id: TaskId) {
-        if let Some((_, node)) = self.state.node_of(task_id) {
-            let mut limits = node.budget;
-            if let Some(spec) = &self.state.spec {
-                let steps_max = u64::from(spec.work.steps_per_task_max);
-                limits.steps = Some(limits.steps.map_or(steps_max, |steps| steps.min(steps_max)));
-            }
-            let before = self
-                .state
-                .tasks
-                .get(&task_id)
-                .map_or(Amount::ZERO, |task| task.base().spent);
-            self.ledger.open_task(task_id, beyond(limits, before));
-        }
+        self.open_account(task_id);
         // The limit was checked before the event was written.
         let _ = self.ledger.charge(
             Some(task_id),
@@ -103,23 +134,6 @@ impl BudgetedJob {
                 ..Amount::ZERO
             },
         );
-    }
-}
-
-/// The same limits, counted from what is spent already.
-fn beyond(limits: Limits, spent: Amount) -> Limits {
-    let raised = |limit: Option<u64>, dimension: Dimension| {
-        limit.map(|limit| limit.saturating_add(spent.get(dimension)))
-    };
-    Limits {
-        tokens_in: raised(limits.tokens_in, Dimension::TokensIn),
-        tokens_out: raised(limits.tokens_out, Dimension::TokensOut),
-        usd: raised(limits.usd.map(|usd| usd.0), Dimension::Usd).map(Usd),
-        tool_calls: raised(limits.tool_calls, Dimension::ToolCalls),
-        steps: raised(limits.steps, Dimension::Steps),
-        wall: raised(limits.wall.map(|span| span.0), Dimension::Wall).map(Millis),
-        agents: raised(limits.agents, Dimension::Agents),
-        search_steps: raised(limits.search_steps, Dimension::SearchSteps),
     }
 }
 

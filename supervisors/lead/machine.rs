@@ -8,7 +8,7 @@
 //! Invariants: at most [`FRAMES_AHEAD_MAX`] appends under way, in their order; nothing held leaves before its frame is
 //! durable; a task ends once; a step is recorded once; a late report of an attempt that is gone changes nothing.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use agentless::AgentlessNodes;
@@ -20,6 +20,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, NodeId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::call::DeferredEnd;
+use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::Timestamp;
@@ -51,10 +52,14 @@ mod assignment;
 mod budgeting;
 mod bugs;
 mod call_answer;
+mod cancelling;
 mod changes;
+mod choices;
 mod closing;
 mod compensation;
+mod coordination;
 mod crashes;
+mod delegation;
 mod dispatch;
 mod ending;
 mod frames;
@@ -67,6 +72,7 @@ mod lookup;
 mod material;
 mod messages;
 mod nodes;
+mod parts;
 mod phases;
 mod planning;
 mod plans;
@@ -82,8 +88,10 @@ mod sending;
 mod shares;
 mod stalls;
 mod standing;
+mod steering;
 mod tasks;
 mod texts;
+mod waiting;
 mod workspace;
 
 pub use assignment::{AgentPlan, AgentTask};
@@ -98,7 +106,7 @@ pub use material::Prices;
 pub use messages::{Cx, Invalidation, JobRequest, LeadInput, LeadStep};
 pub use planning::{PlanProposal, PlanRequest};
 pub use questions::PersonAnswer;
-pub use reading::{Found, QuestionDraft, Reading, Subject};
+pub use reading::{Answers, Compared, Found, QuestionDraft, Reading, Subject};
 
 /// Appends that may be under way at once: one that is synced, and one that the store finds when it is done.
 pub const FRAMES_AHEAD_MAX: usize = 2;
@@ -122,8 +130,14 @@ pub struct Lead<B = NoBugs> {
     sends: BTreeMap<TaskId, Sending>,
     /// What follows for agents that were ordered to stop, unless their task is parked.
     after_stops: BTreeMap<AgentKey, AfterStop>,
-    /// The time for which the timer of approvals is set.
+    /// The time for which the timer of approvals and waiting calls is set.
     expiry_timer: Option<Timestamp>,
+    /// The earliest deadline of a waiting call.
+    waits_due: Option<Timestamp>,
+    /// Cancelled tasks whose model calls may still end.
+    leftovers: BTreeSet<TaskId>,
+    /// The choices to record if the job is new.
+    choices: Vec<Choice>,
     /// The current task of a compensation, and the write that it undoes.
     undoing: Option<(TaskId, ToolCallId)>,
     /// The changes to the workspace that belong to the review being handled.
@@ -190,6 +204,9 @@ impl<B: Bugs> Lead<B> {
             sends: BTreeMap::new(),
             after_stops: BTreeMap::new(),
             expiry_timer: None,
+            waits_due: None,
+            leftovers: BTreeSet::new(),
+            choices: Vec::new(),
             undoing: None,
             merging: None,
             is_patch_asked: false,
@@ -229,6 +246,13 @@ impl<B: Bugs> Lead<B> {
     #[must_use]
     pub fn with_rules(mut self, rules: Arc<dyn Rules>) -> Self {
         self.rules = rules;
+        self
+    }
+
+    /// The same lead for a job that was submitted with these choices.
+    #[must_use]
+    pub fn with_choices(mut self, choices: Vec<Choice>) -> Self {
+        self.choices = choices;
         self
     }
 
@@ -372,6 +396,7 @@ impl<B: Bugs> Lead<B> {
                 reasons,
             } => self.on_validated(plan, author, reasons),
             LeadInput::Crashed { agent, detail } => self.on_crashed(cx, agent, &detail),
+            LeadInput::BackoffOver { task_id } if self.leftovers.contains(&task_id) => self.dismiss(task_id),
             LeadInput::BackoffOver { task_id } => self.crashes().end_wait(task_id),
             LeadInput::ExpiryDue => self.expiry_timer = None,
             LeadInput::WallOver => self.on_wall_over(),
@@ -409,6 +434,11 @@ impl<B: Bugs> Lead<B> {
         if let Some((spec, bundle)) = new.filter(|_| self.record.job.spec.is_none()) {
             self.record.outbox.blobs.extend(bundle);
             self.record.emit(JobEvent::JobSubmitted { spec });
+            for choice in std::mem::take(&mut self.choices) {
+                self.record.emit(JobEvent::ChoiceMade {
+                    choice: Box::new(choice),
+                });
+            }
         }
         let job = &self.record.job;
         let ended = job.status.is_terminal().then(|| DeferredEnd {
@@ -419,6 +449,7 @@ impl<B: Bugs> Lead<B> {
         });
         self.record.emit(JobEvent::LeadChanged { node_id, epoch });
         self.record.book_lost(None);
+        self.release_cancelled();
         if let Some(limits) = topup {
             self.record.emit(JobEvent::BudgetToppedUp { limits });
         }
@@ -515,7 +546,14 @@ impl<B: Bugs> Lead<B> {
         }
         match self.state {
             LeadState::Working => {
-                self.start_ready();
+                // A task that fails to start may end the wait of another.
+                loop {
+                    self.settle_waits();
+                    self.start_ready();
+                    if !self.record.may_end_waits || self.state != LeadState::Working {
+                        break;
+                    }
+                }
                 // The result may cite a text that is not stored yet.
                 if !self.listing_asked {
                     self.finish_if_complete(cx);

@@ -23,6 +23,7 @@ use anthill_contracts::id::{JobId, NodeId, StepId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
+use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
@@ -40,6 +41,7 @@ use anthill_contracts::ports::tool::{ToolSpec, Toolbox};
 use anthill_contracts::ports::workspace::Commands;
 use anthill_otp::mailbox::{Mail, Mailbox, MailboxBounds};
 use appender::Appender;
+use branches::Branches;
 use futures::future::BoxFuture;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use registry::AgentRegistry;
@@ -59,6 +61,7 @@ use crate::watch::{JobEnd, JobProgress};
 pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
+mod branches;
 mod counts;
 mod inputs;
 mod registry;
@@ -130,6 +133,8 @@ pub(crate) struct LeadArguments {
     pub(crate) spec: Option<Arc<JobSpec>>,
     /// The body of a new job's bundle.
     pub(crate) bundle: Vec<Blob>,
+    /// The choices that were made for a new job.
+    pub(crate) choices: Vec<Choice>,
     pub(crate) topup: Option<Limits>,
     /// Work that a person calls wrong.
     pub(crate) invalid: Option<Invalidation>,
@@ -171,6 +176,7 @@ pub(crate) struct LeadShell {
     /// The living blackboard, or the one that has just ended.
     blackboard: Option<ActorCell>,
     registry: AgentRegistry<AgentHandle>,
+    branches: Branches,
     /// Whether agents wait for budget; see [`Origin::awaited`].
     budget_waits: watch::Sender<bool>,
     epoch: u64,
@@ -241,16 +247,14 @@ impl Actor for LeadActor {
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let Some(shell) = state else { return Ok(()) };
-        let (actor, detail) = match event {
-            SupervisionEvent::ActorTerminated(cell, _, reason) => (
-                cell.get_id(),
-                reason.unwrap_or_else(|| "it stopped without reporting a result".to_owned()),
-            ),
-            SupervisionEvent::ActorFailed(cell, error) => (cell.get_id(), error.to_string()),
-            _ => return Ok(()),
+        let Some((actor, detail)) = branches::end_of(event) else {
+            return Ok(());
         };
-        if !shell.registry.contains(actor) {
-            // Only the blackboard is linked beside the agents.
+        if shell
+            .blackboard
+            .as_ref()
+            .is_some_and(|blackboard| blackboard.get_id() == actor)
+        {
             warn!(job_id = %shell.arguments.job_id, detail, "the blackboard stopped; restarting it");
             return Ok(myself.send_message(Mail::own(happened(LeadInput::BlackboardEnded)))?);
         }
@@ -314,10 +318,12 @@ impl LeadShell {
         let shell = Self {
             machine: Lead::new(job, lease.last_seq, roles)
                 .with_tools(tools, prices)
-                .with_rules(policy),
+                .with_rules(policy)
+                .with_choices(arguments.choices.clone()),
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
+            branches: Branches::new(ends_to(myself.clone())),
             budget_waits: watch::Sender::new(false),
             epoch: lease.epoch,
             span,
@@ -435,6 +441,11 @@ impl LeadShell {
                 // One that has not started yet is told when it has.
                 let _ = self.registry.handle(key).map(AgentHandle::stop_waiting);
             }
+            LeadStep::StopAgent(key) => {
+                if let Some(actor) = self.registry.actor(key) {
+                    self.branches.kill(Some(actor));
+                }
+            }
             LeadStep::StopAgents => self.stop_agents()?,
             LeadStep::Compose(partial) => self.compose(*partial),
             LeadStep::MakePatch { merges, unfinished } => self.make_patch(merges, unfinished),
@@ -483,6 +494,7 @@ impl LeadShell {
             rounds_max: plan.rounds_max,
             is_fallback: plan.is_fallback,
             needs_full_limit: plan.needs_full_limit,
+            sample: plan.sample,
             setting: plan.setting,
             origin,
             ports: self.ports.clone(),
@@ -496,8 +508,10 @@ impl LeadShell {
             ),
         };
         debug!(%job_id, task_id = %key.task_id, attempt = key.attempt, kind = key.kind.as_str(), "agent started");
-        let (handle, cell) = AgentHandle::start(arguments, self.myself.get_cell()).await?;
+        let (supervisor, path) = self.branches.grow(self.myself.get_cell(), plan.branches).await?;
+        let (handle, cell) = AgentHandle::start(arguments, supervisor).await?;
         self.registry.insert(key, cell.get_id(), handle);
+        self.branches.insert(cell, path);
         Ok(())
     }
 
@@ -541,8 +555,11 @@ impl LeadShell {
     }
 
     async fn on_agent_ended(&mut self, actor: ActorId, detail: String) -> Result<(), ActorProcessingErr> {
-        if let Some(agent) = self.registry.remove(actor) {
-            self.step(LeadInput::Crashed { agent, detail }).await?;
+        for actor in self.branches.remove(actor) {
+            if let Some(agent) = self.registry.remove(actor) {
+                let detail = detail.clone();
+                self.step(LeadInput::Crashed { agent, detail }).await?;
+            }
         }
         if self.stopping && self.registry.is_empty() {
             self.step(LeadInput::AgentsStopped).await?;
@@ -554,11 +571,7 @@ impl LeadShell {
     fn stop_agents(&mut self) -> Result<(), ActorProcessingErr> {
         // Every agent that was decided before has been started by now, and none is decided any more.
         self.stopping = true;
-        for agent in self.myself.get_cell().get_children() {
-            if self.registry.contains(agent.get_id()) {
-                agent.kill();
-            }
-        }
+        self.branches.kill(None);
         if self.registry.is_empty() {
             // The machine may wait for agents that are gone without it knowing.
             self.myself
@@ -726,6 +739,13 @@ fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
         control: 16,
     };
     Mailbox::new(lead, bounds)
+}
+
+/// The way by which supervisors pass the ends of agents on to a lead, behind those agents' reports.
+fn ends_to(lead: ActorRef<Mail<LeadMessage>>) -> branches::EndSink {
+    Arc::new(move |actor, detail| {
+        drop(lead.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail })))
+    })
 }
 
 /// Wraps an input as own mail.

@@ -43,6 +43,13 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
+    pub(crate) fn new(roles: Arc<Roles>) -> Result<Self, UserError> {
+        Ok(Self {
+            body: body_of(roles.bundle())?,
+            roles,
+        })
+    }
+
     /// All that must be kept of it.
     pub(crate) fn bodies(&self) -> Vec<Blob> {
         let files = self.roles.files().files.values();
@@ -96,17 +103,21 @@ impl Bundles {
         if own_plan.is_some_and(|plan| !plan.iter().any(PlanNode::hands_on)) {
             return Ok((spec, kept));
         }
+        Ok((self.name_in(JobSpec::clone(&spec), &kept), kept))
+    }
+
+    /// Returns a job that names this bundle by its address.
+    pub(crate) fn name_in(&self, spec: JobSpec, kept: &Kept) -> Arc<JobSpec> {
         let address = kept.body.digest();
         self.hold(address, &kept.roles);
         let bundle = BundleRef::Kept {
             name: kept.roles.bundle().name.clone(),
             address,
         };
-        let spec = JobSpec {
+        Arc::new(JobSpec {
             bundle: Some(bundle),
-            ..JobSpec::clone(&spec)
-        };
-        Ok((Arc::new(spec), kept))
+            ..spec
+        })
     }
 
     /// The roles of a job that has begun.

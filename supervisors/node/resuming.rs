@@ -217,6 +217,12 @@ fn invalidation(job: &JobState, task_id: TaskId, because: String) -> Result<Inva
         );
         return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
     };
+    if let Some(parent) = job.node_of(task_id).and_then(|(_, node)| node.parent()) {
+        let message = format!(
+            "cannot redo {task_id}: it is a subtask; invalidate the task that delegated it, {parent}"
+        );
+        return Err(UserError::new(&codes::REQUEST_INVALID, message));
+    }
     Ok(Invalidation {
         task_id,
         times: task.base().times,

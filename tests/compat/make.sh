@@ -81,6 +81,7 @@ daemon_data() {
 EOF
     wait_until is_paused question
     if anthill explain AH0721 >/dev/null 2>&1; then worker_data; fi
+    if anthill schema plan | grep -q first_valid; then shapes_data; fi
     expect 5 anthill run provider.toml
     anthill pause bundle:notes --because "under review" >/dev/null
 
@@ -99,6 +100,14 @@ worker_data() {
         message 2 "{\"done\": {\"id\": $id, \"ok\": true}}" >/dev/null
         message 3 "$end" >/dev/null
     done
+}
+
+# Leaves a job with attempts, a debate, a role found by its card, a subtask and cached answers.
+shapes_data() {
+    mkdir examples
+    cp -R "$here/../../examples/shapes" examples
+    echo 'work = { cache = "1h" }' >>examples/shapes/job.toml
+    anthill run examples/shapes/job.toml >/dev/null
 }
 
 message() {

@@ -54,8 +54,11 @@ EXTENSIONS: dict[str, dict[str, Any]] = {
         "extra_content": dict[str, object],
         "provider_specific_fields": dict[str, object],
     },
-    # Gateways pass Anthropic's cache markers on to Claude.
-    "CompletionCreateParamsStreaming": {"cache_control": CacheControlEphemeralParam},
+    # Gateways pass Anthropic's cache markers on to Claude; llama.cpp has slots.
+    "CompletionCreateParamsStreaming": {
+        "cache_control": CacheControlEphemeralParam,
+        "id_slot": int,
+    },
     "ChatCompletionContentPartTextParam": {"cache_control": CacheControlEphemeralParam},
     # The SDK has dropped these, but older Claude models accept them.
     "MessageCreateParamsStreaming": {"temperature": float, "top_p": float},

@@ -24,6 +24,7 @@ mod routing;
 mod same;
 mod served;
 mod servers;
+mod shapes;
 mod shipped;
 mod skills;
 mod tidy;

@@ -12,8 +12,8 @@ use anthill_lab::linked::{self, Event};
 use anthill_lab::links::node;
 use anthill_lab::machine::{files, manual, outcomes};
 use anthill_lab::{
-    Progress, Report, Target, WorldPatch, credit, drift, heterogeneity, join, merge, planted, poison,
-    real_choice, replay, retrieval, scaling, spread, stalls,
+    Progress, Report, Target, WorldPatch, advisor, cards, credit, drift, heterogeneity, join, merge, planted,
+    poison, real_choice, replay, retrieval, scaling, spread, stalls,
 };
 use clap::{Parser, ValueEnum};
 use comfy_table::{Table, presets};
@@ -41,7 +41,7 @@ struct Arguments {
     /// Data directory of `anthill`; measurements are cached in its `bench` subdirectory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Directory with the tables of recorded outcomes for `replay`
+    /// Directory with the tables of recorded outcomes for `replay` and `width`
     #[arg(long, value_name = "DIR")]
     outcomes: Option<PathBuf>,
     /// Run each node as a separate process, connected like daemons (`poison`, `drift`, `join` and `planted` only)
@@ -104,6 +104,12 @@ enum Experiment {
     Spread,
     /// Detection of looping agents among agents that only appear to loop
     Stalls,
+    /// Attempts in waves, all at once and as a ladder, on recorded model outcomes
+    Width,
+    /// The advisor's choice of shape compared with fixed shapes
+    Advisor,
+    /// Time to find a role among 10 000 capability cards
+    Cards,
 }
 
 impl Experiment {
@@ -136,6 +142,11 @@ impl Experiment {
                 &files::measured(&folders.cache(), progress, &mono)?,
                 progress,
             ),
+            Self::Advisor => advisor::run(patch, progress),
+            Self::Cards => cards::run(patch, &mono),
+            Self::Width => {
+                replay::widths::run(patch, &outcomes::outcomes(folders.outcomes.as_deref())?, progress)
+            }
             Self::Replay => replay::run(patch, &outcomes::outcomes(folders.outcomes.as_deref())?, progress),
         })
     }

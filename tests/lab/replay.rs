@@ -10,6 +10,7 @@
 //! without them there is nothing to say. One set of numbers serves for all, that of the runtime.
 
 pub mod table;
+pub mod widths;
 
 mod ladders;
 mod learners;
@@ -143,15 +144,19 @@ impl Ways {
     }
 }
 
-/// A job lists as many models as it may, any of the table, from cheap to dear.
-fn ladder(table: &Table, seed: u64) -> Ladder {
+/// Returns the table of a job that lists this number of models: any, the cheapest first.
+fn listed(table: &Table, count: usize, seed: u64) -> Table {
     let by_price = table.by_price();
     let mut lots = Lots::of(&[seed, LIST_LOTS]);
     let places: Vec<usize> = (0..by_price.len()).collect();
-    let mut listed = lots.some(&places, RoutingSpec::MODELS_MAX);
+    let mut listed = lots.some(&places, count);
     listed.sort_unstable();
     let listed: Vec<usize> = listed.into_iter().map(|place| by_price[place]).collect();
-    let table = table.only(&listed);
+    table.only(&listed)
+}
+
+fn ladder(table: &Table, seed: u64) -> Ladder {
+    let table = listed(table, RoutingSpec::MODELS_MAX, seed);
     let ours = ladders::ours(&table, Check::PERFECT, seed);
     let informed = ladders::informed(&table, seed);
     Ladder {

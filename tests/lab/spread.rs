@@ -168,7 +168,8 @@ fn load(nodes: usize, world: (usize, usize), seed: u64) -> (f64, f64) {
     (bytes, held.iter().sum::<f64>() / held.len() as f64)
 }
 
-fn quantile(sorted: &[f64], share: f64) -> f64 {
+/// Returns the value below which this share of sorted values lies.
+pub(crate) fn quantile(sorted: &[f64], share: f64) -> f64 {
     let place = (sorted.len() as f64 * share).ceil().max(1.0) - 1.0;
     #[expect(
         clippy::cast_possible_truncation,

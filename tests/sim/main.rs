@@ -31,5 +31,6 @@ mod receipts;
 mod run;
 mod schedule;
 mod seeds;
+mod shapes;
 mod store;
 mod swarm;

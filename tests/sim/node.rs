@@ -471,6 +471,7 @@ impl Sim {
             LeadStep::ArmExpiry { wait_ms } => self.input_after(no, wait_ms, LeadInput::ExpiryDue),
             LeadStep::Reply(outcome) => return self.on_reply(no, &outcome),
             LeadStep::StopWaiting(_) => {}
+            LeadStep::StopAgent(_) => unreachable!("these plans have no attempts or subtasks"),
             LeadStep::StopAgents => {
                 self.stop_agents(no);
                 self.input_after(no, delay_ms, LeadInput::AgentsStopped);

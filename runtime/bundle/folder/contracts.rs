@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::job::bundle::{JSON, RoleSpec, Run, TEXT};
+use anthill_contracts::job::shape::SELECTION;
 use serde_json::Value;
 
 use super::Reader;
@@ -55,7 +56,7 @@ impl Reader<'_> {
                 );
                 continue;
             }
-            let is_known = matches!(name.as_str(), TEXT | JSON | OPINION)
+            let is_known = matches!(name.as_str(), TEXT | JSON | OPINION | SELECTION)
                 || self.reading.bundle.contracts.contains_key(name)
                 || self.files.contains_key(&format!("contracts/{name}.json"));
             if !is_known {

@@ -4,14 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{EVERY_TOOL, RoleSpec, TEXT};
+use anthill_contracts::job::bundle::{DEPTH_MAX, EVERY_TOOL, RoleSpec, Run, TEXT};
 use anthill_contracts::job::spec::ReviewSpec;
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::ports::model::{ModelSettings, ToolChoice};
 
 use super::{Reader, line_of, names};
 use crate::front_matter::{self, FrontMatter, RoleFile};
-use crate::roles::OPINION;
+use crate::roles::{OPINION, works};
 use crate::templates::{self, Slot};
+
+/// The smallest `compact_tokens`; a summary of less saves nothing.
+const COMPACT_TOKENS_MIN: u32 = 500;
 
 impl Reader<'_> {
     pub(super) fn roles(&mut self) {
@@ -133,8 +137,13 @@ impl Reader<'_> {
             scope: own.scope,
             strategies: own.strategies,
             proposes: own.proposes,
+            card: own.card,
+            delegates: own.delegates,
+            depth_max: own.depth_max,
+            compact_tokens: own.compact_tokens,
         };
         self.tool_choice(&role, at("tool_choice"));
+        self.context(&role, &at);
         self.contracts_of(&role, &at);
         self.strategies(&role, at("strategies"));
         self.places.insert(name.clone(), (at("checks"), at("takes")));
@@ -143,6 +152,36 @@ impl Reader<'_> {
         self.templates(&role, &at, file.lines_before + blank_lines);
         self.reading.role_files.insert(name.clone(), self.file.clone());
         self.reading.bundle.roles.insert(name, Arc::new(role));
+    }
+
+    /// Checks the settings for subtasks and compaction.
+    fn context(&mut self, role: &RoleSpec, at: &dyn Fn(&str) -> usize) {
+        if role
+            .depth_max
+            .is_some_and(|depth| !(1..=DEPTH_MAX).contains(&depth))
+        {
+            self.flaw(
+                at("depth_max"),
+                format!("invalid `depth_max`: expected 1 to {DEPTH_MAX}"),
+                "choose another number",
+            );
+        }
+        if !role.delegates.is_empty() && !role.tools.iter().any(|tool| tool == DELEGATE) {
+            self.flaw(
+                at("delegates"),
+                "`delegates` has no effect without the tool `delegate`",
+                "add it to `tools`",
+            );
+        }
+        if role
+            .compact_tokens
+            .is_some_and(|tokens| tokens < COMPACT_TOKENS_MIN || role.run != Run::Model)
+        {
+            let message = format!(
+                "invalid `compact_tokens`: expected at least {COMPACT_TOKENS_MIN}, in a role that a model runs"
+            );
+            self.flaw(at("compact_tokens"), message, "raise or remove it");
+        }
     }
 
     fn tool_choice(&mut self, role: &RoleSpec, line: usize) {
@@ -199,6 +238,22 @@ impl Reader<'_> {
                 let message = format!("the role takes `{output}`, which no role produces");
                 let remedy = "use the `output` of another role".to_owned();
                 flaws.push((file.clone(), takes, message, remedy));
+            }
+            for delegate in bundle.delegates_of(name) {
+                let what = match bundle.role(delegate) {
+                    None => "does not exist",
+                    Some(other) if !works(other) || other.proposes || other.compose.is_some() => {
+                        "cannot work on a subtask"
+                    }
+                    Some(_) => continue,
+                };
+                let remedy = "list roles without `compose` and `proposes` in `delegates`".to_owned();
+                flaws.push((
+                    file.clone(),
+                    1,
+                    format!("the role delegates to `{delegate}`, which {what}"),
+                    remedy,
+                ));
             }
             let Some(critic) = role.critic() else { continue };
             let (what, remedy) = match bundle.roles.get(critic) {

@@ -1,18 +1,24 @@
 //! `anthill plan`: what a job would do and what it may cost, without doing any of it. Where a daemon would carry the job out, its
 //! models and prices count, and what it allows the caller's tenant.
 
+use anthill_actors::gate::Gate;
 use anthill_actors::planner::limits_in_words;
+use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::budget::{Amount, Usd};
+use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::policy::Policy as _;
 use anthill_contracts::ports::sources::Listing;
+use anthill_supervisors::choosing::{Chooser, has_choices};
 use anthill_supervisors::forecast;
 
 use crate::commands::{Common, PlanArguments};
 use crate::connect::{self, Workplace};
 use crate::console::{Console, Failure};
 use crate::job_file::{self, JobFlags};
+use crate::offline::OfflineKnowledge;
 use crate::setting::Setting;
 use crate::{blocking, boot, bundles, tables, words};
 
@@ -46,7 +52,71 @@ async fn forecast_of(setting: &Setting, spec: JobSpec) -> Result<Forecast, Failu
     }
     let listing = listing(setting, &spec)?;
     let models = boot::models(&setting.config, boot::clock())?;
-    Ok(forecast::of(&spec, &roles, &listing, &*models)?)
+    if !has_choices(&spec, roles.bundle()) {
+        return Ok(forecast::of(&spec, &roles, &listing, &*models)?);
+    }
+    let rules = boot::policy(&setting.config)?.rules(roles.bundle());
+    let rules = rules.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
+    let listed = forecast::listed(&listing)?;
+    let learned = match boot::open_knowledge_read_only(&setting.config)? {
+        Some(_) if spec.knowledge.used => Some(OfflineKnowledge::start(&setting.config).await?),
+        _ => None,
+    };
+    let knowledge = learned.as_ref().map(|learned| &learned.handle);
+    let chooser = Chooser {
+        spec: &spec,
+        roles: &roles,
+        listed: Some(&listed),
+        models: &*models,
+        rules: &*rules,
+        gate: &Gate::open(),
+        workers: &[],
+        knowledge,
+    };
+    let job = chooser.choose().await;
+    if let Some(learned) = learned {
+        learned.stop().await?;
+    }
+    let job = job?;
+    let forecast = forecast::of(&job.spec, &job.roles(&roles)?, &listing, &*models)?;
+    Ok(Forecast {
+        choices: job.choices,
+        ..forecast
+    })
+}
+
+/// Prints a choice with its reason and its options.
+fn print_choice(choice: &Choice, console: &mut Console) -> Result<(), Failure> {
+    let of = choice
+        .node
+        .as_ref()
+        .map(|node| format!(" of `{node}`"))
+        .unwrap_or_default();
+    console.line(format!(
+        "{}{of}: `{}`, because {}",
+        choice.subject.as_str(),
+        choice.taken,
+        choice.why
+    ))?;
+    let mut table = tables::table(["OPTION", "JOBS", "SUCCESS", "COST", "REJECTED"]);
+    for option in &choice.options {
+        table.add_row([
+            option.name.clone(),
+            option.jobs.to_string(),
+            option
+                .success_milli
+                .map(|milli| format!("{}%", (milli + 5) / 10))
+                .unwrap_or_default(),
+            if option.usd_micro > 0 {
+                Usd(option.usd_micro).to_string()
+            } else {
+                String::new()
+            },
+            option.rejected.clone().unwrap_or_default(),
+        ]);
+    }
+    console.line(tables::rows(&table))?;
+    console.line("")
 }
 
 /// The documents, as the job would find them.
@@ -58,6 +128,9 @@ fn listing(setting: &Setting, spec: &JobSpec) -> Result<Listing, UserError> {
 }
 
 fn print(forecast: &Forecast, console: &mut Console) -> Result<(), Failure> {
+    for choice in &forecast.choices {
+        print_choice(choice, console)?;
+    }
     let budget = match limits_in_words(&forecast.budget) {
         limits if limits.is_empty() => "the job has no budget".to_owned(),
         limits => format!("the job pauses at its budget: {limits}"),

@@ -249,6 +249,20 @@ impl Limits {
         }
     }
 
+    /// Returns the limits that a function gives for each dimension.
+    pub fn from_fn(limit: impl Fn(Dimension) -> Option<u64>) -> Self {
+        Self {
+            tokens_in: limit(Dimension::TokensIn),
+            tokens_out: limit(Dimension::TokensOut),
+            usd: limit(Dimension::Usd).map(Usd),
+            tool_calls: limit(Dimension::ToolCalls),
+            steps: limit(Dimension::Steps),
+            wall: limit(Dimension::Wall).map(Millis),
+            agents: limit(Dimension::Agents),
+            search_steps: limit(Dimension::SearchSteps),
+        }
+    }
+
     /// The first dimension in which `amount` is above its bound.
     pub fn exceeded_by(&self, amount: &Amount) -> Option<Dimension> {
         Dimension::ALL.into_iter().find(|dimension| {

@@ -4,7 +4,7 @@
 //! addressed by its content, and its body is kept with the job, so that a resumed job goes on with what it began with.
 //! How people write one, as a folder of files, is known to the `bundle` crate alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ use serde_json::Value;
 use crate::digest::Digest;
 use crate::id::{ModelName, ScopePath};
 use crate::job::plan::Plan;
+use crate::job::shape::Card;
+use crate::job::wait::DELEGATE;
 use crate::job::workspace::TOOLS;
 use crate::knowledge::signal::Polarity;
 use crate::ports::model::ModelSettings;
@@ -36,6 +38,12 @@ pub const JSON: &str = "json";
 
 /// The contract that the `params` of a job are held to, where the bundle has one of this name.
 pub const PARAMS: &str = "params";
+
+/// Default depth of subtasks.
+pub const DEPTH_USUAL: u32 = 2;
+
+/// Maximum depth of subtasks.
+pub const DEPTH_MAX: u32 = 8;
 
 /// The roles of a job and all that they need.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -145,6 +153,29 @@ impl Bundle {
         role.tools
             .iter()
             .any(|tool| TOOLS.contains(&tool.as_str()) && !self.tools.contains_key(tool))
+    }
+
+    /// Returns the roles to which a role may delegate.
+    pub fn delegates_of<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let role = self
+            .role(name)
+            .filter(|role| role.tools.iter().any(|tool| tool == DELEGATE));
+        match role.filter(|_| !self.tools.contains_key(DELEGATE)) {
+            None => Vec::new(),
+            Some(role) if role.delegates.is_empty() => vec![name],
+            Some(role) => role.delegates.iter().map(String::as_str).collect(),
+        }
+    }
+
+    /// Returns these roles and all that their subtasks may have.
+    pub fn with_delegates<'a>(&'a self, roles: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
+        let (mut found, mut open) = (BTreeSet::new(), Vec::from_iter(roles));
+        while let Some(name) = open.pop() {
+            if found.insert(name) {
+                open.extend(self.delegates_of(name));
+            }
+        }
+        found
     }
 
     /// The role with this name.
@@ -259,6 +290,18 @@ pub struct RoleSpec {
     /// Whether its work is a [change](crate::job::artifact::Change) to what another role has made.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proposes: bool,
+    /// Its capability card, beyond `description` and `tools`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<Card>,
+    /// The roles that it may delegate to; only itself if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub delegates: Vec<String>,
+    /// Maximum depth of the subtasks below its task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub depth_max: Option<u32>,
+    /// Tokens of turns after which its model summarizes the conversation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compact_tokens: Option<u32>,
 }
 
 /// The name of the role in which a `tool` node calls a tool of its bundle. No file can have it.
@@ -282,6 +325,13 @@ impl RoleSpec {
                 fixed.trim().trim_end_matches('/').parse().ok()
             }
         }
+    }
+
+    /// Whether a program or a native check verifies its work.
+    pub fn has_verifier(&self) -> bool {
+        self.checks
+            .iter()
+            .any(|check| !matches!(check, CheckSpec::Opinion(_)))
     }
 
     /// The role whose opinion on the work is asked for.

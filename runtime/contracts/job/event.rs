@@ -14,12 +14,15 @@ use crate::id::{ApprovalId, JobId, ModelName, NodeId, ReceiptId, StepId, TaskId,
 use crate::job::artifact::{ArtifactVersion, Review};
 use crate::job::budget::{Amount, Dimension, Limits};
 use crate::job::call::{CallDecision, CallState, DeferredEnd, Verdict, arguments_blob};
+use crate::job::choice::Choice;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanPatch};
+use crate::job::shape::Selection;
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::ReasonCode;
+use crate::job::wait::{Wait, WaitOutcome};
 use crate::knowledge::recall::Cut;
 use crate::knowledge::signal::{Outcome, Proposal, Receipt, TaskScore};
 use crate::ports::clock::Timestamp;
@@ -27,8 +30,8 @@ use crate::ports::clock::Timestamp;
 /// Version of the encoding of events. Raise it when an event, a field or an enum value is added: `tests/compat/` lists those of
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
 /// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text; format 6 adds workspaces; format 7
-/// adds mismatches of replay.
-pub const EVENT_FORMAT: u8 = 7;
+/// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls and cached answers.
+pub const EVENT_FORMAT: u8 = 8;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -267,7 +270,7 @@ pub enum JobEvent {
         /// Human-readable reason.
         detail: String,
     },
-    /// A planner changed the plan after a failure.
+    /// The plan changed: after a failure, or to add or cancel rounds, attempts, statements and subtasks.
     PlanPatched {
         /// New plan version; the first plan is version 1.
         version: u32,
@@ -412,7 +415,7 @@ pub enum JobEvent {
         /// The earlier call.
         of: ToolCallId,
     },
-    /// A task released its agent and its reservations to wait for a person.
+    /// A task released its agent and its reservations to wait for a person, a subtask or other tasks.
     TaskParked {
         /// The task.
         task_id: TaskId,
@@ -445,6 +448,30 @@ pub enum JobEvent {
         task_id: TaskId,
         /// Number of merges that the copy now includes.
         onto: u32,
+    },
+    /// The job's shape, the form of a debate or a role was chosen.
+    ChoiceMade {
+        /// The choice, with the options that were rejected.
+        choice: Box<Choice>,
+    },
+    /// The result of a node with `width` or `debate` was selected.
+    ResultSelected {
+        /// The node's task.
+        task_id: TaskId,
+        /// The selection.
+        selection: Box<Selection>,
+    },
+    /// A task called a tool that the lead answers, such as `delegate` or `lock`.
+    WaitStarted {
+        /// The call.
+        wait: Box<Wait>,
+    },
+    /// A task's waiting call has its outcome.
+    WaitEnded {
+        /// The task.
+        task_id: TaskId,
+        /// The outcome.
+        outcome: Box<WaitOutcome>,
     },
 }
 
@@ -538,6 +565,10 @@ impl JobEvent {
             Self::TextExtracted { .. } => "text_extracted",
             Self::WorkspaceChanged { .. } => "workspace_changed",
             Self::WorkspaceRebased { .. } => "workspace_rebased",
+            Self::ChoiceMade { .. } => "choice_made",
+            Self::ResultSelected { .. } => "result_selected",
+            Self::WaitStarted { .. } => "wait_started",
+            Self::WaitEnded { .. } => "wait_ended",
         }
     }
 
@@ -548,6 +579,15 @@ impl JobEvent {
             self,
             Self::JobSucceeded { .. } | Self::JobFailed { .. } | Self::JobCancelled { .. }
         )
+    }
+
+    /// Returns the key under which later jobs can reuse a task's work or a model's answer.
+    pub fn memo_key(&self) -> Option<Digest> {
+        match self {
+            Self::TaskSucceeded { memo, .. } => *memo,
+            Self::StepRecorded { step, .. } => step.details.as_ref()?.cache_key,
+            _ => None,
+        }
     }
 
     /// Whether the copy of a workspace comes with it. Unlike a bundle, that counts toward its job's size.

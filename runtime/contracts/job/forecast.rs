@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::ModelName;
 use crate::job::budget::{Amount, Limits};
+use crate::job::choice::Choice;
 use crate::job::plan::{NodeKind, Plan};
 
 /// A job's expected plan and estimated cost.
@@ -32,6 +33,9 @@ pub struct Forecast {
     pub unpriced: Vec<ModelName>,
     /// The limits at which the job pauses.
     pub budget: Limits,
+    /// The choices that would be made now: the job's shape, forms of debate, and roles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<Choice>,
 }
 
 /// Estimated cost of one node's tasks.

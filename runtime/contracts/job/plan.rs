@@ -9,11 +9,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::ser::SerializeStruct as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 
+use crate::id::TaskId;
 use crate::job::budget::{Limits, Millis};
 use crate::job::document::{DocumentKind, DocumentSlice};
+use crate::job::shape::{Debate, Needs, Part, Selector, Width};
 
 /// A plan's nodes in display order; only `deps` and `after` determine the execution order.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -47,6 +50,8 @@ impl Plan {
 
     /// Whether the agent of a node is handed nothing that others have made, and reads the documents by itself.
     pub fn finds_own_way(&self, node: &PlanNode) -> bool {
+        let owner = self.subplans_around(node).next();
+        let node = owner.filter(|owner| node.is_member_of(&owner.id)).unwrap_or(node);
         let condition = node.when.as_ref().map(|when| &when.of);
         let hands_on = |dep: &&String| Some(*dep) != condition && !node.after.contains(dep);
         // What a subplan is given says only when its agents begin.
@@ -113,12 +118,22 @@ pub fn refuse_questions(schema: &mut Value) {
     leave_out(schema, NodeKind::Ask, &[]);
 }
 
-/// Leaves these nodes out of the schema altogether, as a model is shown it, and the keys for plans that write.
+/// Leaves these nodes out of the schema altogether, as a model is shown it, and the keys that only people write.
 pub fn leave_out_questions(schema: &mut Value) {
     leave_out(
         schema,
         NodeKind::Ask,
-        &["choices", "wait", "otherwise", "after", "on_failure"],
+        &[
+            "choices",
+            "wait",
+            "otherwise",
+            "after",
+            "on_failure",
+            "width",
+            "debate",
+            "needs",
+            "part",
+        ],
     );
 }
 
@@ -193,7 +208,7 @@ pub const ITEMS_MAX: usize = 100_000;
 pub const REPLY_BYTES_MAX: usize = 8 * 1024;
 
 /// One node of a plan.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PlanNode {
     /// Node name, unique within the plan: `a-z`, `0-9`, `-`, `_`.
@@ -264,6 +279,43 @@ pub struct PlanNode {
     /// Nodes that must finish first, although this node does not use their outputs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<String>,
+    /// For `agent` and `reduce`: several independent attempts, of which one is selected. The budget covers all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub width: Option<Box<Width>>,
+    /// For `agent` and `reduce`: a debate with other roles. The budget covers all of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub debate: Option<Box<Debate>>,
+    /// Instead of `role`: what the role must be able to do. One is chosen when the job is submitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needs: Option<Box<Needs>>,
+    /// The purpose of a node that the runtime has added. Omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part: Option<Box<Part>>,
+}
+
+/// Leaves out unused trailing fields, so that a plan without them keeps its hash. The journal finds fields by position, which
+/// rules out skipping each on its own.
+impl Serialize for PlanNode {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        macro_rules! fields {
+            (all $($field:ident)*) => {{
+                let mut node = serializer.serialize_struct("PlanNode", [$(stringify!($field)),*].len())?;
+                $(node.serialize_field(stringify!($field), &self.$field)?;)*
+                node.end()
+            }};
+            ($($more:ident)*) => {
+                fields!(all id kind role deps over items instructions review budget optional at when plan until rounds_max within
+                    tool given take choices wait otherwise $($more)*)
+            };
+        }
+        if self.is_shaped() || self.needs.is_some() || self.part.is_some() {
+            fields!(after width debate needs part)
+        } else if self.after.is_empty() {
+            fields!()
+        } else {
+            fields!(after)
+        }
+    }
 }
 
 /// Most rounds of a subplan.
@@ -429,6 +481,10 @@ impl PlanNode {
             wait: None,
             otherwise: None,
             after: Vec::new(),
+            width: None,
+            debate: None,
+            needs: None,
+            part: None,
         }
     }
 
@@ -450,6 +506,48 @@ impl PlanNode {
             }
         }
         node
+    }
+
+    /// Whether its result comes from attempts or a debate, and not from an agent of its own.
+    pub const fn is_shaped(&self) -> bool {
+        self.width.is_some() || self.debate.is_some()
+    }
+
+    /// Whether its result is the list of all distinct answers.
+    pub fn keeps_all(&self) -> bool {
+        self.width
+            .as_ref()
+            .is_some_and(|width| width.select == Selector::All)
+    }
+
+    /// Returns the task that has delegated it, if it is a subtask.
+    pub fn parent(&self) -> Option<TaskId> {
+        match self.part.as_deref()? {
+            Part::Subtask { parent, .. } => Some(*parent),
+            _ => None,
+        }
+    }
+
+    /// Whether it is an attempt, a statement or the judge of this node.
+    pub fn is_member_of(&self, owner: &str) -> bool {
+        self.part.is_some() && self.parent().is_none() && self.within.as_deref() == Some(owner)
+    }
+
+    /// Returns the role that judges its attempts or its debate, if it names one.
+    pub fn judge(&self) -> Option<&str> {
+        let of_width = self.width.as_ref().and_then(|width| width.judge.as_deref());
+        of_width.or_else(|| self.debate.as_ref()?.judge.as_deref())
+    }
+
+    /// Returns its role, then the other speakers of its debate.
+    pub fn speakers(&self) -> impl Iterator<Item = &str> {
+        let others = self.debate.iter().flat_map(|debate| &debate.with);
+        self.role.iter().chain(others).map(String::as_str)
+    }
+
+    /// Returns all roles that it names.
+    pub fn roles(&self) -> impl Iterator<Item = &str> {
+        self.speakers().chain(self.judge())
     }
 
     /// The nodes of whose output it takes arguments.
@@ -484,7 +582,7 @@ impl PlanNode {
     /// Whether an agent works on its tasks, so that an attempt of one counts as an agent.
     pub const fn has_agent(&self) -> bool {
         // The role of a `tool` follows from what it calls, and may not stand there yet.
-        self.role.is_some() || matches!(self.kind, NodeKind::Tool)
+        self.role.is_some() || self.needs.is_some() || matches!(self.kind, NodeKind::Tool)
     }
 }
 

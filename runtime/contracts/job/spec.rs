@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value};
 
 use crate::id::{ModelName, TenantId};
-use crate::job::budget::Limits;
+use crate::job::budget::{Limits, Millis};
 use crate::job::bundle::{BundleRef, RoleSpec};
 use crate::job::plan::Plan;
 use crate::job::workspace::{self, WorkspaceSpec};
@@ -31,7 +31,7 @@ pub struct JobSpec {
     /// The tenant that owns the job and is charged for it.
     #[serde(default)]
     pub tenant: TenantId,
-    /// Source of the plan that splits the work into tasks.
+    /// Source of the plan that splits the work into tasks: `auto`, `advised`, `plan`, `model`, or a plan of the bundle.
     #[serde(default)]
     pub shape: Shape,
     /// The model that workers use, as `PROVIDER/NAME`.
@@ -294,6 +294,9 @@ pub struct WorkSpec {
     pub temperature: Option<Temperature>,
     /// Tool choice for roles that set none. `required` and a tool's name apply to a task's first request. Default: `auto`.
     pub tool_choice: Option<ToolChoice>,
+    /// How long a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cache: Option<Millis>,
 }
 
 impl WorkSpec {
@@ -325,6 +328,7 @@ impl Default for WorkSpec {
             reasoning_effort: None,
             temperature: None,
             tool_choice: None,
+            cache: None,
         }
     }
 }
@@ -340,6 +344,9 @@ pub struct KnowledgeSpec {
     #[serde(with = "share_text")]
     #[schemars(with = "String")]
     pub share: Visibility,
+    /// The kind of task under which shapes, forms of debate and roles are measured. Default: the job's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
 }
 
 impl Default for KnowledgeSpec {
@@ -347,6 +354,7 @@ impl Default for KnowledgeSpec {
         Self {
             used: true,
             share: Visibility::Tenant,
+            kind: None,
         }
     }
 }
@@ -368,6 +376,9 @@ pub struct RoutingSpec {
     /// Whether a model that takes over a task is shown the previous model's rejected work and the reasons. By default it
     /// starts from scratch.
     pub show_failed: bool,
+    /// For `shape = "advised"`: whether each step depends on the one before. Default: true unless there are several documents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequential: Option<bool>,
 }
 
 impl RoutingSpec {

@@ -16,12 +16,14 @@ use crate::id::{ArtifactId, JobId, ModelName, ReceiptId, TaskId};
 use crate::job::artifact::{ArtifactVersion, Review, Violation};
 use crate::job::budget::Amount;
 use crate::job::call::DeferredEnd;
+use crate::job::choice::Choice;
 use crate::job::event::{JobEvent, Reuse};
 use crate::job::extracted::StoredText;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanNode};
 use crate::job::spec::JobSpec;
+use crate::job::step::StepKind;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::job::workspace::PATCH;
@@ -39,6 +41,7 @@ pub use reopening::Base;
 pub use scores::Scores;
 pub use tasks::Tasks;
 pub use tiers::RefusedTier;
+pub use waits::{Ballots, Grant, WaitState, Waits};
 pub use workspace::{APPLYING, TaskCopy, WorkspaceState};
 
 mod calls;
@@ -50,6 +53,7 @@ mod reopening;
 mod scores;
 mod tasks;
 mod tiers;
+mod waits;
 mod workspace;
 
 /// The name under which the planning task is listed; no node of a plan may have it.
@@ -141,6 +145,12 @@ pub struct JobState {
     /// Its workspace; without history, only the patch.
     #[serde(default)]
     pub workspace: WorkspaceState,
+    /// Calls that the lead answers.
+    #[serde(default)]
+    pub waits: Waits,
+    /// The choices made at its submission.
+    #[serde(default)]
+    pub choices: Vec<Choice>,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -350,6 +360,8 @@ impl JobState {
             compensation: None,
             texts: BTreeMap::new(),
             workspace: WorkspaceState::default(),
+            waits: Waits::default(),
+            choices: Vec::new(),
         }
     }
 
@@ -442,6 +454,9 @@ impl JobState {
                 self.texts.insert(version.artifact_id, stored);
             }
             JobEvent::WorkClaimed { task_id, name } => self.claims.grant((name, *task_id), &self.tasks),
+            JobEvent::WaitStarted { wait } => self.waits.start(wait, &self.tasks),
+            JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
+            JobEvent::ChoiceMade { choice } => self.note_choice(choice),
             JobEvent::CallDecided { .. }
             | JobEvent::ApprovalAnswered { .. }
             | JobEvent::EffectPrepared { .. }
@@ -466,6 +481,20 @@ impl JobState {
             }
         }
         Vec::new()
+    }
+
+    /// Whether a task waits for a person, a subtask or other tasks.
+    pub fn is_blocked(&self, task_id: TaskId) -> bool {
+        let wait = self.waits.of(task_id, &self.tasks);
+        self.calls.blocks(task_id) || wait.is_some_and(|wait| wait.outcome.is_none())
+    }
+
+    fn note_choice(&mut self, choice: &Choice) {
+        let spec = self.spec.as_ref().filter(|_| self.keeps_history);
+        if let Some(receipt) = spec.and_then(|spec| choice.receipt(self.job_id, spec, self.choices.len())) {
+            self.expose(receipt.task_id, &receipt);
+        }
+        self.choices.push(choice.clone());
     }
 
     /// Whether the job has a workspace.
@@ -564,7 +593,15 @@ impl JobState {
                 let position = self.tasks.position(task_id)?;
                 Some(self.run(position, self.tasks[position].attempt))
             }
-            JobEvent::StepRecorded { task_id, step } => Some(self.record_step(*task_id, step)),
+            JobEvent::StepRecorded { task_id, step } => {
+                if let StepKind::Tool { call_id, .. } = step.kind {
+                    self.waits.forget(*task_id, call_id);
+                }
+                Some(self.record_step(*task_id, step))
+            }
+            JobEvent::ResultSelected { task_id, selection } => {
+                self.change_task(*task_id, |task| task.detail = Some(selection.why.as_str().into()))
+            }
             JobEvent::StepLost { task_id, cost, .. } => Some(self.lose_step(*task_id, *cost)),
             JobEvent::ModelFellBack {
                 task_id,

@@ -73,8 +73,17 @@ pub struct CallDetails {
     /// Whether the request started a new conversation, because the previous one exceeded `work.context_tokens_max`.
     pub new_conversation: bool,
     /// How the request differs from the one that a restarted program was expected to repeat.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub mismatch: Option<String>,
+    /// Whether the model summarized its conversation, which then continues from that summary.
+    #[serde(default)]
+    pub summary: bool,
+    /// Whether the answer came from the answer cache.
+    #[serde(default)]
+    pub cached: bool,
+    /// The key under which the answer cache holds this step's answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache_key: Option<Digest>,
 }
 
 /// Kind of step.

@@ -7,8 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::UserError;
-use crate::id::{JobId, ModelName};
+use crate::id::{JobId, ModelName, TenantId};
+use crate::job::bundle::RoleSpec;
 use crate::job::protocol::{Line, Question, Reply, Word};
+use crate::job::shape::Card;
 use crate::ports::model::DeltaSink;
 
 /// The header that makes a model call a step of a leased task.
@@ -33,6 +35,26 @@ pub struct RoleDeclaration {
     pub model: Option<ModelName>,
     /// Maximum time that a worker may spend on a task, in seconds. Default: 600.
     pub seconds_max: Option<u32>,
+    /// Its capability card, by which nodes with `needs` find it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub card: Option<Card>,
+}
+
+/// A role that workers have declared.
+#[derive(Debug, Clone)]
+pub struct WorkerRole {
+    /// Its name.
+    pub name: String,
+    /// The version in use.
+    pub role: Arc<RoleSpec>,
+    /// Whether any node has a worker for it.
+    pub is_connected: bool,
+}
+
+/// The roles of workers, as every node of a cluster sees them.
+pub trait WorkerDirectory: Send + Sync {
+    /// Returns those of a tenant.
+    fn roles(&self, tenant: TenantId) -> BoxFuture<'_, Result<Vec<WorkerRole>, UserError>>;
 }
 
 /// The outcome of a declaration.

@@ -11,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::digest::Digest;
 use crate::id::ModelName;
 use crate::job::budget::Amount;
 use crate::knowledge::signal::Polarity;
@@ -82,6 +83,8 @@ pub struct RequestHints {
     pub folded_messages: usize,
     /// Whether to send the schema beside tools even to a server that may not support both at once.
     pub schema_with_tools: bool,
+    /// Whether it asks for a summary of the conversation.
+    pub is_summary: bool,
 }
 
 /// An image in a message.
@@ -255,6 +258,29 @@ pub struct ModelReply {
     /// The next action, if `stop` is [`StopReason::Failed`]. Never recorded: a resumed task always asks again.
     #[serde(skip)]
     pub after_failure: Option<Box<AfterFailure>>,
+    /// Whether it summarizes the conversation instead of continuing it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_summary: bool,
+    /// Its relation to the answer cache, if its job uses that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cache: Option<Box<CacheUse>>,
+}
+
+/// The relation of a reply to the answer cache.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CacheUse {
+    /// It may be served again.
+    Stored {
+        /// The hash of its request.
+        key: Digest,
+        /// The time at which the model gave it.
+        at: Timestamp,
+        /// The time at which it expires.
+        until: Timestamp,
+    },
+    /// It came from the cache.
+    Served,
 }
 
 impl ModelReply {

@@ -105,6 +105,11 @@ pub trait Rules: fmt::Debug + Send + Sync {
     /// Whether any rule could apply to a call of this tool. If not, a call that only reads is not submitted for a decision.
     fn may_apply(&self, tool: &str) -> bool;
 
+    /// Whether a rule denies the call without looking at anything that the facts leave out.
+    fn forbids(&self, _facts: &CallFacts<'_>) -> bool {
+        false
+    }
+
     /// Whether the operator has put a tenant, or the whole process, in draft mode.
     fn is_draft(&self, tenant: &TenantId) -> bool;
 

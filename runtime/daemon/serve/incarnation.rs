@@ -459,14 +459,17 @@ fn services(
 
 /// Returns the service for workers and the model endpoint.
 fn gateway(ground: &Ground, parts: &RuledParts, cluster: &Cluster) -> GatewayService {
-    GatewayService::new(GatewayParts {
+    let gateway = GatewayService::new(GatewayParts {
+        bundles: ground.bundles.clone(),
         queues: Arc::clone(&parts.shares.workers),
         jobs: parts.jobs.clone(),
         cluster: cluster.clone(),
         models: Arc::clone(&parts.own.models),
         serve: ground.live.clone(),
         clock: Arc::clone(&parts.own.clock),
-    })
+    });
+    parts.own.node.offer_workers(gateway.directory());
+    gateway
 }
 
 /// Returns the source of the daemon's reports, with the services that only it and their tasks hold.

@@ -160,6 +160,20 @@ impl PushedBundles {
         self.0.place(tenant, name).await
     }
 
+    /// Returns the version in use of each of a tenant's bundles that can be read.
+    pub async fn in_use(&self, tenant: &TenantId) -> Result<Vec<Bundle>, UserError> {
+        let (known, mut places) = (self.0.records(Some(tenant)).await?, Vec::new());
+        let names: Vec<&str> = of_tenant(&known, tenant).map(|(name, _)| name).collect();
+        for name in names {
+            places.extend(self.0.place(tenant, name).await?);
+        }
+        let read = |place: PathBuf| serde_json::from_slice(&std::fs::read(place).ok()?).ok();
+        let reading = tokio::task::spawn_blocking(move || places.into_iter().filter_map(read).collect());
+        reading
+            .await
+            .map_err(|error| UserError::new(&codes::DEFECT, error))
+    }
+
     /// The bundles whose records cannot be read, each behind its tenant and a slash.
     pub fn damaged(&self) -> Vec<String> {
         self.0.damaged().iter().cloned().collect()

@@ -3,7 +3,7 @@
 //! Leases live in the memory of the node that runs their job. A token names that node, so any node can forward a message.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use anthill_actors::gate::workers::WorkerQueues;
@@ -15,7 +15,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{Answer, BundleControl};
 use anthill_contracts::ports::gateway::{
     Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply,
-    RoleDeclaration, TaskMessage,
+    RoleDeclaration, TaskMessage, WorkerDirectory,
 };
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::WorkerGroup;
@@ -27,6 +27,7 @@ use tokio::task::JoinSet;
 use self::leases::Leases;
 use self::routing::Hints;
 use crate::config::LiveConfig;
+use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::jobs::JobService;
 
@@ -42,6 +43,7 @@ const SWEEP: Duration = Duration::from_secs(2);
 pub(crate) struct GatewayParts {
     pub(crate) queues: Arc<WorkerQueues>,
     pub(crate) jobs: JobService,
+    pub(crate) bundles: PushedBundles,
     pub(crate) cluster: Cluster,
     pub(crate) models: Arc<Registry>,
     pub(crate) serve: LiveConfig,
@@ -95,6 +97,11 @@ impl GatewayService {
     /// Returns the workers of all nodes, and the names of the nodes that did not respond.
     pub(crate) async fn workers(&self) -> (Vec<WorkerGroup>, Vec<String>) {
         self.shared.workers().await
+    }
+
+    /// Returns the roles of workers, for as long as the gateway exists.
+    pub(crate) fn directory(&self) -> Weak<dyn WorkerDirectory> {
+        Arc::<Shared>::downgrade(&self.shared)
     }
 
     /// Ends all polls. Leased tasks continue.

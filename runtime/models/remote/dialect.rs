@@ -18,6 +18,9 @@ pub(crate) const SCHEMA: &str = "schema";
 pub(crate) const THOUGHTS: &str = "thoughts";
 /// Earlier reasoning that is not valid for this conversation or account. That is not remembered.
 pub(crate) const STALE_THOUGHTS: &str = "stale_thoughts";
+/// The slot of a llama.cpp server.
+pub(crate) const SLOT: &str = "id_slot";
+
 /// The reasoning effort.
 pub(crate) const EFFORT: &str = "reasoning_effort";
 

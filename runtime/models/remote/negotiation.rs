@@ -10,7 +10,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, ModelRequest};
 use serde_json::json;
 
-use super::dialect::{CACHE, Dialect, EFFORT, SCHEMA, STALE_THOUGHTS, THOUGHTS, digest, settings};
+use super::dialect::{CACHE, Dialect, EFFORT, SCHEMA, SLOT, STALE_THOUGHTS, THOUGHTS, digest, settings};
 use super::failure::{Failure, FailureKind};
 use super::schema::{self, SchemaForm};
 use super::target::Outgoing;
@@ -18,7 +18,8 @@ use crate::config::ProviderKind;
 use crate::estimate;
 
 /// The optional parts of a request, each with the words by which servers refer to it.
-const NAMES: [(&str, &[&str]); 9] = [
+const NAMES: [(&str, &[&str]); 10] = [
+    (SLOT, &[SLOT, "slot"]),
     ("stream_options", &["stream_options", "include_usage"]),
     ("include", &["include", "encrypted_content"]),
     ("temperature", &["temperature"]),

@@ -7,6 +7,7 @@ use reqwest::Url;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
+use super::affinity::Placement;
 use super::dialect::{self, Dialect};
 use super::protocol::Assembly;
 use super::schema::{self, SchemaForm};
@@ -109,6 +110,26 @@ impl Target<'_> {
             limit: wire.limit,
             optional,
             dropped,
+        }
+    }
+
+    /// Addresses a request to a server and slot.
+    pub(crate) fn place(self, outgoing: &mut Outgoing, placement: Placement, dialect: &Dialect) {
+        if let Some(replica) = placement
+            .server
+            .checked_sub(1)
+            .and_then(|index| self.config.replicas.get(index))
+        {
+            outgoing.url = self
+                .config
+                .at(replica)
+                .url(self.name, outgoing.kind.path())
+                .expect("the configuration was checked");
+            self.facts.options.extras().add_query(&mut outgoing.url);
+        }
+        if let Some(slot) = placement.slot.filter(|_| !dialect.drops(dialect::SLOT)) {
+            outgoing.body[dialect::SLOT] = slot.into();
+            outgoing.optional.push(dialect::SLOT);
         }
     }
 

@@ -107,7 +107,13 @@ impl<'a> Tries<'a> {
                 return Err(self.give_up(self.too_late()));
             };
             self.turns.on_record().await;
+            let remote = self.remote;
+            let seat = remote
+                .affinity
+                .seat(self.target.config, self.request, remote.clock.mono());
             let mut outgoing = self.target.outgoing(self.request, &self.negotiation.dialect);
+            self.target
+                .place(&mut outgoing, seat.placement, &self.negotiation.dialect);
             let (failure, tally) = match self.send(&mut outgoing, &admission, deltas).await {
                 Outcome::Answered(answer) => {
                     admission.answered(answer.tally.used());
@@ -120,6 +126,9 @@ impl<'a> Tries<'a> {
                 }
                 Outcome::Failed(failure, tally) => (failure, tally),
             };
+            if failure.may_pass() {
+                seat.avoid(remote.clock.mono());
+            }
             let outage = admission.failed(&failure);
             let Err(failure) = self.negotiation.adapt(failure, self.request, &outgoing) else {
                 continue;

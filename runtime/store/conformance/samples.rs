@@ -9,17 +9,20 @@ use anthill_contracts::id::{
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust, Violation};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits, Usd};
 use anthill_contracts::job::call::{ApprovalTerms, CallDecision, CallState, Decision, DeferredEnd, Verdict};
+use anthill_contracts::job::choice::{Choice, Subject, WeighedOption};
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
 use anthill_contracts::job::extracted;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{Condition, Item, NodeKind, Plan, PlanNode, PlanPatch};
+use anthill_contracts::job::shape::Selection;
 use anthill_contracts::job::spec::{
     InputSpec, JobSpec, KnowledgeSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec,
 };
 use anthill_contracts::job::state::WorkspaceState;
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::job::workspace;
 use anthill_contracts::knowledge::recall::Cut;
 use anthill_contracts::knowledge::signal::{
@@ -284,7 +287,53 @@ pub fn events() -> Vec<JobEvent> {
         task_id: reader(0),
         onto: 1,
     });
+    events.extend(shape_events(reader(0)));
     events
+}
+
+/// A choice, a selection, and a call that waits.
+fn shape_events(task_id: TaskId) -> [JobEvent; 4] {
+    let option = WeighedOption {
+        name: "single".to_owned(),
+        jobs: 4,
+        success_milli: Some(750),
+        usd_micro: 1_200,
+        rejected: None,
+    };
+    let choice = Box::new(Choice {
+        subject: Subject::Shape,
+        node: None,
+        scope: "shape/sample".parse().ok(),
+        taken: option.name.clone(),
+        why: "it is the only option".to_owned(),
+        options: vec![option],
+    });
+    let selection = Box::new(Selection {
+        winner: Some(reader(1)),
+        distinct: vec![vec![reader(1)]],
+        why: "attempt 1 was the first valid one".to_owned(),
+    });
+    let wait = Box::new(Wait {
+        task_id,
+        call_id: call(task_id, 0).call_id,
+        wanted: Wanted::Lock {
+            name: "the cellar".to_owned(),
+            hold_ms: 1_000,
+        },
+        until: Some(Timestamp(1_700_000_001_000)),
+    });
+    let outcome = Box::new(WaitOutcome {
+        is_granted: true,
+        text: "locked".to_owned(),
+        held_until: Some(Timestamp(1_700_000_002_000)),
+        ..WaitOutcome::default()
+    });
+    [
+        JobEvent::ChoiceMade { choice },
+        JobEvent::ResultSelected { task_id, selection },
+        JobEvent::WaitStarted { wait },
+        JobEvent::WaitEnded { task_id, outcome },
+    ]
 }
 
 /// Returns the decision that a write of a task needs one approval. `seq` is its step.

@@ -122,10 +122,7 @@ impl InboxState {
     }
 
     fn take_in(&mut self, frame: &Appended) {
-        let keys = frame.events.iter().filter_map(|event| match event {
-            JobEvent::TaskSucceeded { memo, .. } => *memo,
-            _ => None,
-        });
+        let keys = frame.events.iter().filter_map(JobEvent::memo_key);
         self.memos[0].keys.extend(keys);
         self.fresh_bytes += frame.weight();
         if self.fresh_bytes <= FRESH_BYTES_MAX {

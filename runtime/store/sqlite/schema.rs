@@ -110,6 +110,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 7, and bundles may have roles that workers run.
 ",
+    "
+    -- Frames may have event format 8, and bundles may have cards, delegation and compaction.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

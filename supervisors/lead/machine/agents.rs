@@ -6,6 +6,7 @@ use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::worker::WorkerTask;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::task::ReasonCode;
@@ -14,6 +15,7 @@ use super::assignment::{AgentPlan, AgentTask, author_of, level_of, routed, usual
 use super::crashes::Crashes;
 use super::ending::LeadState;
 use super::messages::Cx;
+use super::parts::branches;
 use super::phases::TaskPhase;
 use super::record::Held;
 use super::{Bugs, Lead};
@@ -62,6 +64,11 @@ impl<B: Bugs> Lead<B> {
     pub(super) fn agent_plan(&mut self, key: AgentKey) -> Option<AgentPlan> {
         let (spec, model) = (self.spec_of(key)?, self.model_of(key)?);
         let task = self.record.job.tasks.get(&key.task_id)?;
+        let part = self
+            .record
+            .job
+            .node_of(key.task_id)
+            .and_then(|(_, node)| node.part.as_deref());
         let round = match key.kind {
             AgentKind::Planner => u32::try_from(self.record.job.refused.len()).unwrap_or(u32::MAX),
             AgentKind::Worker | AgentKind::Critic => task.round(),
@@ -73,6 +80,8 @@ impl<B: Bugs> Lead<B> {
             rounds_max: self.material().rounds_max(key.task_id),
             is_fallback: task.fell_back_to(&model),
             needs_full_limit: task.needs_full_limit(),
+            sample: u64::from(task.base().times) << 16 | u64::from(part.map_or(0, Part::sample)),
+            branches: branches(&self.record.job, key.task_id),
             setting: Arc::new(self.material().setting(key)),
             task: match key.kind {
                 AgentKind::Planner => {
@@ -147,6 +156,9 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn on_crashed(&mut self, cx: Cx, agent: AgentKey, detail: &str) {
         self.after_stops.remove(&agent);
+        if self.leftovers.contains(&agent.task_id) && self.phases.works(agent) {
+            return self.dismiss(agent.task_id);
+        }
         if let Some(detail) = self.crashes().take_in(cx, agent, detail) {
             self.fail(agent.task_id, ReasonCode::Poison, detail);
         }

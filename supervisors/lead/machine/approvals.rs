@@ -10,6 +10,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::ports::clock::Timestamp;
 
 use super::call_answer::CallAnswer;
 use super::dispatch::AfterStop;
@@ -52,7 +53,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Queues a task that no longer waits for a person. One whose node has not been launched is queued with that.
-    fn wake(&mut self, task_id: TaskId) {
+    pub(super) fn wake(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         let is_open = job
             .tasks
@@ -62,7 +63,7 @@ impl<B: Bugs> Lead<B> {
             .node_of(task_id)
             .is_some_and(|(node, _)| self.standing().has_launched(node));
         let is_idle = self.state == LeadState::Working && self.phases.of(task_id).is_none();
-        if is_open && is_launched && is_idle && !job.calls.blocks(task_id) {
+        if is_open && is_launched && is_idle && !job.is_blocked(task_id) {
             self.phases.enter(task_id, TaskPhase::Queued);
         }
     }
@@ -96,12 +97,16 @@ impl<B: Bugs> Lead<B> {
                 self.wake(task_id);
                 continue;
             }
-            if self.expiry_timer.is_none_or(|armed| at < armed) {
-                self.expiry_timer = Some(at);
-                let wait_ms = at.0 - self.record.now.0;
-                self.record.at_once(LeadStep::ArmExpiry { wait_ms });
-            }
-            return;
+            return self.arm_expiry(at);
+        }
+    }
+
+    /// Has the lead woken at this future time, unless it is woken earlier.
+    pub(super) fn arm_expiry(&mut self, at: Timestamp) {
+        if self.expiry_timer.is_none_or(|armed| at < armed) {
+            self.expiry_timer = Some(at);
+            let wait_ms = at.0 - self.record.now.0;
+            self.record.at_once(LeadStep::ArmExpiry { wait_ms });
         }
     }
 }

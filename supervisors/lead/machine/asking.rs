@@ -22,6 +22,7 @@ use anthill_contracts::ports::tool::{Setting, ToolSpec};
 
 use super::assignment::{author_of, level_of, models_of, receipt_of, receipt_state, routed, usual_model};
 use super::material::{Material, Prices, content_of};
+use super::parts::pinned_model;
 
 impl<'a> Material<'a> {
     /// Whether an agent must wait until it is known what others have learned; `is_asked` where this lead has asked for it.
@@ -235,7 +236,7 @@ impl<'a> Agent<'a> {
 
     /// The models between which it may be routed, each with what of its run depends on it. Critics and planners are not.
     fn options(&self, role: &ReadyRole, prices: &Prices) -> Vec<ModelOption> {
-        if self.kind != AgentKind::Worker {
+        if self.kind != AgentKind::Worker || self.node.and_then(pinned_model).is_some() {
             return Vec::new();
         }
         // A model that has taken a task over is not the smallest one, however the task began.

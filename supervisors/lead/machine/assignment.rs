@@ -21,6 +21,7 @@ use anthill_contracts::knowledge::signal::worker_receipt;
 use anthill_contracts::ports::tool::Setting;
 
 use super::changes::outputs_for;
+use super::parts::pinned_model;
 
 /// An agent to start.
 #[derive(Debug, Clone)]
@@ -39,6 +40,10 @@ pub struct AgentPlan {
     pub is_fallback: bool,
     /// Whether its output limit must not be lowered.
     pub needs_full_limit: bool,
+    /// Tells its requests from equal ones that must not share a cached answer.
+    pub sample: u64,
+    /// The supervisors that it runs under, the outermost first.
+    pub branches: Vec<String>,
     /// What its task is like, for the guards of its tool calls.
     pub setting: Arc<Setting>,
     /// What it has to do.
@@ -93,7 +98,8 @@ pub(super) fn receipt_state(job: &JobState, key: AgentKey) -> Option<&ReceiptSta
 /// The model that the receipt of a worker names, or else the one that has taken its task over.
 pub(super) fn routed(job: &JobState, key: AgentKey) -> Option<&ModelName> {
     let receipt = receipt_state(job, key).and_then(|state| state.receipt.as_deref());
-    let chosen = receipt.and_then(|receipt| receipt.model.as_ref());
+    let pinned = job.node_of(key.task_id).and_then(|(_, node)| pinned_model(node));
+    let chosen = pinned.or_else(|| receipt?.model.as_ref());
     chosen.or_else(|| {
         let refused = job.tasks.get(&key.task_id)?.refused_tiers.last();
         refused.map(|refused| &refused.escalation.to)

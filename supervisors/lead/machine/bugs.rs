@@ -83,4 +83,8 @@ pub struct LeadBugs {
     pub new_key_on_retry: bool,
     /// Accepts an approval that was given under another rule.
     pub approval_not_bound: bool,
+    /// Keeps the reservations of a cancelled attempt.
+    pub keeps_cancelled_budget: bool,
+    /// Grants a lock that another task holds.
+    pub shares_locks: bool,
 }

@@ -21,7 +21,7 @@ impl<B: Bugs> Lead<B> {
     /// Ends the job if nothing is left to do.
     pub(super) fn finish_if_complete(&mut self, cx: Cx) {
         let is_over = self.failed_planning.is_some() || self.standing().is_complete();
-        if !is_over || self.retrying || self.record.job.compensation.is_some() {
+        if !is_over || self.retrying || !self.leftovers.is_empty() || self.record.job.compensation.is_some() {
             return;
         }
         if (self.failed_planning.is_none() && self.repairs_plan()) || !self.has_concluded() {
@@ -196,6 +196,9 @@ impl<B: Bugs> Lead<B> {
 
     pub(super) fn stop_agents(&mut self) {
         self.stopping = true;
+        for task_id in std::mem::take(&mut self.leftovers) {
+            self.dismiss(task_id);
+        }
         self.phases.retain(|phase| matches!(phase, TaskPhase::Working(_)));
         if self.phases.busy() > 0 {
             self.record.hold(LeadStep::StopAgents);

@@ -17,9 +17,10 @@ use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::StepEffect;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolOutput};
+use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolCall, ToolOutput};
 
 use super::ending::LeadState;
 use super::messages::{Cx, LeadStep};
@@ -37,6 +38,12 @@ pub(super) struct Pending<'a> {
 }
 
 impl Pending<'_> {
+    fn is_for_lead(&self) -> bool {
+        self.tool.is_none()
+            && self.intent.own_step.is_none()
+            && LEAD_TOOLS.contains(&self.intent.call.tool.as_str())
+    }
+
     fn effect(&self) -> EffectClass {
         match self.intent.own_step {
             Some(StepEffect::Write | StepEffect::Ask) => EffectClass::Irreversible,
@@ -56,6 +63,9 @@ pub(super) enum AfterStop {
 
 impl<B: Bugs> Lead<B> {
     pub(super) fn on_call(&mut self, cx: Cx, from: AgentKey, intent: &CallIntent) {
+        if self.answers_again(from, intent.call_id) {
+            return;
+        }
         let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();
         let call = Pending { from, intent, tool };
         if call.effect().writes() && !self.may_write(&call) {
@@ -204,6 +214,17 @@ impl<B: Bugs> Lead<B> {
         let edit = entry.and_then(|entry| entry.edit.clone());
         if writes || entry.is_some() || ruling.rule.is_some() || !is_permitted {
             self.record_decision(call, ruling, terms);
+        }
+        if is_permitted && call.is_for_lead() {
+            let args = edit.map_or_else(|| call.intent.call.args.clone(), Arc::unwrap_or_clone);
+            return self.on_lead_call(
+                from,
+                call_id,
+                &ToolCall {
+                    args,
+                    ..ToolCall::clone(&call.intent.call)
+                },
+            );
         }
         if is_permitted && !writes {
             return self.order(from, CallOrder::Read { edit });

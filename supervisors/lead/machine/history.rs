@@ -188,7 +188,8 @@ impl<B: Bugs> Lead<B> {
         ) else {
             return true;
         };
-        if spec.shape == Shape::Model {
+        // A model has written the instructions of a subtask, and the statements that a speaker or a judge reads.
+        if spec.shape == Shape::Model || node.part.is_some() {
             return true;
         }
         if node.kind == NodeKind::Tool {

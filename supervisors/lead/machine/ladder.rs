@@ -30,6 +30,7 @@ use anthill_contracts::ports::store::TierOutcome;
 use super::assignment::{author_of, routed, usual_model};
 use super::bugs::LeadBugs;
 use super::learning::is_opinion;
+use super::parts::pinned_model;
 use super::record::Record;
 use super::shares::agents_left;
 
@@ -138,7 +139,10 @@ impl Ladder<'_> {
     fn next_model(&self, task_id: TaskId) -> Option<(&ReadyRole, [&ModelName; 2])> {
         let job = &self.record.job;
         let (spec, task) = (job.spec.as_ref()?, job.tasks.get(&task_id)?);
-        if task.level.min(self.record.level) >= Level::SmallModels {
+        let is_pinned = job
+            .node_of(task_id)
+            .is_some_and(|(_, node)| pinned_model(node).is_some());
+        if is_pinned || task.level.min(self.record.level) >= Level::SmallModels {
             return None;
         }
         let role: &ReadyRole = self.roles.get(author_of(job, task_id)?)?;

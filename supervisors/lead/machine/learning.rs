@@ -41,7 +41,7 @@ use super::reading::UNMET;
 use super::record::{ReceiptPhase, Record};
 use super::rounds::{is_repeated, is_within, reflections};
 use super::standing::Standing;
-use super::{Bugs, Closing, Lead, LeadState, LeadStep};
+use super::{Bugs, Closing, Lead, LeadState, LeadStep, choices};
 use crate::lead::budgeted_job::BudgetedJob;
 
 /// The score of work that is as good as can be.
@@ -291,6 +291,9 @@ impl Record {
     /// says the same of it.
     fn spent_behind(&self, receipt_id: ReceiptId, task_id: TaskId) -> Option<Spent> {
         let is = |kind: AgentKind| receipt_id == ReceiptId::derive(task_id, kind.as_str());
+        if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+            return Some(choices::spent(&self.job, choice));
+        }
         if is(AgentKind::Planner) {
             let steps = self.job.tasks.values().flat_map(|task| &task.steps);
             return Some(spent(steps));
@@ -412,7 +415,9 @@ impl Record {
                 .into_iter()
                 .collect();
         }
-        let score = if is(AgentKind::Planner) {
+        let score = if let Some(choice) = choices::choice_of(&self.job, receipt_id) {
+            choices::score(&self.job, choice)
+        } else if is(AgentKind::Planner) {
             of_plan
         } else if is(AgentKind::Critic) {
             task.and_then(|task| self.score_of_critic(task_id, task))

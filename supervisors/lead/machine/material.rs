@@ -29,6 +29,7 @@ use super::changes::{self, Owners, outputs_for};
 use super::ladder::refused_work;
 use super::listing::Listed;
 use super::lookup::{Lookup, PartialResult};
+use super::parts::{owner_of, peers};
 use super::planning::{PlanProposal, PlanRequest};
 use super::reading::{ListPlace, Output, QuestionDraft, Reading, Subject as QuestionSubject};
 use super::reopening::words_of;
@@ -138,7 +139,7 @@ impl<'a> Material<'a> {
         spec: &Arc<JobSpec>,
         node: &Arc<PlanNode>,
     ) -> WorkerTask {
-        let stalls = reflections(task, &spec.routing);
+        let (stalls, owner) = (reflections(task, &spec.routing), owner_of(self.job, node));
         let mut inputs = inputs(self.job, node);
         if self.planted.forgets_input {
             inputs.pop();
@@ -165,7 +166,13 @@ impl<'a> Material<'a> {
                 rejected: task.rejected().map(|review| review.violations.clone()).collect(),
                 ..self.past(key, task, |step| step.phase == Phase::Work)
             },
-            objections: task.objections().cloned().chain(stalls).collect(),
+            objections: task
+                .objections()
+                .chain(owner.into_iter().flat_map(|(_, owner)| owner.objections()))
+                .cloned()
+                .chain(stalls)
+                .collect(),
+            peers: peers(self.job, self.roles, node),
             effects: Vec::new(),
             writes: BTreeMap::new(),
             refused: refused_work(task).filter(|_| spec.routing.show_failed),
@@ -250,7 +257,10 @@ impl<'a> Material<'a> {
         let stands = |index: &usize| !self.standing.rests_on_outdated(*index) || self.planted.shows_outdated;
         let contract = self.contract_of(&node);
         let alike = plan.nodes.iter().enumerate().filter(|(_, other)| {
-            contract.is_some() && self.contract_of(other) == contract && other.kind != NodeKind::Map
+            contract.is_some()
+                && self.contract_of(other) == contract
+                && other.kind != NodeKind::Map
+                && other.parent().is_none()
         });
         let alike = alike.map(|(index, _)| index).filter(stands);
         let finished = alike.flat_map(|index| job.outputs_of(index)).last();
@@ -274,7 +284,9 @@ impl<'a> Material<'a> {
 
     /// The contract of what a node makes.
     fn contract_of(&self, node: &PlanNode) -> Option<&'a str> {
-        let role = self.roles.get(node.role.as_ref()?)?;
+        let role = self
+            .roles
+            .get(node.role.as_ref().filter(|_| !node.keeps_all())?)?;
         Some(&role.spec.output)
     }
 
@@ -336,6 +348,7 @@ impl<'a> Material<'a> {
             condition: condition.transpose()?,
             list,
             question: self.question_of(node),
+            answers: None,
         };
         Ok(Some(reading).filter(|reading| reading.question.is_some() || reading.bodies().next().is_some()))
     }
@@ -377,7 +390,7 @@ impl<'a> Material<'a> {
     }
 
     /// The only thing that another node has made, as this one is handed it.
-    fn output_of(&self, node: &PlanNode, name: &str) -> Result<Output, String> {
+    pub(super) fn output_of(&self, node: &PlanNode, name: &str) -> Result<Output, String> {
         let nothing = || format!("`{name}` produced no output");
         let index = self.job.node_index(name).ok_or_else(nothing)?;
         let made = outputs_for(self.job, node, [index]);

@@ -268,7 +268,7 @@ pub enum LeadStep {
         /// How long.
         wait_ms: u64,
     },
-    /// Tell me when the next request for approval expires.
+    /// Tell me when the next request for approval or waiting call expires.
     ArmExpiry {
         /// How long that is from now.
         wait_ms: u64,
@@ -277,6 +277,8 @@ pub enum LeadStep {
     Reply(Result<(), UserError>),
     /// Have an agent end that still waits for its turn. One that has begun goes on.
     StopWaiting(AgentKey),
+    /// Stop the agent of a cancelled task.
+    StopAgent(AgentKey),
     /// Stop every agent and report when they are gone.
     StopAgents,
     /// Make the patch of the workspace.

@@ -9,6 +9,7 @@ use anthill_contracts::job::task::ReasonCode;
 
 use super::ending::LeadState;
 use super::messages::LeadStep;
+use super::parts::members;
 use super::phases::TaskPhase;
 use super::reading::{Found, Reading, ReadingPhase};
 use super::rounds::{is_repeated, is_within};
@@ -55,6 +56,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Begins one node if it can; answers whether it did.
     fn launch(&mut self, index: usize) -> bool {
+        if self.is_steered(index) {
+            return self.launch_shaped(index);
+        }
         let deps = self.standing().dep_indexes(index);
         // A resumed lead learns anew which nodes are broken, and only by launching them: the node that comes first in the
         // list must not build on one that comes later.
@@ -102,6 +106,21 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
+    /// Makes the next move of a node with `width` or `debate`. Its condition is looked at before the first.
+    fn launch_shaped(&mut self, index: usize) -> bool {
+        let Some(node) = self.standing().plan_node(index).cloned() else {
+            return false;
+        };
+        if members(&self.record.job, &node.id).is_empty() {
+            match self.is_decided(index, &node) {
+                Decided::Skipped(detail) => return self.agentless().skip(index, &node, detail),
+                Decided::Later => return false,
+                _ => {}
+            }
+        }
+        self.steer(index, &node)
+    }
+
     /// Whether a node begins, now that everything that it builds on has ended.
     fn is_decided(&mut self, index: usize, node: &PlanNode) -> Decided {
         let deps = self.standing().dep_indexes(index);
@@ -138,6 +157,7 @@ impl<B: Bugs> Lead<B> {
             Some(Found::Unmet(detail)) if node.kind == NodeKind::Subplan => Decided::Again(detail),
             Some(Found::Unmet(detail)) => Decided::Skipped(detail),
             Some(Found::Items(items)) => Decided::Begins(has_list.then_some(Ok(items))),
+            Some(Found::Compared(_)) => Decided::Begins(None),
             Some(Found::Question(wording)) => Decided::Asks(wording),
             Some(Found::NoList(detail)) => Decided::Begins(Some(Err(detail))),
         }
@@ -224,7 +244,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// What was found for a node; asks for it where the lead has not yet.
-    fn found_for(&mut self, reading: Reading) -> Option<Found> {
+    pub(super) fn found_for(&mut self, reading: Reading) -> Option<Found> {
         let node = reading.node;
         match self.readings.get(&node) {
             Some(ReadingPhase::Done(asked, found)) if *asked == reading => {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::LeadStep;
+use super::coordination::next_deadline;
 use super::record::Record;
 
 /// What a person answers the question of a task.
@@ -165,7 +166,11 @@ pub(super) fn goes_on_at(job: &JobState, reason: ReasonCode) -> Option<Timestamp
         reason,
         ReasonCode::Unanswered | ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt
     );
-    times.chain(expiry).min().filter(|_| waits)
+    times
+        .chain(expiry)
+        .chain(next_deadline(job))
+        .min()
+        .filter(|_| waits)
 }
 
 /// What a job asks people, in words; nothing where no question is open.

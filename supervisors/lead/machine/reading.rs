@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use anthill_actors::shapes::selection::{Attempt, groups, key_of};
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::event::Wording;
 use anthill_contracts::job::plan::{Condition, ITEMS_MAX, Item};
@@ -29,6 +30,51 @@ pub struct Reading {
     pub list: Option<(Output, ListPlace)>,
     /// The question that the node asks.
     pub question: Option<QuestionDraft>,
+    /// The answers that it selects from.
+    pub answers: Option<Answers>,
+}
+
+/// The answers of a shaped node's members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answers {
+    /// The answers.
+    pub outputs: Vec<Output>,
+    /// The part of each that is compared.
+    pub compare: Option<String>,
+    /// Whether the distinct ones are the node's result.
+    pub keeps_all: bool,
+}
+
+/// The comparison of [`Answers`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Compared {
+    /// For each answer: its key, and the number that it selects if it is a judge's.
+    pub answers: Vec<(Digest, Option<u32>)>,
+    /// The distinct answers as a JSON array, if they are kept.
+    pub distinct: Option<Blob>,
+}
+
+impl Answers {
+    fn compared(&self, bodies: &BTreeMap<Digest, Blob>) -> Compared {
+        let values: Vec<Value> = self.outputs.iter().map(|output| output.value(bodies)).collect();
+        let choice = |value: &Value| u32::try_from(value.get("choice")?.as_u64()?).ok();
+        let answers: Vec<_> = values
+            .iter()
+            .map(|value| (key_of(value, self.compare.as_deref()), choice(value)))
+            .collect();
+        let distinct = self.keeps_all.then(|| {
+            let attempts: Vec<Attempt> = answers
+                .iter()
+                .map(|(key, _)| Attempt::Answered { key: *key, score: 0 })
+                .collect();
+            let list: Value = groups(&attempts)
+                .iter()
+                .map(|group| values[group[0]].clone())
+                .collect();
+            Blob::new(list.to_string().into_bytes())
+        });
+        Compared { answers, distinct }
+    }
 }
 
 /// What a node has made.
@@ -60,6 +106,8 @@ pub enum Found {
     Question(Box<Wording>),
     /// There is no list where there should be one.
     NoList(String),
+    /// The answers compare like this.
+    Compared(Compared),
 }
 
 /// How far this lead has come with what a node looks for.
@@ -86,11 +134,19 @@ impl Reading {
         let condition = self.condition.as_ref().map(|(output, _)| output.body);
         let list = self.list.as_ref().map(|(output, _)| output.body);
         let subjects = self.question.iter().flat_map(QuestionDraft::bodies);
-        condition.into_iter().chain(list).chain(subjects)
+        let answers = self
+            .answers
+            .iter()
+            .flat_map(|answers| &answers.outputs)
+            .map(|output| output.body);
+        condition.into_iter().chain(list).chain(subjects).chain(answers)
     }
 
     /// What these bodies say.
     pub fn found(&self, bodies: &BTreeMap<Digest, Blob>) -> Found {
+        if let Some(answers) = &self.answers {
+            return Found::Compared(answers.compared(bodies));
+        }
         if let Some((output, condition)) = &self.condition {
             let value = output.value(bodies);
             if !condition.holds(&value) {

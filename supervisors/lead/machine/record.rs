@@ -38,6 +38,8 @@ pub(super) struct Record {
     pub(super) level: Level,
     /// Timers for the wall time that do not count: its limit was raised since.
     walls_raised: u32,
+    /// Whether an event since the last look at waiting calls may have ended one.
+    pub(super) may_end_waits: bool,
 }
 
 /// What this lead is about with the knowledge as to one run.
@@ -79,12 +81,14 @@ impl Record {
             now: Timestamp::default(),
             level: Level::Usual,
             walls_raised: 0,
+            may_end_waits: false,
         }
     }
 
     /// Records an event: it is true from now on, and durable when its frame is.
     pub(super) fn emit(&mut self, event: JobEvent) {
         self.job.apply(&event);
+        self.may_end_waits |= !self.job.waits.is_unused() && may_end_wait(&event);
         let (ended, handed_on) = match &event {
             JobEvent::TaskSucceeded { task_id, .. }
             | JobEvent::TaskFailed { task_id, .. }
@@ -312,6 +316,22 @@ impl Record {
             self.emit(JobEvent::BudgetReleased { task_id, step_id });
         }
     }
+}
+
+/// Whether an event can change the outcome of a waiting call; the frequent ones cannot.
+const fn may_end_wait(event: &JobEvent) -> bool {
+    !matches!(
+        event,
+        JobEvent::BudgetReserved { .. }
+            | JobEvent::BudgetReleased { .. }
+            | JobEvent::StepAsked { .. }
+            | JobEvent::StepRecorded { .. }
+            | JobEvent::SignalExposed { .. }
+            | JobEvent::SignalCredited { .. }
+            | JobEvent::TaskStarted { .. }
+            | JobEvent::TaskParked { .. }
+            | JobEvent::TaskResumed { .. }
+    )
 }
 
 /// A step that is finished when it leaves: at once, or when everything recorded before it is durable.

@@ -12,12 +12,13 @@ use anthill_contracts::id::{ArtifactId, TaskId};
 use anthill_contracts::job::artifact::{Review, Violation};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::Item;
+use anthill_contracts::job::plan::{Item, PlanPatch};
 use anthill_contracts::job::state::{LedgerEntry, TaskState};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
 use super::Invalidation;
 use super::bugs::LeadBugs;
+use super::parts::{PARTS_AUTHOR, nodes_where, tasks_of};
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
@@ -81,7 +82,10 @@ impl Reopening<'_> {
                     .is_some_and(|index| !self.standing().node_is_sound(index))
         };
         let is_cut_off = |task: &TaskState| match task.status {
-            TaskStatus::Cancelled => task.node.is_some(),
+            TaskStatus::Cancelled => task
+                .node
+                .and_then(|index| self.standing().plan_node(index))
+                .is_some_and(|node| node.part.is_none()),
             TaskStatus::Failed => has_failed(task),
             _ => false,
         };
@@ -111,11 +115,41 @@ impl Reopening<'_> {
     }
 
     pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<Arc<Item>>) {
+        self.drop_members(task_id);
         // Earlier work is looked for anew: it is other work now.
         self.looked_up.remove(&task_id);
         self.record.emit(JobEvent::TaskReopened { task_id, item });
         // What its earlier work had taught says nothing of what is made now.
         self.record.forget_lessons(task_id);
+    }
+
+    /// Has a shaped node start without its earlier attempts, and with its whole budget. Those of an outdated one are redone anyway.
+    fn drop_members(&mut self, task_id: TaskId) {
+        let job = &self.record.job;
+        let owner = job
+            .node_of(task_id)
+            .filter(|(_, node)| node.is_shaped() && !job.tasks[&task_id].outdated);
+        let Some((_, owner)) = owner else { return };
+        let nodes = nodes_where(job, |node| node.within.as_ref() == Some(&owner.id));
+        let drop: Vec<String> = nodes
+            .iter()
+            .filter_map(|index| Some(self.standing().plan_node(*index)?.id.clone()))
+            .collect();
+        for task_id in tasks_of(job, &nodes) {
+            self.record.release_all(task_id);
+            self.record.emit(JobEvent::TaskReopened { task_id, item: None });
+        }
+        if !drop.is_empty() {
+            self.record.emit(JobEvent::PlanPatched {
+                version: self.standing().next_version(),
+                patch: PlanPatch {
+                    drop,
+                    ..PlanPatch::default()
+                },
+                author: PARTS_AUTHOR.to_owned(),
+                reason: "its node starts over".to_owned(),
+            });
+        }
     }
 
     /// Begins the tasks of a map anew that have failed with its dependencies, now that these have succeeded. A task whose item is
@@ -182,7 +216,11 @@ impl Reopening<'_> {
 
     fn retry_node(&mut self, index: usize, unread: &BTreeSet<String>, listed: &[Arc<Item>]) {
         let dropped = self.record.job.nodes[index].is_dropped();
-        let Some(node) = self.standing().plan_node(index).filter(|_| !dropped) else {
+        let Some(node) = self
+            .standing()
+            .plan_node(index)
+            .filter(|node| !dropped && node.part.is_none())
+        else {
             return;
         };
         let finds_own_way = self

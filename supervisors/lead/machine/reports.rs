@@ -26,6 +26,9 @@ impl<B: Bugs> Lead<B> {
         if !self.phases.works(from) {
             return;
         }
+        if self.leftovers.contains(&from.task_id) {
+            return self.on_leftover(from, report.news);
+        }
         match report.news {
             AgentEvent::Reserve(wanted) => self.on_reserve(from, wanted),
             AgentEvent::ReserveRead(wanted) => self.on_reserve_read(from, wanted),
@@ -88,7 +91,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Records a step; false where it is not the next one of its task.
-    fn on_step_taken(
+    pub(super) fn on_step_taken(
         &mut self,
         from: AgentKey,
         step: StepRecord,

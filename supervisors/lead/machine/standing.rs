@@ -37,7 +37,10 @@ pub(super) struct Standing<'a> {
 impl<'a> Standing<'a> {
     /// Whether this task's work may be taken from an earlier job: it asks a model, and a critic stands behind it.
     pub(super) fn wants_memo(&self, task_id: TaskId) -> bool {
-        let reviewed = self.job.node_of(task_id).is_some_and(|(_, node)| node.review);
+        let reviewed = self
+            .job
+            .node_of(task_id)
+            .is_some_and(|(_, node)| node.review && node.part.is_none());
         // Reused work would not change a workspace.
         reviewed && self.job.has_agent(task_id) && !self.job.has_workspace()
     }
@@ -114,7 +117,7 @@ impl<'a> Standing<'a> {
     pub(super) fn last_node(&self) -> Option<usize> {
         let plan = self.job.plan.as_ref()?;
         let needed = |(index, node): &(usize, &Arc<PlanNode>)| {
-            node.within.is_none() && !self.job.nodes[*index].is_dropped()
+            node.within.is_none() && node.part.is_none() && !self.job.nodes[*index].is_dropped()
         };
         let needed: Vec<(usize, &Arc<PlanNode>)> = plan.nodes.iter().enumerate().filter(needed).collect();
         let built_on = |id: &String| needed.iter().any(|(_, node)| node.deps.contains(id));
@@ -191,6 +194,10 @@ impl<'a> Standing<'a> {
         let (Some(state), Some(node)) = (self.job.nodes.get(index), self.plan_node(index)) else {
             return false;
         };
+        if node.part.is_some() {
+            // Its owner or its parent decides what its failure means.
+            return state.is_complete();
+        }
         let own = state.failed == 0 || (node.optional && state.succeeded > 0);
         state.is_dropped() || (own && state.is_complete() && !self.is_broken(index))
     }

@@ -59,7 +59,7 @@ impl<B: Bugs> Lead<B> {
             let Some(task_id) = self.phases.next_queued() else {
                 return;
             };
-            if self.record.job.calls.blocks(task_id) {
+            if self.record.job.is_blocked(task_id) {
                 self.park(task_id);
                 continue;
             }

@@ -52,9 +52,9 @@ impl<H> AgentRegistry<H> {
         Some(key)
     }
 
-    /// Whether an actor is one of them.
-    pub(super) fn contains(&self, actor: ActorId) -> bool {
-        self.actors.contains_key(&actor)
+    /// Returns the actor that speaks under a key.
+    pub(super) fn actor(&self, key: AgentKey) -> Option<ActorId> {
+        self.speaking.get(&key).map(|(actor, _)| *actor)
     }
 
     /// Whether every agent is gone.

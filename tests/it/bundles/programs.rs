@@ -7,7 +7,7 @@ use anthill_kit::counterparts::missing;
 use serde_json::Value;
 
 /// An empty folder, and the programs that this machine has.
-pub(super) fn workplace() -> Workplace {
+pub(crate) fn workplace() -> Workplace {
     let path = anthill::config::environment().remove("PATH").unwrap_or_default();
     crate::cli::workplace().with_variable("PATH", &path.to_string_lossy())
 }

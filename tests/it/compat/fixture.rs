@@ -14,7 +14,7 @@ use serde_json::Value;
 pub(super) const RELEASES: [&str; 2] = ["393d53f", "a1f324c"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 10] = [
+pub(crate) const FIXTURES: [&str; 11] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -25,6 +25,7 @@ pub(crate) const FIXTURES: [&str; 10] = [
     "journal-9",
     "journal-10",
     "knowledge-3",
+    "journal-11",
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.

@@ -36,3 +36,38 @@ fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
     nodes[1].wait_until(&job, "succeeded");
     assert_eq!(model.calls().len(), 1);
 }
+
+#[test]
+fn the_card_of_a_worker_reaches_every_node_of_its_tenant() {
+    let Some(database) = Postgres::start() else { return };
+    let nodes = Cluster::start(&database.url(), 2, "");
+    let worker = Worker::of(&nodes[0], "web");
+    let role = json!({ "name": "support", "version": "3", "description": "Answers questions about invoices.", "output": "json", "card": { "tags": ["billing"] } });
+    worker.post("/v1/worker/roles", &role);
+    let node =
+        json!({ "id": "answer", "kind": "agent", "needs": { "about": "an invoice", "tags": ["billing"] } });
+    let job = json!({ "name": "help", "goal": "Help.", "shape": "plan", "plan": { "nodes": [node] } });
+    let caller = worker.at(&nodes[1]);
+    let submit = |caller: &Worker| caller.post_with("/v1/jobs", "", &job);
+    wait_for("the card", || {
+        submit(&caller)
+            .text()
+            .contains("none of its workers is connected")
+            .then_some(())
+    });
+
+    std::thread::scope(|scope| {
+        let leasing = scope.spawn(|| worker.lease(&json!({ "version": "3" })));
+        let job_id = wait_for("a job", || {
+            submit(&caller).json()["job_id"].as_str().map(str::to_owned)
+        });
+        let task = leasing.join().expect("the worker gets the task");
+        task.say(&json!({ "finish": { "paid": true } }));
+        nodes[1].wait_until(&job_id, "succeeded");
+    });
+    let stranger = Worker {
+        key: nodes[1].key("other", "developer", "shop"),
+        ..caller
+    };
+    assert!(!submit(&stranger).text().contains("support"));
+}

@@ -42,6 +42,8 @@ pub(super) struct Yield {
     pub(super) good: f64,
     /// What was spent, in millionths of a US dollar.
     pub(super) cost: f64,
+    /// Rounds of calls that tasks waited for; counted for our ladder and for widths.
+    pub(super) rounds: f64,
 }
 
 impl Yield {
@@ -70,6 +72,7 @@ pub(super) fn ours(table: &Table, check: Check, seed: u64) -> Yield {
             let is_accepted = check.accepts(seed, place, arm, task.solved[arm]);
             node.learn(turn, receipt, is_accepted, Some((arm, task.costs[arm])));
             sum.cost += task.costs[arm];
+            sum.rounds += 1.0;
             if is_accepted {
                 sum.good += f64::from(u8::from(task.solved[arm]));
                 break;
@@ -176,7 +179,16 @@ impl Sets {
         let mut orders: Vec<_> = self
             .good
             .iter()
-            .map(|&good| (Yield { good, cost }, Vec::new()))
+            .map(|&good| {
+                (
+                    Yield {
+                        good,
+                        cost,
+                        rounds: 0.0,
+                    },
+                    Vec::new(),
+                )
+            })
             .collect();
         orders[0].0.cost = 0.0;
         for (set, costs) in self.open_costs.iter().enumerate() {

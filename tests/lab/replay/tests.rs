@@ -169,3 +169,29 @@ fn a_table_that_does_not_fit_together_is_refused() {
     assert!(check(|calls| calls.tasks[2].costs[0] = f64::NAN).contains("cost"));
     assert!(check(|calls| calls.tasks.clear()).contains("two arms"));
 }
+
+#[test]
+fn waves_trade_rounds_for_cost_at_the_same_success() {
+    let arms = ["a", "b", "c", "d", "e"].map(|name| (name, name, 10_000.0));
+    // Each of the five models solves one task in six.
+    let repairs = table(&arms, 60, |number, _, arm| number % 6 == arm);
+    let patch = WorldPatch {
+        seeds: Some(1),
+        ..WorldPatch::default()
+    };
+    let report = widths::run(
+        &patch,
+        &Outcomes {
+            repairs,
+            ..outcomes()
+        },
+        &|_, _| (),
+    );
+    let sixths = |way: &str| {
+        ["success", "cents", "rounds"]
+            .map(|figure| format!("{:.0}", 6.0 * report.figures[&format!("repairs_{way}_{figure}")]))
+    };
+    assert_eq!(sixths("fixed"), ["5", "30", "6"]);
+    assert_eq!(sixths("waves_of_3"), ["5", "24", "9"]);
+    assert_eq!(sixths("waves_of_2"), ["5", "22", "12"]);
+}

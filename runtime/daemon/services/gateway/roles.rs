@@ -1,12 +1,17 @@
 //! Roles that workers declare, each stored as a pushed bundle of the same name.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::bundle::{Run, WorkerRun};
-use anthill_contracts::ports::colony::BundleControl;
-use anthill_contracts::ports::gateway::{Declared, RoleDeclaration};
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::bundle::{Bundle, Run, WorkerRun};
+use anthill_contracts::ports::colony::{Answer, BundleControl};
+use anthill_contracts::ports::gateway::{Declared, RoleDeclaration, WorkerDirectory, WorkerRole};
 use serde_json::json;
 
+use super::Shared;
 use crate::bundles::archive::packed;
 
 /// The `version` of a declared bundle, which tells it from one that a person has written.
@@ -65,6 +70,38 @@ pub(super) async fn declare(
     })
 }
 
+impl WorkerDirectory for Shared {
+    fn roles(&self, tenant: TenantId) -> Answer<'_, Vec<WorkerRole>> {
+        /// The longest time in which a worker that is connected may be between two polls.
+        const BETWEEN_POLLS: Duration = Duration::from_millis(100);
+        Box::pin(async move {
+            let bundles = self.parts.bundles.in_use(&tenant).await?;
+            let declared = bundles.iter().filter(|bundle| bundle.version == DECLARED);
+            let of = |bundle: &Bundle| {
+                Some(WorkerRole {
+                    name: bundle.name.clone(),
+                    role: Arc::clone(bundle.role(&bundle.name)?),
+                    is_connected: false,
+                })
+            };
+            let mut roles: Vec<WorkerRole> = declared.filter_map(of).collect();
+            for wait in [Duration::ZERO, BETWEEN_POLLS] {
+                if roles.iter().all(|role| role.is_connected) {
+                    break;
+                }
+                tokio::time::sleep(wait).await;
+                let (groups, _) = self.workers().await;
+                for role in &mut roles {
+                    role.is_connected |= groups.iter().any(|group| {
+                        group.tenant == tenant && group.role == role.name && group.polling + group.leased > 0
+                    });
+                }
+            }
+            Ok(roles)
+        })
+    }
+}
+
 fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> {
     let (name, description) = (&role.name, json!(format!("{HISTORY} {history}")));
     let worker = WorkerRun {
@@ -72,14 +109,21 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
         seconds_max: role.seconds_max.unwrap_or(WorkerRun::default().seconds_max),
     };
     // JSON is YAML, and keeps the description text.
-    let front = json!({
+    let mut front = json!({
         "description": role.description.as_deref().unwrap_or("Runs in a worker."),
         "anthill": {
             "run": { "worker": worker },
             "output": role.output.as_deref().unwrap_or("text"),
             "models": role.model.as_slice(),
+            "card": role.card,
         },
     });
+    if role.card.is_none()
+        && let Some(own) = front["anthill"].as_object_mut()
+    {
+        // A role without a card keeps the address that it had.
+        own.remove("card");
+    }
     let files = [
         (
             "bundle.toml".to_owned(),

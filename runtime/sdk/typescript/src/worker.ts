@@ -17,6 +17,8 @@ export interface RoleOptions {
   model?: string;
   /** The timeout of one task. */
   secondsMax?: number;
+  /** What the role can do, beside its description; plan nodes with `needs` find it by both. `cost` is in US dollars per task. */
+  card?: { version?: string; tags?: string[]; tools?: string[]; cost?: number; sensitivity?: "public" | "internal" | "confidential" | "restricted" };
 }
 
 export interface WorkerOptions extends ConnectionOptions {
@@ -85,8 +87,8 @@ export class Worker {
 
   async #declare(signal: AbortSignal): Promise<void> {
     for (const [name, { options }] of this.#roles) {
-      const { description, output, model, secondsMax } = options;
-      await this.#post("/worker/roles", { name, version: this.#options.version, description, output, model, seconds_max: secondsMax }, signal);
+      const { description, output, model, secondsMax, card } = options;
+      await this.#post("/worker/roles", { name, version: this.#options.version, description, output, model, seconds_max: secondsMax, card }, signal);
     }
   }
 

@@ -114,11 +114,14 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.ok(seen.some((piece) => /"answer":\{.*"goal":"asked"/.test(piece)));
   }));
 
-  it("declares a role's description, model and timeout, and logs failed tasks", inWorld(async (world, t) => {
+  it("declares a role's description, card, model and timeout, and logs failed tasks", inWorld(async (world, t) => {
     const lines = [];
     const handler = async (task, goal) => assert.fail(`${(await task.ask(goal)).text} in ${task.info.limits.seconds_max} s`);
-    await world.serve(t, "options", handler, { description: "Has options.", model: "mock/other", secondsMax: 300, log: (line) => lines.push(line) });
+    await world.serve(t, "options", handler, { description: "Has options.", model: "mock/other", secondsMax: 300, card: { tags: ["tagged"] }, log: (line) => lines.push(line) });
     assert.match(await (await world.api("/bundles/options")).text(), /Has options\./);
+    const needs = { name: "needs", goal: "Find it.", shape: "plan", plan: { nodes: [{ id: "one", kind: "agent", needs: { tags: ["tagged"] } }] } };
+    const forecast = async () => (await world.api("/forecasts", needs)).json();
+    assert.equal((await until(async () => (await forecast()).choices))[0].taken, "options");
     await assert.rejects(world.client.jobs.result(await world.submit("options", { work: { attempts_max: 1 } })), /reply to options in 300 s/);
     assert.equal(world.mock.log("options", "model")[0].body.model, "other");
     assert.match(await until(() => lines[0]), /a task of role `options` failed: .*reply to options/);

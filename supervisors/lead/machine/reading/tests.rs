@@ -23,6 +23,7 @@ fn listed(value: &Value, at: &str) -> Found {
     let reading = Reading {
         node: 1,
         question: None,
+        answers: None,
         condition: None,
         list: Some((output, place)),
     };
@@ -78,6 +79,7 @@ fn a_condition_on_text_reads_all_of_it() {
         let reading = Reading {
             node: 1,
             question: None,
+            answers: None,
             condition: Some((output, condition)),
             list: None,
         };

@@ -348,6 +348,7 @@ impl World {
             | LeadStep::ShowVersion(_)
             | LeadStep::Reply(_)
             | LeadStep::StopWaiting(_)
+            | LeadStep::StopAgent(_)
             | LeadStep::MakePatch { .. }
             | LeadStep::End => {}
         }

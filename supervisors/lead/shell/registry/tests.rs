@@ -35,7 +35,7 @@ fn an_agent_that_has_spoken_is_not_gone_yet() {
     let mut registry = AgentRegistry::default();
     registry.insert(planner(), FIRST, ());
     registry.mark_final(planner());
-    assert!(registry.contains(FIRST) && !registry.is_empty());
+    assert!(!registry.is_empty());
     assert_eq!(registry.handle(planner()), None);
     assert_eq!(registry.remove(FIRST), None);
     assert!(registry.is_empty());

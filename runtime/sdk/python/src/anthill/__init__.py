@@ -5,12 +5,13 @@ from ._client import Client, Event
 from ._errors import AnthillError, JobError, LeaseLost, NoEffect, PermanentError, StepFailed
 from ._steps import Effect
 from ._task import AsyncTask, Reply, Task
-from ._worker import Worker
+from ._worker import Card, Worker
 
 __all__ = [
     "AnthillError",
     "AsyncClient",
     "AsyncTask",
+    "Card",
     "Client",
     "Effect",
     "Event",

@@ -7,7 +7,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal, TypedDict, TypeVar
 
 from ._errors import AnthillError
 from ._http import Transport, delay, is_transient
@@ -17,6 +17,16 @@ from ._steps import log, present
 from ._threads import spawn
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
+
+
+class Card(TypedDict, total=False):
+    """What a role can do, beside its description. `cost` is in US dollars per task."""
+
+    version: str
+    tags: list[str]
+    tools: list[str]
+    cost: float
+    sensitivity: Literal["public", "internal", "confidential", "restricted"]
 
 
 class Worker:
@@ -54,13 +64,19 @@ class Worker:
         output: Literal["text", "json"] | None = None,
         model: str | None = None,
         seconds_max: int | None = None,
+        card: Card | None = None,
     ) -> Callable[[Handler], Handler]:
         """Registers the decorated function, `(task)` or `(task, value)`, as the handler of a role.
 
         `output` is `text` by default if the handler is annotated to return `str`, and otherwise `json`.
         """
         declaration = present(
-            version=self._version, description=description, output=output, model=model, seconds_max=seconds_max
+            version=self._version,
+            description=description,
+            output=output,
+            model=model,
+            seconds_max=seconds_max,
+            card=card,
         )
 
         def register(handler: Handler) -> Handler:

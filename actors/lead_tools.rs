@@ -1,0 +1,213 @@
+//! The tools that the lead answers, as models see them: delegation, paging, and coordination between the tasks of a job.
+
+use std::sync::Arc;
+
+use anthill_contracts::job::wait::{DELEGATE, EXPAND};
+use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolSpec};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::claims;
+
+/// Maximum bytes of a name or a ballot.
+const NAME_BYTES_MAX: usize = 512;
+
+/// Maximum bytes of a subtask's description.
+const TASK_BYTES_MAX: usize = 16 * 1024;
+
+/// Maximum wait and hold, in seconds: a day.
+const SECONDS_MAX: f64 = 86_400.0;
+
+/// A call with valid arguments.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[expect(missing_docs, reason = "`specs` describes each tool and argument")]
+pub enum LeadCall {
+    Delegate {
+        task: String,
+        role: Option<String>,
+        wait_seconds: Option<Seconds>,
+    },
+    Expand {
+        subtask: Option<String>,
+        step: Option<u32>,
+        find: Option<String>,
+    },
+    Lock {
+        name: Name,
+        release: Option<bool>,
+        wait_seconds: Option<Seconds>,
+        hold_seconds: Option<Seconds>,
+    },
+    Leader {
+        name: Name,
+        hold_seconds: Option<Seconds>,
+    },
+    Barrier {
+        name: Name,
+        parties: u32,
+        wait_seconds: Option<Seconds>,
+    },
+    Vote {
+        name: Name,
+        choice: Name,
+        voters: u32,
+        wait_seconds: Option<Seconds>,
+    },
+    Subscribe {
+        node: String,
+        item: Option<String>,
+        after: Option<u32>,
+        wait_seconds: Option<Seconds>,
+    },
+}
+
+/// A name of bounded length.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct Name(pub String);
+
+impl TryFrom<String> for Name {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let name = text.trim();
+        let is_valid = (1..=NAME_BYTES_MAX).contains(&name.len());
+        is_valid
+            .then(|| Self(name.to_owned()))
+            .ok_or_else(|| format!("expected a text of 1 to {NAME_BYTES_MAX} bytes"))
+    }
+}
+
+/// A bounded span of time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "f64")]
+pub struct Seconds {
+    /// In milliseconds.
+    pub ms: u64,
+}
+
+impl TryFrom<f64> for Seconds {
+    type Error = String;
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the range is checked"
+    )]
+    fn try_from(seconds: f64) -> Result<Self, String> {
+        let is_valid = (0.0..=SECONDS_MAX).contains(&seconds);
+        is_valid
+            .then_some(Self {
+                ms: (seconds * 1000.0) as u64,
+            })
+            .ok_or_else(|| format!("expected 0 to {SECONDS_MAX} seconds"))
+    }
+}
+
+impl LeadCall {
+    /// Reads a call, or returns what its agent is told of its arguments.
+    pub fn read(call: &ToolCall) -> Result<Self, String> {
+        let args = if call.args.is_null() {
+            &json!({})
+        } else {
+            &call.args
+        };
+        match serde_json::from_value(json!({ &call.tool: args })) {
+            Err(error) => Err(format!("invalid arguments: {error}")),
+            Ok(Self::Delegate { task, .. }) if task.trim().is_empty() || task.len() > TASK_BYTES_MAX => Err(
+                format!("invalid `task`: expected a text of 1 to {TASK_BYTES_MAX} bytes"),
+            ),
+            Ok(Self::Barrier { parties: 0, .. } | Self::Vote { voters: 0, .. }) => {
+                Err("invalid number of tasks: expected at least 1".to_owned())
+            }
+            Ok(read) => Ok(read),
+        }
+    }
+}
+
+/// Returns the descriptions of these tools and of `claim`.
+pub fn specs() -> Vec<ToolSpec> {
+    let of = |kind: &str, description: &str| json!({ "type": kind, "description": description });
+    let name = of("string", "The name by which all agents of this job know it.");
+    let wait = of("number", "Longest wait. Default: 60.");
+    let hold = of(
+        "number",
+        "Time after which it expires unless you call again. Default: 300.",
+    );
+    let delegate = json!({
+        "task": of("string", "What to do and what to report. The other agent does not see your conversation."),
+        "role": of("string", "The role of the other agent, if you have a choice."),
+        "wait_seconds": of("number", "Time after which the subtask is cancelled. Default: none."),
+    });
+    let expand = json!({
+        "subtask": of("string", "The name of a subtask. Default: your own earlier steps."),
+        "step": of("integer", "The first step to show. Default: 1."),
+        "find": of("string", "Show only steps that contain this text."),
+    });
+    let lock = json!({ "name": name, "release": of("boolean", "Release it instead."), "wait_seconds": wait, "hold_seconds": hold });
+    let barrier = json!({ "name": name, "parties": of("integer", "Number of agents, including you."), "wait_seconds": wait });
+    let vote = json!({ "name": name, "choice": of("string", "Your ballot."), "voters": of("integer", "Number of voters, including you."), "wait_seconds": wait });
+    let subscribe = json!({
+        "node": of("string", "The plan node whose output you follow."),
+        "item": of("string", "For a map: the item."),
+        "after": of("integer", "The last version that you have seen. Default: 0."),
+        "wait_seconds": wait,
+    });
+    vec![
+        claims::spec(),
+        spec(
+            DELEGATE,
+            "Gives a subtask to another agent, paid from your budget, and returns its conclusion.",
+            &delegate,
+            &["task"],
+        ),
+        spec(
+            EXPAND,
+            "Shows the recorded steps of one of your subtasks, or your own steps that were summarized.",
+            &expand,
+            &[],
+        ),
+        spec(
+            "lock",
+            "Takes a lock, waiting while another agent holds it, or releases it.",
+            &lock,
+            &["name"],
+        ),
+        spec(
+            "leader",
+            "Makes you the leader of a group unless it has one, and says who is.",
+            &json!({ "name": name, "hold_seconds": hold }),
+            &["name"],
+        ),
+        spec(
+            "barrier",
+            "Waits until a number of agents have reached the same barrier.",
+            &barrier,
+            &["name", "parties"],
+        ),
+        spec(
+            "vote",
+            "Casts your ballot, and waits until one choice has a majority or all have voted.",
+            &vote,
+            &["name", "choice", "voters"],
+        ),
+        spec(
+            "subscribe",
+            "Waits for a newer version of another node's output, and returns it.",
+            &subscribe,
+            &["node"],
+        ),
+    ]
+}
+
+fn spec(name: &str, description: &str, properties: &Value, required: &[&str]) -> ToolSpec {
+    ToolSpec {
+        name: name.to_owned(),
+        description: description.to_owned(),
+        schema: Arc::new(
+            json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false }),
+        ),
+        effect: EffectClass::IdempotentWrite,
+    }
+}

@@ -1,0 +1,200 @@
+//! The rules for nodes with `width`, `debate` or `needs`.
+
+use anthill_bundle::roles::{Roles, works};
+use anthill_bundle::written::hint;
+use anthill_contracts::job::bundle::{RoleInput, RoleSpec, Run, TEXT};
+use anthill_contracts::job::plan::{NodeKind, PlanNode, ROUNDS_MAX};
+use anthill_contracts::job::shape::{
+    Debate, DebateForm, LAST_LINE, SPEAKERS_MAX, Selector, WIDTH_MAX, Width,
+};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::workspace::TOOLS;
+
+/// Maximum bytes of all texts of `needs`.
+const NEEDS_BYTES_MAX: usize = 4096;
+
+/// A problem, which continues a sentence that starts with the node's name, and its remedy.
+pub(super) type Flaw = (String, &'static str);
+
+/// Returns the first problem of a node's shape.
+pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(), Flaw> {
+    if let Some(needs) = &node.needs {
+        let bytes: usize = needs
+            .tags
+            .iter()
+            .chain(&needs.tools)
+            .chain([&needs.about])
+            .map(|text| text.trim().len())
+            .sum();
+        let has_role = matches!(node.kind, NodeKind::Agent | NodeKind::Map | NodeKind::Reduce);
+        demand(has_role, "has `needs`, but its kind takes no role", "remove it")?;
+        demand(
+            (1..=NEEDS_BYTES_MAX).contains(&bytes),
+            "has empty or overlong `needs`",
+            "set `about`, `tags` or `tools`, in at most 4096 bytes",
+        )?;
+    }
+    if !node.is_shaped() {
+        return Ok(());
+    }
+    demand(
+        node.width.is_none() || node.debate.is_none(),
+        "has both `width` and `debate`",
+        "keep one of them",
+    )?;
+    let is_single = matches!(node.kind, NodeKind::Agent | NodeKind::Reduce);
+    demand(
+        is_single,
+        "has `width` or `debate`, which only `agent` and `reduce` support",
+        "remove it",
+    )?;
+    let own = node.role.as_ref().and_then(|name| roles.bundle().role(name));
+    if let Some(width) = &node.width {
+        of_width(width, own.map(|role| &**role))?;
+    }
+    if let Some(debate) = &node.debate {
+        of_debate(debate)?;
+    }
+    // A missing role is reported elsewhere, or is chosen later.
+    let Some(own) = own else { return Ok(()) };
+    let compare = node.width.as_ref().and_then(|width| width.compare.as_ref());
+    if let Some(compare) = compare.or_else(|| node.debate.as_ref()?.compare.as_ref()) {
+        let fits = if own.output == TEXT {
+            compare == LAST_LINE
+        } else {
+            compare.starts_with('/')
+        };
+        demand(
+            fits,
+            "has a `compare` that does not fit its output",
+            "use `last_line` for text, and a pointer such as `/answer` for JSON",
+        )?;
+    }
+    let is_collapsed = node
+        .debate
+        .as_ref()
+        .is_some_and(|debate| debate.form == Some(DebateForm::Collapsed));
+    demand(
+        !is_collapsed || own.run == Run::Model,
+        "collapses its debate, but no model runs its role",
+        "set `form = \"agents\"`",
+    )?;
+    node.roles()
+        .try_for_each(|name| of_role(name, node, own, roles))?;
+    let changing = roles
+        .bundle()
+        .with_delegates(node.roles())
+        .into_iter()
+        .find_map(|name| Some((name, changing_tool(name, roles, spec)?)));
+    changing.map_or(Ok(()), |(role, tool)| {
+        Err((
+            format!("runs the role `{role}` several times, but its tool `{tool}` changes things"),
+            "select first, and write in a later node",
+        ))
+    })
+}
+
+fn demand(holds: bool, problem: &str, remedy: &'static str) -> Result<(), Flaw> {
+    holds.then_some(()).ok_or_else(|| (problem.to_owned(), remedy))
+}
+
+fn of_width(width: &Width, role: Option<&RoleSpec>) -> Result<(), Flaw> {
+    demand(
+        (2..=WIDTH_MAX).contains(&width.n),
+        &format!("has a width of {}; expected 2 to {WIDTH_MAX}", width.n),
+        "change `n`",
+    )?;
+    let is_within =
+        |number: Option<u32>, least: u32| number.is_none_or(|number| (least..=width.n).contains(&number));
+    demand(
+        is_within(width.wave, 1),
+        "has an invalid `wave`",
+        "choose 1 to `n`",
+    )?;
+    demand(
+        is_within(width.agree, 2),
+        "has an invalid `agree`",
+        "choose 2 to `n`",
+    )?;
+    demand(
+        width.judge.is_none() || width.select == Selector::Judge,
+        "has a `judge` that is never asked",
+        "set `select = \"judge\"`",
+    )?;
+    let Some(role) = role else { return Ok(()) };
+    demand(
+        width.select != Selector::Check || role.has_verifier(),
+        "selects by `check`, but its role has none",
+        "add `checks` to the role, or use another selector",
+    )?;
+    demand(
+        width.select != Selector::All || !role.verified,
+        "keeps all answers of a role whose one result must be verified",
+        "use another selector",
+    )
+}
+
+fn of_debate(debate: &Debate) -> Result<(), Flaw> {
+    demand(
+        (1..SPEAKERS_MAX).contains(&debate.with.len()),
+        "has too few or too many speakers",
+        "list 1 to 7 roles in `with`",
+    )?;
+    demand(
+        (1..=ROUNDS_MAX).contains(&debate.rounds),
+        "has an invalid number of rounds",
+        "choose 1 to 8",
+    )?;
+    demand(
+        debate.tokens != Some(0),
+        "allows its debate no tokens",
+        "raise or remove `tokens`",
+    )
+}
+
+/// Checks a role that speaks or judges beside the node's own.
+fn of_role(name: &str, node: &PlanNode, own: &RoleSpec, roles: &Roles) -> Result<(), Flaw> {
+    let all = &roles.bundle().roles;
+    let Some(role) = all.get(name).filter(|role| works(role)) else {
+        let known: Vec<&str> = all
+            .iter()
+            .filter(|(_, role)| works(role))
+            .map(|(name, _)| name.as_str())
+            .collect();
+        return Err((
+            format!(
+                "names the role {}, which the bundle does not have{}",
+                super::quoted(name),
+                hint(name, &known)
+            ),
+            "name another role",
+        ));
+    };
+    let selects = roles.selects(name) && node.speakers().all(|speaker| speaker != name);
+    let problem = |what: &str| format!("names the role `{name}`, which {what}");
+    demand(
+        role.output == own.output || selects,
+        &problem(&format!("does not produce `{}`", own.output)),
+        "give all speakers one `output`; a judge may also have `selection`",
+    )?;
+    demand(
+        role.input != RoleInput::Item && !role.proposes,
+        &problem("works on an item or proposes changes"),
+        "name another role",
+    )
+}
+
+/// Returns a tool of a role that would have its effect once for each attempt.
+fn changing_tool<'a>(role: &str, roles: &'a Roles, spec: &JobSpec) -> Option<&'a str> {
+    let changes = |name: &&String| match roles.bundle().tools.get(*name) {
+        Some(tool) => tool.effect.writes(),
+        None => spec.workspace.is_some() && TOOLS.contains(&name.as_str()),
+    };
+    roles
+        .bundle()
+        .role(role)?
+        .tools
+        .iter()
+        .find(changes)
+        .map(String::as_str)
+}

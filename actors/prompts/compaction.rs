@@ -1,0 +1,55 @@
+//! Compaction: a long conversation continues from a summary that the model writes in a recorded step.
+//!
+//! The system prompt and the first message are pinned. So are the latest rejection and the writes that took effect, which a
+//! summary must not be trusted to keep.
+
+use std::borrow::Cow;
+
+use anthill_bundle::roles::Roles;
+use anthill_contracts::ports::model::{Message, ModelRequest, ToolChoice};
+
+use crate::step_loop::Turn;
+
+const REQUEST: &str = "Summarize your work so far. The summary will replace the turns above; your instructions stay. State what is \
+                       done, what you found, and what remains. Do not call a tool or give the final answer now.";
+
+/// Returns the turns that are still shown.
+pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
+    let Some(last) = turns.iter().rposition(|turn| matches!(turn, Turn::Summary(_))) else {
+        return Cow::Borrowed(turns);
+    };
+    let (replaced, rest) = turns.split_at(last);
+    let writes = |tool: &str| {
+        roles
+            .own_tools()
+            .tools
+            .get(tool)
+            .is_some_and(|tool| tool.effect.writes())
+    };
+    let effects = replaced.iter().filter_map(|turn| match turn {
+        Turn::Tool { call, output } if output.ok && writes(&call.tool) => Some(Turn::Wrote(call.clone())),
+        _ => None,
+    });
+    let rejection = replaced
+        .iter()
+        .rfind(|turn| matches!(turn, Turn::Rejected(_)))
+        .cloned();
+    effects.chain(rejection).chain(rest.iter().cloned()).collect()
+}
+
+/// Returns the turns since the last summary.
+pub(super) fn fresh(turns: &[Turn]) -> &[Turn] {
+    turns
+        .rsplit(|turn| matches!(turn, Turn::Summary(_)))
+        .next()
+        .unwrap_or_default()
+}
+
+/// Turns the next question into the request for a summary. It keeps the tools, so that a provider's cache still applies.
+pub(super) fn summary_request(mut request: ModelRequest) -> ModelRequest {
+    request.messages.push(Message::user(REQUEST));
+    request.settings.tool_choice = (!request.tools.is_empty()).then_some(ToolChoice::None);
+    request.answer_schema = None;
+    request.hints.is_summary = true;
+    request
+}

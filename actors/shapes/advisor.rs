@@ -1,0 +1,132 @@
+//! Chooses among options by measured cost per success.
+//!
+//! Each option is rated optimistically, the more so the less is known of it, so one is tried only while it could still be the
+//! cheapest. There is no random draw: `anthill plan` must name the option that the next job takes.
+
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::job::choice::{TrackRecord, WeighedOption};
+
+/// Jobs that take the first option before any other is tried.
+const FIRST_JOBS: f64 = 3.0;
+
+/// The natural logarithm of the factor by which an estimate of cost may be too high.
+const COST_DOUBT: f64 = 0.7;
+
+/// The square of the confidence bound on success, per unit of the logarithm of all jobs.
+const SUCCESS_DOUBT: f64 = 0.5;
+
+/// An option. Costs are in millionths of a US dollar.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Candidate {
+    /// Its name.
+    pub name: String,
+    /// Its outcomes so far.
+    pub record: TrackRecord,
+    /// The measured cost of a run; meaningless without a record.
+    pub cost: f64,
+    /// The cost of a run as estimated from its plan.
+    pub estimate: f64,
+}
+
+/// The result of weighing options.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Advice {
+    /// The position of the option to take.
+    pub taken: usize,
+    /// The reason.
+    pub why: String,
+    /// All options, that one first.
+    pub options: Vec<WeighedOption>,
+}
+
+/// Chooses among at least one option. The first is taken for the reason `at_first` until it has been measured.
+pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
+    let sum = |of: fn(&Candidate) -> f64| {
+        candidates
+            .iter()
+            .map(|one| of(one) * one.record.jobs)
+            .sum::<f64>()
+    };
+    let (jobs, estimated) = (sum(|_| 1.0), sum(|one| one.estimate));
+    // Estimates tend to be off by the same factor.
+    let scale = if estimated > 0.0 {
+        sum(|one| one.cost) / estimated
+    } else {
+        1.0
+    };
+    let cost = |one: &Candidate| {
+        if is_measured(one) {
+            one.cost
+        } else {
+            one.estimate * scale
+        }
+        .max(1.0)
+    };
+    let hope = |one: &Candidate| {
+        cost(one) * (-COST_DOUBT / (1.0 + one.record.jobs)).exp() / success_at_most(one.record, jobs)
+    };
+    let price = |one: &Candidate| cost(one) * one.record.jobs / one.record.successes.max(f64::MIN_POSITIVE);
+    let least = |rate: &dyn Fn(&Candidate) -> f64, among: fn(&Candidate) -> bool| {
+        let open = candidates.iter().enumerate().filter(|(_, one)| among(one));
+        open.min_by(|left, right| rate(left.1).total_cmp(&rate(right.1)))
+            .map(|(position, _)| position)
+    };
+    let is_early = jobs.round() < FIRST_JOBS;
+    let taken = least(&hope, |_| true).filter(|_| !is_early).unwrap_or(0);
+    let why = match least(&price, |one| is_measured(one) && one.record.successes > 0.0) {
+        _ if candidates.len() == 1 => "it is the only option".to_owned(),
+        _ if is_early => {
+            format!("{at_first}, and fewer than {FIRST_JOBS} jobs of this kind have been measured")
+        }
+        Some(best) if best == taken => format!(
+            "it has the lowest measured cost per success, {}",
+            Usd(whole(price(&candidates[taken])))
+        ),
+        _ => "it is being tried, because it may have the lowest cost per success".to_owned(),
+    };
+    let weighed = candidates
+        .iter()
+        .enumerate()
+        .map(|(position, one)| WeighedOption {
+            name: one.name.clone(),
+            jobs: u32::try_from(whole(one.record.jobs)).unwrap_or(u32::MAX),
+            success_milli: is_measured(one).then(|| {
+                u16::try_from(whole(1000.0 * one.record.successes / one.record.jobs)).unwrap_or(1000)
+            }),
+            usd_micro: whole(cost(one)),
+            rejected: (position != taken).then(|| {
+                match (is_early, is_measured(one)) {
+                    (true, _) => "not tried yet",
+                    (false, true) => "higher cost per success",
+                    (false, false) => "too expensive to be worth a try",
+                }
+                .to_owned()
+            }),
+        });
+    let mut options: Vec<WeighedOption> = weighed.collect();
+    options.sort_by_key(|option| option.rejected.is_some());
+    Advice { taken, why, options }
+}
+
+fn is_measured(candidate: &Candidate) -> bool {
+    candidate.record.jobs >= 0.5
+}
+
+/// Returns the upper end of Wilson's interval, which widens slowly with the number of all jobs.
+fn success_at_most(record: TrackRecord, all_jobs: f64) -> f64 {
+    let (square, jobs) = (SUCCESS_DOUBT * (all_jobs + 2.0).ln(), record.jobs);
+    let variance = record.successes * (jobs - record.successes).max(0.0) / jobs.max(f64::MIN_POSITIVE);
+    (record.successes + square / 2.0 + (square * (variance + square / 4.0)).sqrt()) / (jobs + square)
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast saturates"
+)]
+fn whole(number: f64) -> u64 {
+    number.round() as u64
+}
+
+#[cfg(test)]
+mod tests;

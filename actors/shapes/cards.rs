@@ -1,0 +1,158 @@
+//! Finds the roles whose capability cards meet a node's needs.
+//!
+//! Similarity is the share of the needs' words that a card has, with rare words weighing more. It is a scan: 10 000 cards take
+//! less time than one write to the journal.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use anthill_contracts::job::bundle::{RoleSpec, Run};
+use anthill_contracts::job::shape::{Card, Needs};
+use anthill_text::word::Language;
+
+/// Maximum number of roles that are compared by their outcomes, and of rejected ones that are reported.
+pub const SHORTLIST_MAX: usize = 8;
+
+/// The share of the best similarity that a role needs to be compared by its outcomes.
+const SIMILAR_ENOUGH: f64 = 0.8;
+
+/// A role with its card.
+#[derive(Debug, Clone)]
+pub struct RoleCard {
+    /// The role's name.
+    pub name: String,
+    /// The role.
+    pub role: Arc<RoleSpec>,
+    /// Its card.
+    pub card: Card,
+    /// `NAME@VERSION`, under which its outcomes are measured.
+    pub label: String,
+    /// Hashes of its words, sorted.
+    terms: Vec<u64>,
+}
+
+impl RoleCard {
+    /// Returns the card of a role in a bundle of this version.
+    pub fn new(name: &str, role: &Arc<RoleSpec>, bundle_version: &str) -> Self {
+        let card = role.card.clone().unwrap_or_default();
+        let of_worker = match &role.run {
+            Run::Worker(worker) => worker.version.as_deref(),
+            _ => None,
+        };
+        let label = match card.version.as_deref().or(of_worker).unwrap_or(bundle_version) {
+            "" => name.to_owned(),
+            version => format!("{name}@{version}"),
+        };
+        let terms = terms_of(&format!("{name} {} {}", role.description, card.tags.join(" ")));
+        Self {
+            name: name.to_owned(),
+            role: Arc::clone(role),
+            card,
+            label,
+            terms,
+        }
+    }
+
+    /// Returns why the card itself rules the role out, if it does.
+    pub fn lacks(&self, needs: &Needs) -> Option<String> {
+        let has_tag = |tag: &String| self.card.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
+        if self.card.sensitivity < needs.sensitivity {
+            return Some("policy: its card does not allow data this sensitive".to_owned());
+        }
+        if let Some(tag) = needs.tags.iter().find(|tag| !has_tag(tag)) {
+            return Some(format!("tags: it lacks `{tag}`"));
+        }
+        let output = needs
+            .output
+            .as_ref()
+            .filter(|output| **output != self.role.output)?;
+        Some(format!(
+            "output: it produces `{}`, not `{output}`",
+            self.role.output
+        ))
+    }
+}
+
+/// The roles that are left to compare, and the most similar ones that are not.
+#[derive(Debug, Default)]
+pub struct Shortlist<'a> {
+    /// Roles that pass all gates, the most similar first.
+    pub admitted: Vec<&'a RoleCard>,
+    /// Roles with the reason for their rejection.
+    pub rejected: Vec<(&'a RoleCard, String)>,
+}
+
+/// Returns the most similar roles among those that pass all gates. `gate` says why a role may not take the work. It is asked in
+/// order of similarity, and only as far as the answer can matter.
+pub fn shortlist<'a>(
+    cards: &'a [RoleCard],
+    needs: &Needs,
+    gate: impl Fn(&RoleCard) -> Option<String>,
+) -> Shortlist<'a> {
+    let mut ranked = similarities(cards, &needs.about);
+    ranked.sort_by(|left, right| right.0.total_cmp(&left.0));
+    let has_other_needs = !needs.tags.is_empty() || !needs.tools.is_empty();
+    let (mut list, mut best) = (Shortlist::default(), None);
+    for (similarity, card) in ranked {
+        let is_out = list.admitted.len() == SHORTLIST_MAX
+            || best.is_some_and(|best| similarity < best * SIMILAR_ENOUGH)
+            || similarity == 0.0 && !has_other_needs;
+        if is_out && list.rejected.len() == SHORTLIST_MAX {
+            break;
+        }
+        let dissimilar = || is_out.then(|| format!("similarity: {similarity:.2}"));
+        match card.lacks(needs).or_else(|| gate(card)).or_else(dissimilar) {
+            Some(reason) if list.rejected.len() < SHORTLIST_MAX => list.rejected.push((card, reason)),
+            Some(_) => {}
+            None => {
+                best.get_or_insert(similarity);
+                list.admitted.push(card);
+            }
+        }
+    }
+    list
+}
+
+fn similarities<'a>(cards: &'a [RoleCard], about: &str) -> Vec<(f64, &'a RoleCard)> {
+    let mut wanted = terms_of(about);
+    wanted.truncate(u64::BITS as usize);
+    let matches = |card: &RoleCard| {
+        let found = wanted
+            .iter()
+            .map(|term| u64::from(card.terms.binary_search(term).is_ok()));
+        found
+            .enumerate()
+            .fold(0, |mask, (bit, is_found)| mask | is_found << bit)
+    };
+    let masks: Vec<u64> = cards.iter().map(matches).collect();
+    let weight = |bit: usize| {
+        let holders = masks.iter().filter(|mask| *mask >> bit & 1 == 1).count();
+        (1.0 + cards.len() as f64 / holders.max(1) as f64).ln()
+    };
+    let weights: Vec<f64> = (0..wanted.len()).map(weight).collect();
+    let total: f64 = weights.iter().sum();
+    let share = |mask: u64| {
+        let found = weights.iter().enumerate().filter(|(bit, _)| mask >> bit & 1 == 1);
+        if wanted.is_empty() {
+            1.0
+        } else {
+            found.fold(0.0, |sum, (_, weight)| sum + weight) / total
+        }
+    };
+    masks.iter().map(|mask| share(*mask)).zip(cards).collect()
+}
+
+fn terms_of(text: &str) -> Vec<u64> {
+    let hash = |term: String| {
+        let mut hasher = DefaultHasher::new();
+        term.hash(&mut hasher);
+        hasher.finish()
+    };
+    let mut terms: Vec<u64> = Language::english().terms(text).into_iter().map(hash).collect();
+    terms.sort_unstable();
+    terms.dedup();
+    terms
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,191 @@
+//! The next move of a node with `width` or `debate`. It depends only on the attempts so far, so every lead decides the same.
+
+use std::cmp::Reverse;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::job::shape::{Debate, LAST_LINE, Selector, Width};
+use anthill_contracts::ports::tool::canonical_json;
+use serde_json::Value;
+
+/// The score of an answer that cannot be improved, and of one that nothing has measured.
+pub const SCORE_FULL: u32 = 1000;
+
+/// The state of an attempt or a statement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    /// It has not ended.
+    Open,
+    /// It has failed.
+    Failed,
+    /// It has failed because the node's budget is used up.
+    OutOfBudget,
+    /// It has an accepted answer.
+    Answered {
+        /// Equal for answers that agree.
+        key: Digest,
+        /// Its score, in thousandths.
+        score: u32,
+    },
+}
+
+/// The next move.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Move {
+    /// Wait for an attempt to end.
+    Wait,
+    /// Start this many attempts, or statements of another round.
+    Start(u32),
+    /// Take the answer at this position, for this reason.
+    Take(usize, String),
+    /// Take all distinct answers.
+    TakeAll,
+    /// Have the judge decide.
+    Judge,
+    /// There is no answer.
+    Fail,
+}
+
+/// Returns the positions of equal answers: the largest group first, and the earliest among equals.
+pub fn groups(attempts: &[Attempt]) -> Vec<Vec<usize>> {
+    let mut groups: Vec<(Digest, Vec<usize>)> = Vec::new();
+    for (position, attempt) in attempts.iter().enumerate() {
+        let Attempt::Answered { key, .. } = attempt else {
+            continue;
+        };
+        match groups.iter_mut().find(|(known, _)| known == key) {
+            Some((_, members)) => members.push(position),
+            None => groups.push((*key, vec![position])),
+        }
+    }
+    groups.sort_by_key(|(_, members)| Reverse(members.len()));
+    groups.into_iter().map(|(_, members)| members).collect()
+}
+
+/// Returns the next move of a node with `width`.
+pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
+    let (groups, n) = (groups(attempts), width.n as usize);
+    let most = |given: Option<u32>| given.map_or(n / 2 + 1, |given| given as usize);
+    let size = |rank: usize| groups.get(rank).map_or(0, Vec::len);
+    let open = attempts
+        .iter()
+        .filter(|attempt| **attempt == Attempt::Open)
+        .count();
+    let left = if attempts.contains(&Attempt::OutOfBudget) {
+        0
+    } else {
+        n.saturating_sub(attempts.len())
+    };
+    let scores = attempts
+        .iter()
+        .enumerate()
+        .filter_map(|(position, attempt)| match attempt {
+            Attempt::Answered { score, .. } => Some((*score, Reverse(position))),
+            _ => None,
+        });
+    let best = scores.max();
+    let is_agreed = size(0) >= most(width.agree);
+    let is_settled = match width.select {
+        Selector::FirstValid => best.is_some(),
+        Selector::Check => is_agreed || best.is_some_and(|(score, _)| score >= SCORE_FULL),
+        Selector::Majority => is_agreed || size(0) > size(1) + open + left,
+        Selector::Judge => is_agreed,
+        Selector::All => is_agreed && width.agree.is_some(),
+    };
+    if !is_settled && open > 0 {
+        return Move::Wait;
+    }
+    if !is_settled && left > 0 {
+        // More attempts than an agreement lacks could only be wasted.
+        let counts_votes =
+            matches!(width.select, Selector::Majority | Selector::Judge) && !attempts.is_empty();
+        let wanted = if counts_votes {
+            most(width.agree) - size(0)
+        } else {
+            left
+        };
+        return Move::Start(u32::try_from(most(width.wave).min(wanted).min(left)).unwrap_or(1));
+    }
+    let Some((score, Reverse(best))) = best else {
+        return Move::Fail;
+    };
+    let ended = attempts.len() - open;
+    match width.select {
+        Selector::FirstValid => {
+            let first = groups.iter().map(|group| group[0]).min().unwrap_or(best);
+            Move::Take(first, format!("attempt {} was the first valid one", first + 1))
+        }
+        Selector::Check => Move::Take(
+            best,
+            format!(
+                "attempt {} of {ended} has the best score, {:.2}",
+                best + 1,
+                f64::from(score) / 1000.0
+            ),
+        ),
+        Selector::All => Move::TakeAll,
+        Selector::Judge if !is_agreed && groups.len() > 1 => Move::Judge,
+        Selector::Majority | Selector::Judge => Move::Take(
+            groups[0][0],
+            format!("{} of {ended} attempts gave this answer", size(0)),
+        ),
+    }
+}
+
+/// Returns the next move of a debate. `statements` are those of all rounds in order, and `tokens` what each has used.
+pub fn of_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> Move {
+    let speakers = debate.with.len() + 1;
+    let next_round = Move::Start(u32::try_from(speakers).unwrap_or(1));
+    let Some(first) = statements.len().checked_sub(speakers) else {
+        return next_round;
+    };
+    if statements.contains(&Attempt::Open) {
+        return Move::Wait;
+    }
+    let round = statements.len() / speakers;
+    if groups(&statements[first..])
+        .first()
+        .is_some_and(|group| group.len() == speakers)
+    {
+        return Move::Take(first, format!("all {speakers} speakers agreed in round {round}"));
+    }
+    let expected: u64 = tokens.iter().chain(&tokens[first..]).sum();
+    let may_go_on = round < debate.rounds as usize
+        && !statements.contains(&Attempt::OutOfBudget)
+        && debate.tokens.is_none_or(|limit| expected <= limit);
+    match groups(statements).len() {
+        _ if may_go_on => next_round,
+        0 => Move::Fail,
+        _ => Move::Judge,
+    }
+}
+
+/// Returns the key under which an answer is compared. Letter case, spacing, a final period and the form of numbers do not count.
+pub fn key_of(answer: &Value, compare: Option<&str>) -> Digest {
+    let part = match (compare, answer) {
+        (Some(LAST_LINE), Value::String(text)) => text.trim().lines().next_back().map(Value::from),
+        (Some(pointer), _) => answer.pointer(pointer).cloned(),
+        (None, _) => None,
+    };
+    Digest::of(canonical_json(&normal(part.as_ref().unwrap_or(answer))).as_bytes())
+}
+
+fn normal(value: &Value) -> Value {
+    match value {
+        Value::String(text) => {
+            let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            words.trim_end_matches('.').to_lowercase().into()
+        }
+        // `4.0` prints as `4`.
+        Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string().into(),
+        Value::Number(number) => number.to_string().into(),
+        Value::Array(items) => items.iter().map(normal).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name.clone(), normal(field)))
+            .collect(),
+        Value::Null | Value::Bool(_) => value.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,95 @@
+//! Moves of widths and debates, written as strings: a letter is an answer, `.` is open, `!` has failed and `$` is out of budget.
+
+use serde_json::json;
+
+use super::*;
+
+fn attempts(text: &str) -> Vec<Attempt> {
+    let attempt = |letter: u8| match letter {
+        b'.' => Attempt::Open,
+        b'!' => Attempt::Failed,
+        b'$' => Attempt::OutOfBudget,
+        // `a` has the lowest score, and `z` a full one.
+        _ => Attempt::Answered {
+            key: Digest::of(&[letter]),
+            score: u32::from(letter - b'a') * 40,
+        },
+    };
+    text.bytes().map(attempt).collect()
+}
+
+fn short(next: &Move) -> String {
+    match next {
+        Move::Take(position, _) => format!("Take({position})"),
+        other => format!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_width_starts_only_the_attempts_that_can_matter() {
+    let cases = [
+        (Selector::Majority, "", "Start(3)"),
+        (Selector::Majority, "aa.", "Wait"),
+        (Selector::Majority, "aaa", "Take(0)"),
+        (Selector::Majority, "baa", "Start(1)"),
+        (Selector::Majority, "abc", "Start(2)"),
+        (Selector::Majority, "b!aa!", "Take(2)"),
+        (Selector::Majority, "abcab", "Take(0)"),
+        (Selector::Majority, "!!aa.", "Take(2)"),
+        (Selector::Majority, "ab$", "Take(0)"),
+        (Selector::Majority, "!!!!!", "Fail"),
+        (Selector::FirstValid, "!.b", "Take(2)"),
+        (Selector::FirstValid, "!!!", "Start(2)"),
+        (Selector::Check, ".z.", "Take(1)"),
+        (Selector::Check, "acb", "Start(2)"),
+        (Selector::Check, "acbca", "Take(1)"),
+        (Selector::Judge, "aaa", "Take(0)"),
+        (Selector::Judge, "aabbc", "Judge"),
+        (Selector::Judge, "!!a!!", "Take(2)"),
+        (Selector::All, "aaa", "Start(2)"),
+        (Selector::All, "aaab!", "TakeAll"),
+    ];
+    for (select, text, expected) in cases {
+        let next = of_width(&Width::new(5, select), &attempts(text));
+        assert_eq!(short(&next), expected, "{select:?} after `{text}`");
+    }
+}
+
+#[test]
+fn a_debate_ends_with_agreement_its_rounds_or_its_tokens() {
+    let debate = Debate {
+        rounds: 3,
+        tokens: Some(600),
+        ..Debate::new(vec!["other".to_owned()])
+    };
+    let cases = [
+        ("", 100, "Start(2)"),
+        ("a.", 100, "Wait"),
+        ("aa", 100, "Take(0)"),
+        ("a!", 100, "Start(2)"),
+        ("abbb", 100, "Take(2)"),
+        ("abab", 100, "Start(2)"),
+        ("abab", 101, "Judge"),
+        ("ababab", 1, "Judge"),
+        ("a$", 1, "Judge"),
+        ("!!!!!!", 1, "Fail"),
+    ];
+    for (text, tokens, expected) in cases {
+        let next = of_debate(&debate, &attempts(text), &vec![tokens; text.len()]);
+        assert_eq!(short(&next), expected, "after `{text}`");
+    }
+}
+
+#[test]
+fn answers_agree_despite_their_form() {
+    let agree = |left: Value, right: Value, compare| key_of(&left, compare) == key_of(&right, compare);
+    assert!(agree(json!("New  York."), json!("new york"), None));
+    assert!(agree(json!("So:\r\n42\r\n"), json!("Thus\n42"), Some(LAST_LINE)));
+    assert!(agree(
+        json!({ "n": 4.0, "why": "a" }),
+        json!({ "n": 4, "why": "b" }),
+        Some("/n")
+    ));
+    assert!(!agree(json!("4.1"), json!("41"), None));
+    assert!(!agree(json!({ "a": 1 }), json!({ "a": 2 }), Some("/missing")));
+}

@@ -1,0 +1,86 @@
+//! The answer cache: a model's recorded answer serves an identical request of the same tenant until it expires.
+//!
+//! An entry is a pointer to the step that recorded the answer, so it needs no storage of its own and goes when that job does.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::budget::{Amount, Millis};
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::model::{CacheUse, ModelReply, ModelRequest, StopReason};
+
+use super::transcript::body;
+use super::{AgentArguments, AgentPorts};
+
+/// The place of one request in the cache.
+pub(super) struct CacheSlot {
+    ports: AgentPorts,
+    job_id: JobId,
+    tenant: TenantId,
+    key: Digest,
+    lifetime: Millis,
+}
+
+impl CacheSlot {
+    /// Returns the slot of a request, if its job uses the cache and its tenant may use the model.
+    pub(super) fn of(arguments: &AgentArguments, request: &ModelRequest) -> Option<Self> {
+        let (ports, tenant) = (&arguments.ports, &arguments.spec.tenant);
+        let lifetime = arguments
+            .spec
+            .work
+            .cache
+            .filter(|lifetime| lifetime.0 > 0 && ports.gate.allows(tenant, &request.model))?;
+        let asked = KeptRequest::body(request, None).ok()?;
+        let (sample, data) = (arguments.sample.to_le_bytes(), request.data.to_string());
+        Some(Self {
+            ports: ports.clone(),
+            job_id: arguments.job_id,
+            tenant: tenant.clone(),
+            key: Digest::of_parts([b"answer".as_slice(), &sample, &asked, data.as_bytes()]),
+            lifetime,
+        })
+    }
+
+    /// Returns the cached answer, which costs only a step. Any failure counts as a miss.
+    pub(super) async fn find(&self) -> Option<ModelReply> {
+        let entry = self
+            .ports
+            .store
+            .memo(self.job_id, self.tenant.clone(), self.key)
+            .await
+            .ok()??;
+        let stored: ModelReply = body(&self.ports, entry.output).await.ok()?;
+        let CacheUse::Stored { at, until, .. } = *stored.cache? else {
+            return None;
+        };
+        (self.ports.clock.now() < until.min(self.expiry(at))).then(|| ModelReply {
+            text: stored.text,
+            tool_calls: stored.tool_calls,
+            stop: stored.stop,
+            model: stored.model,
+            state: stored.state,
+            cost: Amount {
+                steps: 1,
+                ..Amount::ZERO
+            },
+            cache: Some(Box::new(CacheUse::Served)),
+            ..ModelReply::default()
+        })
+    }
+
+    /// Marks a complete answer, so that recording it fills the slot.
+    pub(super) fn fill(&self, reply: &mut ModelReply) {
+        if matches!(reply.stop, StopReason::End | StopReason::ToolCalls) {
+            let at = self.ports.clock.now();
+            reply.cache = Some(Box::new(CacheUse::Stored {
+                key: self.key,
+                at,
+                until: self.expiry(at),
+            }));
+        }
+    }
+
+    const fn expiry(&self, at: Timestamp) -> Timestamp {
+        Timestamp(at.0.saturating_add(self.lifetime.0))
+    }
+}

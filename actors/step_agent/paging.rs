@@ -1,0 +1,77 @@
+//! The result of `expand`: recorded steps as text, a page at a time.
+
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::step::{StepKind, StepRecord};
+use anthill_contracts::job::wait::EXPAND;
+use anthill_contracts::ports::model::ModelReply;
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+
+use super::AgentPorts;
+use super::transcript::body;
+use crate::lead_tools::LeadCall;
+
+/// Maximum bytes of a page.
+const PAGE_BYTES_MAX: usize = 8 * 1024;
+
+/// Bytes that are shown before a match in a step that is longer than a page.
+const LEAD_IN_BYTES: usize = 1024;
+
+/// Returns the page that a call asks for.
+pub(super) async fn page(
+    ports: &AgentPorts,
+    steps: &[StepRecord],
+    call: &ToolCall,
+) -> Result<ToolOutput, AgentFailure> {
+    let Ok(LeadCall::Expand {
+        step: first, find, ..
+    }) = LeadCall::read(call)
+    else {
+        return Ok(ToolOutput::failure("invalid arguments"));
+    };
+    let (find, mut page) = (find.unwrap_or_default().to_ascii_lowercase(), String::new());
+    for step in steps.iter().filter(|step| step.seq + 1 >= first.unwrap_or(1)) {
+        let Some(text) = text_of(ports, step).await? else {
+            continue;
+        };
+        let Some(found) = text.to_ascii_lowercase().find(&find) else {
+            continue;
+        };
+        let number = step.seq + 1;
+        if !page.is_empty() && page.len() + text.len() > PAGE_BYTES_MAX {
+            page.extend(["More follows from step ", &number.to_string(), "."]);
+            break;
+        }
+        let start = if text.len() > PAGE_BYTES_MAX {
+            text.floor_char_boundary(found.saturating_sub(LEAD_IN_BYTES))
+        } else {
+            0
+        };
+        let shown = &text[start..text.floor_char_boundary(start + PAGE_BYTES_MAX)];
+        let cut = if shown.len() < text.len() {
+            " (an excerpt; use `find` for another)"
+        } else {
+            ""
+        };
+        page.extend(["Step ", &number.to_string(), cut, ": ", shown, "\n\n"]);
+    }
+    Ok(ToolOutput::success(match page.trim_end() {
+        "" => "no such step",
+        page => page,
+    }))
+}
+
+/// Returns a step in words; nothing for a reply without text, or for an earlier page.
+async fn text_of(ports: &AgentPorts, step: &StepRecord) -> Result<Option<String>, AgentFailure> {
+    Ok(match &step.kind {
+        StepKind::Tool { tool, .. } if tool == EXPAND => None,
+        StepKind::Tool { tool, .. } => {
+            let (call, output): (ToolCall, ToolOutput) =
+                (body(ports, step.request).await?, body(ports, step.answer).await?);
+            let note = output.note.map(|note| note + "\n").unwrap_or_default();
+            Some(format!("{tool} {}\n{note}{}", call.args, output.text))
+        }
+        StepKind::Model { .. } => {
+            Some(body::<ModelReply>(ports, step.answer).await?.text).filter(|text| !text.trim().is_empty())
+        }
+    })
+}

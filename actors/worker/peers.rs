@@ -1,0 +1,123 @@
+//! The instructions of a speaker or a judge: what its peers have stated, and whether a check has verified that.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::artifact::Review;
+use anthill_contracts::job::bundle::RoleSpec;
+use anthill_contracts::job::plan::PlanNode;
+use anthill_contracts::job::shape::Part;
+use anthill_text::line::shortened;
+
+use crate::prompts::fence;
+use crate::step_agent::AgentPorts;
+
+/// Maximum bytes of a statement that a peer is shown.
+const STATEMENT_BYTES_MAX: usize = 16 * 1024;
+
+/// The line that separates a collapsed debate from its result.
+const FINAL: &str = "FINAL ANSWER:";
+
+/// What a speaker or a judge reads beside its task.
+#[derive(Debug, Clone, Default)]
+pub struct Peers {
+    /// The statements.
+    pub statements: Vec<Statement>,
+    /// For a collapsed debate: the roles to play, and the number of rounds.
+    pub personas: (Vec<String>, u32),
+}
+
+/// An answer of a peer.
+#[derive(Debug, Clone)]
+pub struct Statement {
+    /// The number by which a judge selects it.
+    pub number: usize,
+    /// Its author, in words.
+    pub author: String,
+    /// Its body.
+    pub body: Digest,
+    /// What the checks say of it, in words.
+    pub standing: String,
+}
+
+/// Says whether a check has verified a version. A model's opinion is no check.
+pub fn standing_of(role: Option<&RoleSpec>, review: Option<&Review>) -> String {
+    match review {
+        Some(review) if !review.accepted() => {
+            format!("rejected in review: {}", shortened(&review.summary(), 300))
+        }
+        Some(_) if role.is_some_and(RoleSpec::has_verifier) => "verified by a check".to_owned(),
+        _ => "not verified by any check".to_owned(),
+    }
+}
+
+/// Returns the node with the instructions for its part.
+pub(super) async fn instruct(
+    ports: &AgentPorts,
+    node: &Arc<PlanNode>,
+    peers: &Peers,
+    params: &serde_json::Map<String, serde_json::Value>,
+) -> Result<Arc<PlanNode>, AgentFailure> {
+    let selects = node.role.as_ref().is_some_and(|role| ports.roles.selects(role));
+    let task = match node.part.as_deref() {
+        Some(Part::Collapsed) => {
+            let (names, rounds) = &peers.personas;
+            let roles = names.iter().filter_map(|name| ports.roles.get(name));
+            let personas: Vec<String> = roles.map(|role| format!("- {}: {}", role.name, ports.roles.persona(role, params))).collect();
+            format!(
+                "Before you answer, write a debate of at most {rounds} rounds between these speakers:\n{}\nIn each round, every speaker \
+                 criticizes the others' answers and gives its own. Stop when they agree. Then write `{FINAL}` on a new line, followed by \
+                 only the best answer, in the form that is asked for.",
+                personas.join("\n")
+            )
+        }
+        _ if peers.statements.is_empty() => return Ok(Arc::clone(node)),
+        Some(Part::Judge) if selects => "Select the best of these statements by its number.".to_owned(),
+        Some(Part::Judge) => "Weigh these statements. Then give the best answer: take one, or merge what is right in them.".to_owned(),
+        _ => "Look for errors in these statements, and name them if your answer has room for that. Then give your own best answer.".to_owned(),
+    };
+    let mut lines: Vec<String> = node.instructions.iter().cloned().collect();
+    for Statement {
+        number,
+        author,
+        body,
+        standing,
+    } in &peers.statements
+    {
+        let body = ports
+            .store
+            .blob(*body)
+            .await
+            .map_err(|error| AgentFailure::defect(error.to_string()))?;
+        let text = String::from_utf8_lossy(body.bytes());
+        let shown = text[..text.floor_char_boundary(STATEMENT_BYTES_MAX)].trim();
+        let cut = if text.len() > STATEMENT_BYTES_MAX {
+            ", truncated"
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "Statement {number}, by {author} ({standing}{cut}):\n{}",
+            fence::wrap(shown)
+        ));
+    }
+    lines.push(task);
+    Ok(Arc::new(PlanNode {
+        instructions: Some(lines.join("\n\n")),
+        ..PlanNode::clone(node)
+    }))
+}
+
+/// Returns the result of a collapsed debate: the text after its last marker, or all of it.
+pub(super) fn conclusion(text: &str) -> &str {
+    let marker = text.to_ascii_uppercase().rfind(FINAL);
+    // Models often set the marker in bold or in backticks.
+    marker.map_or(text, |start| {
+        let rest = &text[start + FINAL.len()..];
+        rest.strip_prefix("**")
+            .or_else(|| rest.strip_prefix("`\n"))
+            .unwrap_or(rest)
+            .trim()
+    })
+}

@@ -1,0 +1,258 @@
+//! Shapes of a plan node: several attempts, a debate, or a role that is found by what it can do.
+//!
+//! The lead adds the attempts and statements to the plan as it needs them, each as an ordinary node marked with its [`Part`].
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::id::{ModelName, TaskId, ToolCallId};
+use crate::job::budget::{Millis, Usd};
+
+/// Maximum number of attempts of one node.
+pub const WIDTH_MAX: u32 = 32;
+
+/// Maximum number of speakers in a debate.
+pub const SPEAKERS_MAX: usize = 8;
+
+/// The value of `compare` that selects the last line of a text.
+pub const LAST_LINE: &str = "last_line";
+
+/// The built-in contract of a judge that selects an answer instead of writing one.
+pub const SELECTION: &str = "selection";
+
+/// Independent attempts at a node's task, under the node's budget.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a table such as `{ n = 5, select = \"majority\" }`"
+)]
+pub struct Width {
+    /// Maximum number of attempts, 2 to 32.
+    pub n: u32,
+    /// How the result is selected.
+    pub select: Selector,
+    /// Maximum number of attempts that start together. Default: more than half of `n`.
+    #[serde(default)]
+    pub wave: Option<u32>,
+    /// Number of equal answers that ends the node early. Default: more than half of `n`.
+    #[serde(default)]
+    pub agree: Option<u32>,
+    /// The part of an answer that must be equal: a JSON pointer such as `/answer`, or `last_line`. Default: all of it.
+    #[serde(default)]
+    pub compare: Option<String>,
+    /// For `judge`: its role. One with the output `selection` picks an answer; any other writes one. Default: the node's role.
+    #[serde(default)]
+    pub judge: Option<String>,
+    /// Whether each attempt uses the next of the role's or job's models, instead of being routed.
+    #[serde(default)]
+    pub each_model: bool,
+    /// How long a cancelled attempt's model call may continue, so that it is charged at its real cost. Default: `30s`.
+    #[serde(default)]
+    pub grace: Option<Millis>,
+}
+
+impl Width {
+    /// Returns a width with all defaults.
+    pub const fn new(n: u32, select: Selector) -> Self {
+        Self {
+            n,
+            select,
+            wave: None,
+            agree: None,
+            compare: None,
+            judge: None,
+            each_model: false,
+            grace: None,
+        }
+    }
+}
+
+/// The rule that selects among attempts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Selector {
+    /// The answer with the best score from the role's checks.
+    Check,
+    /// The most frequent answer.
+    Majority,
+    /// A judge decides, unless the attempts agree.
+    Judge,
+    /// The first answer that is accepted.
+    FirstValid,
+    /// All distinct answers, as a JSON array with the most frequent first.
+    All,
+}
+
+/// A debate between the node's role and others.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "a table such as `{ with = [\"sceptic\"] }`")]
+pub struct Debate {
+    /// The other speakers: 1 to 7 roles with the same `output` as the node's role.
+    pub with: Vec<String>,
+    /// Maximum number of rounds, 1 to 8. Default: 2.
+    #[serde(default = "two")]
+    pub rounds: u32,
+    /// Tokens that the speakers may use. A further round starts only if one like the last would fit.
+    #[serde(default)]
+    pub tokens: Option<u64>,
+    /// The part of an answer that must be equal: a JSON pointer such as `/answer`, or `last_line`. Default: all of it.
+    #[serde(default)]
+    pub compare: Option<String>,
+    /// The role that decides if the speakers still disagree; see `width.judge`.
+    #[serde(default)]
+    pub judge: Option<String>,
+    /// How the debate runs. Default: the form with the lower measured cost per success.
+    #[serde(default)]
+    pub form: Option<DebateForm>,
+}
+
+const fn two() -> u32 {
+    2
+}
+
+impl Debate {
+    /// Returns a debate with all defaults.
+    pub const fn new(with: Vec<String>) -> Self {
+        Self {
+            with,
+            rounds: two(),
+            tokens: None,
+            compare: None,
+            judge: None,
+            form: None,
+        }
+    }
+}
+
+/// How a debate runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DebateForm {
+    /// Each statement is a task of its own.
+    Agents,
+    /// One model plays all speakers in one call.
+    Collapsed,
+}
+
+impl DebateForm {
+    /// The word used in plans.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Agents => "agents",
+            Self::Collapsed => "collapsed",
+        }
+    }
+}
+
+/// The answer of a judge that selects.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SelectionAnswer {
+    /// Why that statement is the best.
+    #[serde(default)]
+    pub reason: String,
+    /// The number of the best statement.
+    pub choice: u32,
+}
+
+/// What a node needs of the role that runs it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "a table such as `{ about = \"translate German\" }`"
+)]
+pub struct Needs {
+    /// The work in a few words, which are compared with the descriptions and tags of cards.
+    pub about: String,
+    /// Tags that the card must have.
+    pub tags: Vec<String>,
+    /// Tools that the role must have and be allowed to call.
+    pub tools: Vec<String>,
+    /// Sensitivity of the data; the card must allow at least this. Default: `internal`.
+    pub sensitivity: Sensitivity,
+    /// The contract that the role must produce. Default: any.
+    pub output: Option<String>,
+}
+
+/// The part of a capability card that the role's description and tools do not cover.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Card {
+    /// Version; outcomes are measured for each one separately. Default: the version of the worker or the bundle.
+    pub version: Option<String>,
+    /// Keywords.
+    pub tags: Vec<String>,
+    /// Tools that a program or worker has of its own.
+    pub tools: Vec<String>,
+    /// Cost of a task in US dollars, apart from the model calls that anthill records.
+    pub cost: Option<Usd>,
+    /// The most sensitive data that the role may receive. Default: `internal`.
+    pub sensitivity: Sensitivity,
+}
+
+/// A class of data, from the least to the most sensitive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Sensitivity {
+    /// Anyone may see it.
+    Public,
+    /// Everyone in the organization may see it.
+    #[default]
+    Internal,
+    /// Only some may see it.
+    Confidential,
+    /// It is regulated or secret.
+    Restricted,
+}
+
+/// The purpose of a node that the lead has added to a plan. Its failure does not fail the job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Part {
+    /// An attempt of a node with `width`.
+    Attempt {
+        /// Its number, from 1.
+        number: u32,
+        /// Its model, if that is fixed.
+        model: Option<ModelName>,
+    },
+    /// A statement in a debate.
+    Statement {
+        /// The round, from 1.
+        round: u32,
+        /// The speaker, from 1.
+        speaker: u32,
+    },
+    /// A whole debate in one call.
+    Collapsed,
+    /// The judge of attempts or of a debate.
+    Judge,
+    /// A subtask that an agent has delegated.
+    Subtask {
+        /// The task of that agent.
+        parent: TaskId,
+        /// Its call of `delegate`.
+        call_id: ToolCallId,
+    },
+}
+
+impl Part {
+    /// Returns a number that tells it from siblings with the same prompt, which must not share a cached answer.
+    pub const fn sample(&self) -> u32 {
+        match self {
+            Self::Attempt { number, .. } | Self::Statement { speaker: number, .. } => *number,
+            Self::Collapsed | Self::Judge | Self::Subtask { .. } => 0,
+        }
+    }
+}
+
+/// The decision that ends a node with `width` or `debate`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Selection {
+    /// The task whose output is the result; null if all distinct answers are.
+    pub winner: Option<TaskId>,
+    /// The tasks with equal answers, the largest group first.
+    pub distinct: Vec<Vec<TaskId>>,
+    /// Human-readable reason.
+    pub why: String,
+}

@@ -1,0 +1,192 @@
+//! Waiting calls, and the locks, leaderships and ballots that they leave.
+//!
+//! All of them belong to one conversation of a task. A crash keeps that conversation, so it changes nothing here. A task that ends
+//! or starts over loses its waits and its locks without an event.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Tasks;
+use crate::id::{TaskId, ToolCallId};
+use crate::job::budget::Amount;
+use crate::job::wait::{Wait, WaitOutcome, Wanted};
+use crate::ports::clock::Timestamp;
+
+/// The state of a job's waiting calls.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waits {
+    /// The latest call of each task, until its step is recorded.
+    calls: BTreeMap<TaskId, WaitState>,
+    arrivals: u64,
+    locks: BTreeMap<String, Grant>,
+    leaders: BTreeMap<String, Grant>,
+    votes: BTreeMap<String, Ballots>,
+    /// The cost of each task's subtasks, and how often the task had been reopened then.
+    delegated: BTreeMap<TaskId, (u32, Amount)>,
+}
+
+/// A call and its outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitState {
+    /// The call.
+    pub wait: Wait,
+    /// Its outcome, once it has one.
+    pub outcome: Option<WaitOutcome>,
+    /// Its position in the order of arrival.
+    pub arrival: u64,
+    by: Conversation,
+}
+
+/// The latest grant of a lock or a leadership.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The task that received it.
+    pub task_id: TaskId,
+    /// A number that rises with each change of holder.
+    pub token: u64,
+    /// The time at which it expires; zero once it is released.
+    pub until: Timestamp,
+    by: Conversation,
+}
+
+/// The ballots of a vote. The first one sets the number of voters, and a task's first ballot is final.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ballots {
+    /// Number of voters.
+    pub voters: u32,
+    /// The choice of each.
+    pub cast: BTreeMap<TaskId, String>,
+}
+
+/// How often a task was reopened, and the step with which its conversation started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Conversation(u32, usize);
+
+impl Conversation {
+    fn of(task_id: TaskId, tasks: &Tasks) -> Option<Self> {
+        let task = tasks.get(&task_id).filter(|task| !task.status.is_terminal())?;
+        Some(Self(task.base().times, task.base().steps))
+    }
+}
+
+impl Grant {
+    /// Whether its task still holds it.
+    pub fn is_held(&self, tasks: &Tasks, now: Timestamp) -> bool {
+        now < self.until && Conversation::of(self.task_id, tasks) == Some(self.by)
+    }
+}
+
+impl Waits {
+    /// Whether no task has ever waited.
+    pub const fn is_unused(&self) -> bool {
+        self.arrivals == 0
+    }
+
+    /// Returns the current call of a task.
+    pub fn of(&self, task_id: TaskId, tasks: &Tasks) -> Option<&WaitState> {
+        let state = self.calls.get(&task_id)?;
+        (Conversation::of(task_id, tasks) == Some(state.by)).then_some(state)
+    }
+
+    /// Returns the calls without an outcome, the oldest first.
+    pub fn open(&self, tasks: &Tasks) -> Vec<&Wait> {
+        let states = self.calls.keys().filter_map(|task_id| self.of(*task_id, tasks));
+        let mut open: Vec<&WaitState> = states.filter(|state| state.outcome.is_none()).collect();
+        open.sort_unstable_by_key(|state| state.arrival);
+        open.into_iter().map(|state| &state.wait).collect()
+    }
+
+    /// Returns the latest grant of the lock or leadership that a call is about.
+    pub fn grant(&self, wanted: &Wanted) -> Option<&Grant> {
+        match wanted {
+            Wanted::Lock { name, .. } | Wanted::Unlock { name } => self.locks.get(name),
+            Wanted::Leader { name, .. } => self.leaders.get(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the token of a task's next grant: that of its last one, if nobody has had one since.
+    pub fn next_token(&self, wait: &Wait, tasks: &Tasks) -> u64 {
+        let is_own = |grant: &Grant| grant.task_id == wait.task_id && grant.is_held(tasks, Timestamp(0));
+        self.grant(&wait.wanted)
+            .map_or(1, |grant| grant.token + u64::from(!is_own(grant)))
+    }
+
+    /// Returns the ballots of a vote.
+    pub fn ballots(&self, name: &str) -> Option<&Ballots> {
+        self.votes.get(name)
+    }
+
+    /// Returns what the ended subtasks of a task's present work have cost.
+    pub fn delegated(&self, task_id: TaskId, tasks: &Tasks) -> Amount {
+        let times = tasks.get(&task_id).map(|task| task.base().times);
+        let known = self
+            .delegated
+            .get(&task_id)
+            .filter(|(then, _)| Some(*then) == times);
+        known.map_or(Amount::ZERO, |(_, spent)| *spent)
+    }
+
+    pub(super) fn start(&mut self, wait: &Wait, tasks: &Tasks) {
+        let Some(by) = Conversation::of(wait.task_id, tasks) else {
+            return;
+        };
+        if let Wanted::Vote { name, choice, voters } = &wait.wanted {
+            let ballots = self.votes.entry(name.clone()).or_insert_with(|| Ballots {
+                voters: *voters,
+                cast: BTreeMap::new(),
+            });
+            if ballots.cast.len() < ballots.voters as usize {
+                ballots.cast.entry(wait.task_id).or_insert_with(|| choice.clone());
+            }
+        }
+        self.arrivals += 1;
+        self.calls.insert(
+            wait.task_id,
+            WaitState {
+                wait: wait.clone(),
+                outcome: None,
+                arrival: self.arrivals,
+                by,
+            },
+        );
+    }
+
+    pub(super) fn end(&mut self, task_id: TaskId, outcome: &WaitOutcome, tasks: &Tasks) {
+        let Some(mut state) = self.calls.remove(&task_id) else {
+            return;
+        };
+        let (token, by) = (self.next_token(&state.wait, tasks), state.by);
+        let grant = outcome.held_until.map(|until| Grant {
+            task_id,
+            token,
+            until,
+            by,
+        });
+        match &state.wait.wanted {
+            Wanted::Lock { name, .. } | Wanted::Unlock { name } => {
+                self.locks.extend(grant.map(|grant| (name.clone(), grant)))
+            }
+            Wanted::Leader { name, .. } => self.leaders.extend(grant.map(|grant| (name.clone(), grant))),
+            Wanted::Subtask { .. } => {
+                let spent = self.delegated(task_id, tasks).plus(outcome.spent);
+                self.delegated.insert(task_id, (by.0, spent));
+            }
+            _ => {}
+        }
+        state.outcome = Some(outcome.clone());
+        self.calls.insert(task_id, state);
+    }
+
+    /// Forgets a call whose step is recorded.
+    pub(super) fn forget(&mut self, task_id: TaskId, call_id: ToolCallId) {
+        if self
+            .calls
+            .get(&task_id)
+            .is_some_and(|state| state.wait.call_id == call_id)
+        {
+            self.calls.remove(&task_id);
+        }
+    }
+}

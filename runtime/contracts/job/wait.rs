@@ -1,0 +1,99 @@
+//! Tool calls that the lead answers, at once or after a wait: delegation, and coordination between the tasks of a job.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+use crate::id::{TaskId, ToolCallId};
+use crate::job::budget::Amount;
+use crate::ports::clock::Timestamp;
+
+/// The tool that starts a subtask.
+pub const DELEGATE: &str = "delegate";
+
+/// The tool that reads recorded steps back.
+pub const EXPAND: &str = "expand";
+
+/// The tools that the lead answers. A role has one only if it names it, and a bundle's own tool may have the same name.
+pub const LEAD_TOOLS: [&str; 7] = [DELEGATE, EXPAND, "lock", "leader", "barrier", "vote", "subscribe"];
+
+/// A call that waits for its outcome.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Wait {
+    /// The calling task.
+    pub task_id: TaskId,
+    /// The call.
+    pub call_id: ToolCallId,
+    /// What it asks for.
+    pub wanted: Wanted,
+    /// Its deadline, which a restart does not extend.
+    pub until: Option<Timestamp>,
+}
+
+/// The request of a waiting call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Wanted {
+    /// The end of a subtask.
+    Subtask {
+        /// Its node.
+        node: String,
+    },
+    /// A lock, or more time for one that the task holds.
+    Lock {
+        /// Its name.
+        name: String,
+        /// How long it is held.
+        hold_ms: u64,
+    },
+    /// The release of a lock.
+    Unlock {
+        /// Its name.
+        name: String,
+    },
+    /// The leadership of a group, if it is free or the task's own.
+    Leader {
+        /// The group.
+        name: String,
+        /// How long it is held.
+        hold_ms: u64,
+    },
+    /// The arrival of other tasks.
+    Barrier {
+        /// Its name.
+        name: String,
+        /// Number of tasks that pass together.
+        parties: u32,
+    },
+    /// The result of a vote.
+    Vote {
+        /// Its name.
+        name: String,
+        /// The task's ballot.
+        choice: String,
+        /// Number of voters.
+        voters: u32,
+    },
+    /// A version of another task's artifact.
+    Version {
+        /// That task.
+        of: TaskId,
+        /// The last version that the caller knows.
+        after: u32,
+    },
+}
+
+/// The outcome of a waiting call.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct WaitOutcome {
+    /// Whether the call got what it asked for.
+    pub is_granted: bool,
+    /// The message for the agent.
+    pub text: String,
+    /// Digest of the conclusion or version that comes with it.
+    pub body: Option<Digest>,
+    /// For a lock or a leadership: the time at which it expires.
+    pub held_until: Option<Timestamp>,
+    /// For a subtask: its cost, which the caller's own limits lose.
+    pub spent: Amount,
+}

@@ -1,0 +1,118 @@
+//! Sends requests that share a long prefix to the same server and slot, where a self-hosted model still has it in its KV cache.
+//!
+//! The place follows from a hash of the prefix alone, so all nodes of a cluster agree without talking to each other.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::model::{Message, ModelRequest};
+
+use crate::config::ProviderConfig;
+
+/// Bytes at the start of a prompt that decide its place, about 1 000 tokens. A shorter prompt is cheap to evaluate again.
+const PREFIX_BYTES: usize = 4096;
+
+/// Requests in flight at one place beyond which further ones spill to the next, so that a large map still uses every slot.
+const QUEUE_MAX: usize = 8;
+
+/// How long a server is avoided after it has failed.
+const AVOIDED_FOR: Duration = Duration::from_secs(10);
+
+/// A server, by its position in the configuration, and one of its slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) struct Placement {
+    /// 0 for `base_url`, then the `replicas`.
+    pub(crate) server: usize,
+    /// The slot; `None` leaves it to the server.
+    pub(crate) slot: Option<u32>,
+}
+
+/// The load and health of a provider's servers.
+#[derive(Debug, Default)]
+pub(crate) struct Affinity(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    in_flight: BTreeMap<Placement, usize>,
+    avoided_until: BTreeMap<usize, Duration>,
+}
+
+/// A request in flight at its place.
+pub(crate) struct Seat<'a> {
+    affinity: &'a Affinity,
+    pub(crate) placement: Placement,
+}
+
+impl Affinity {
+    /// Chooses the place of a try.
+    pub(crate) fn seat(&self, config: &ProviderConfig, request: &ModelRequest, now: Duration) -> Seat<'_> {
+        let has_choice = !config.replicas.is_empty() || config.slots.is_some();
+        let prefix = has_choice.then(|| prefix_of(request)).flatten();
+        let slots: Vec<Option<u32>> = match config.slots.filter(|_| prefix.is_some()) {
+            Some(slots) => (0..slots).map(Some).collect(),
+            None => vec![None],
+        };
+        let places = (0..=config.replicas.len())
+            .flat_map(|server| slots.iter().map(move |slot| Placement { server, slot: *slot }));
+        let mut state = self.lock();
+        let rank = |place: &Placement| {
+            let avoided = state
+                .avoided_until
+                .get(&place.server)
+                .filter(|until| now < **until)
+                .copied();
+            let load = state.in_flight.get(place).copied().unwrap_or(0);
+            // Rendezvous hashing: a server that is added or avoided moves only its own prefixes.
+            let draw = prefix.map(|prefix| {
+                Digest::of_parts([prefix.as_bytes().as_slice(), format!("{place:?}").as_bytes()])
+            });
+            (
+                avoided,
+                if prefix.is_some() { load / QUEUE_MAX } else { load },
+                draw,
+            )
+        };
+        let placement = places.min_by_key(rank).unwrap_or_default();
+        *state.in_flight.entry(placement).or_default() += 1;
+        Seat {
+            affinity: self,
+            placement,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Seat<'_> {
+    /// Notes that its server has failed.
+    pub(crate) fn avoid(&self, now: Duration) {
+        self.affinity
+            .lock()
+            .avoided_until
+            .insert(self.placement.server, now + AVOIDED_FOR);
+    }
+}
+
+impl Drop for Seat<'_> {
+    fn drop(&mut self) {
+        self.affinity
+            .lock()
+            .in_flight
+            .entry(self.placement)
+            .and_modify(|load| *load -= 1);
+    }
+}
+
+/// Returns the hash of the start of a prompt, if that is long.
+fn prefix_of(request: &ModelRequest) -> Option<Digest> {
+    let tools = request.tools.iter().map(|tool| tool.description.as_str());
+    let texts = std::iter::once(request.system.as_str())
+        .chain(tools)
+        .chain(request.messages.iter().map(Message::text));
+    let start: Vec<u8> = texts.flat_map(str::bytes).take(PREFIX_BYTES).collect();
+    (start.len() == PREFIX_BYTES).then(|| Digest::of_parts([request.model.name().as_bytes(), &start]))
+}

@@ -1,0 +1,276 @@
+//! The choices that are made when a job is submitted: its shape, the forms of its debates, and the roles of nodes with `needs`.
+//!
+//! They are written into the job's own copy of its plans, so a lead sees an ordinary plan and a resumed job chooses nothing again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_actors::gate::Gate;
+use anthill_actors::planner;
+use anthill_actors::shapes::advisor::{Candidate, advise};
+use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{ModelName, ScopePath};
+use anthill_contracts::job::bundle::{Bundle, Run};
+use anthill_contracts::job::choice::{Choice, Subject, TrackRecord};
+use anthill_contracts::job::plan::{Plan, PlanNode};
+use anthill_contracts::job::shape::DebateForm;
+use anthill_contracts::job::spec::{JobSpec, Shape};
+use anthill_contracts::ports::gateway::WorkerRole;
+use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::policy::Rules;
+use anthill_knowledge::KnowledgeHandle;
+
+use crate::lead::machine::Listed;
+
+mod roles;
+mod shape;
+
+/// The tokens that a call is assumed to send and receive until an option has been measured.
+const TYPICAL_CALL: [f64; 2] = [1500.0, 500.0];
+
+/// Everything that choices depend on.
+pub struct Chooser<'a> {
+    /// The job.
+    pub spec: &'a JobSpec,
+    /// Its roles.
+    pub roles: &'a Roles,
+    /// Its documents; needed only if its shape is advised.
+    pub listed: Option<&'a Listed>,
+    /// The models, with their prices and health.
+    pub models: &'a dyn Models,
+    /// The policy.
+    pub rules: &'a dyn Rules,
+    /// The operator's holds, and the models that the tenant may use.
+    pub gate: &'a Gate,
+    /// The roles that the tenant's workers have declared.
+    pub workers: &'a [WorkerRole],
+    /// The measured outcomes, if there are any.
+    pub knowledge: Option<&'a KnowledgeHandle>,
+}
+
+/// A job after its choices.
+#[derive(Debug, Clone)]
+pub struct Chosen {
+    /// Its specification.
+    pub spec: JobSpec,
+    /// Its bundle.
+    pub bundle: Bundle,
+    /// The choices.
+    pub choices: Vec<Choice>,
+}
+
+/// Whether anything is to be chosen for a job.
+pub fn has_choices(spec: &JobSpec, bundle: &Bundle) -> bool {
+    planner::is_advised(spec, bundle) || nodes(spec, bundle).any(|node| lacks_role(node) || lacks_form(node))
+}
+
+/// Whether a role may have to be found for a job.
+pub fn has_needs(spec: &JobSpec, bundle: &Bundle) -> bool {
+    nodes(spec, bundle).any(lacks_role)
+}
+
+fn nodes<'a>(spec: &'a JobSpec, bundle: &'a Bundle) -> impl Iterator<Item = &'a PlanNode> {
+    spec.plan.iter().chain(bundle.plans.values()).flat_map(Plan::iter)
+}
+
+const fn lacks_role(node: &PlanNode) -> bool {
+    node.needs.is_some() && node.role.is_none()
+}
+
+fn lacks_form(node: &PlanNode) -> bool {
+    node.debate.as_ref().is_some_and(|debate| debate.form.is_none())
+}
+
+/// Returns the names of the bundle's plans that a job may use.
+fn plans_in_reach(spec: &JobSpec, bundle: &Bundle) -> BTreeSet<String> {
+    let subplans = |plan: &Plan| {
+        plan.iter()
+            .filter_map(|node| node.plan.clone())
+            .collect::<Vec<_>>()
+    };
+    let mut open = match &spec.shape {
+        Shape::Auto | Shape::Model => bundle.plans.keys().cloned().collect(),
+        Shape::Named(name) => vec![name.clone()],
+        Shape::Plan => spec.plan.iter().flat_map(subplans).collect(),
+    };
+    let mut found = BTreeSet::new();
+    while let Some(name) = open.pop() {
+        if let Some(plan) = bundle.plans.get(&name).filter(|_| !found.contains(&name)) {
+            open.extend(subplans(plan));
+            found.insert(name);
+        }
+    }
+    found
+}
+
+impl Chooser<'_> {
+    /// Makes the job's choices. Fails if no role meets a node's needs.
+    pub async fn choose(&self) -> Result<Chosen, UserError> {
+        let job = Chosen {
+            spec: self.spec.clone(),
+            bundle: Bundle::clone(self.roles.bundle()),
+            choices: Vec::new(),
+        };
+        if planner::is_advised(self.spec, &job.bundle) {
+            self.choose_shape(job).await
+        } else {
+            self.complete(job).await
+        }
+    }
+
+    /// Chooses the roles and forms that the plans of a job leave open.
+    async fn complete(&self, mut job: Chosen) -> Result<Chosen, UserError> {
+        if let Some(mut plan) = job.spec.plan.take() {
+            self.complete_plan(&mut plan, &mut job).await?;
+            job.spec.plan = Some(plan);
+        }
+        for name in plans_in_reach(&job.spec, &job.bundle) {
+            let mut plan = job.bundle.plans[&name].clone();
+            self.complete_plan(&mut plan, &mut job).await?;
+            job.bundle.plans.insert(name, plan);
+        }
+        Ok(job)
+    }
+
+    async fn complete_plan(&self, plan: &mut Plan, job: &mut Chosen) -> Result<(), UserError> {
+        for index in 0..plan.nodes.len() {
+            let mut made = Vec::new();
+            if lacks_role(&plan.nodes[index]) {
+                let (role, choice) = self
+                    .choose_role(plan, &plan.nodes[index], &mut job.bundle)
+                    .await?;
+                Arc::make_mut(&mut plan.nodes[index]).role = Some(role);
+                made.push(choice);
+            }
+            if lacks_form(&plan.nodes[index]) {
+                made.push(
+                    self.choose_form(Arc::make_mut(&mut plan.nodes[index]), &job.bundle)
+                        .await,
+                );
+            }
+            // Several plans may have the same node.
+            made.retain(|choice| !job.choices.contains(choice));
+            job.choices.extend(made);
+        }
+        Ok(())
+    }
+
+    async fn choose_form(&self, node: &mut PlanNode, bundle: &Bundle) -> Choice {
+        let speakers: Vec<_> = node
+            .speakers()
+            .map(|name| bundle.role(name).map(|role| &**role))
+            .collect();
+        let can_collapse = speakers
+            .iter()
+            .all(|role| role.is_some_and(|role| role.run == Run::Model));
+        let forms = &[DebateForm::Agents, DebateForm::Collapsed][..=usize::from(can_collapse)];
+        let model = self.spec.usual_model(speakers.first().copied().flatten());
+        let rounds = node.debate.as_ref().map_or(1, |debate| debate.rounds);
+        let statements = f64::from(rounds) * speakers.len() as f64;
+        let (scope, names) = (
+            self.scope(Subject::Form, Some(node)),
+            forms.iter().map(|form| form.as_str().to_owned()).collect(),
+        );
+        let candidates = self
+            .records(scope.as_ref(), names)
+            .await
+            .into_iter()
+            .zip(forms)
+            .map(|((name, record), form)| {
+                let sent = if *form == DebateForm::Agents {
+                    statements
+                } else {
+                    1.0
+                };
+                let estimate = self.cost(model, [TYPICAL_CALL[0] * sent, TYPICAL_CALL[1] * statements]);
+                Candidate {
+                    name,
+                    record,
+                    cost: self.cost(model, record.tokens),
+                    estimate,
+                }
+            });
+        let (taken, choice) = weigh(
+            (Subject::Form, Some(node), scope.clone()),
+            &candidates.collect::<Vec<_>>(),
+            "a debate starts with separate agents",
+        );
+        if let Some(debate) = &mut node.debate {
+            debate.form = Some(forms[taken]);
+        }
+        choice
+    }
+
+    /// Returns the kind of task under which the options of a choice are measured.
+    fn scope(&self, subject: Subject, node: Option<&PlanNode>) -> Option<ScopePath> {
+        let kind = self.spec.knowledge.kind.as_ref().unwrap_or(&self.spec.name);
+        let node = node.map(|node| format!("/{}", node.id)).unwrap_or_default();
+        format!("{}/{kind}{node}", subject.as_str())
+            .parse()
+            .ok()
+            .filter(|_| self.spec.knowledge.used)
+    }
+
+    /// Returns options with their outcomes so far. A job does not wait for a knowledge that is unavailable.
+    async fn records(&self, scope: Option<&ScopePath>, names: Vec<String>) -> Vec<(String, TrackRecord)> {
+        let mut records = vec![TrackRecord::default(); names.len()];
+        if let Some((knowledge, scope)) = self.knowledge.zip(scope) {
+            match knowledge
+                .track_records(&self.spec.tenant, scope.clone(), &names)
+                .await
+            {
+                Ok(found) => records = found,
+                Err(error) => tracing::warn!(%error, "choosing without measured outcomes"),
+            }
+        }
+        names.into_iter().zip(records).collect()
+    }
+
+    /// Returns the cost of tokens in millionths of a dollar. Those of a free or unpriced model count as $1 per million.
+    fn cost(&self, model: &ModelName, [sent, received]: [f64; 2]) -> f64 {
+        const MANY: u64 = 1_000_000;
+        let price = self
+            .models
+            .provider(model)
+            .ok()
+            .and_then(|provider| provider.price(model));
+        let rates = price.map(|price| [price.rates.cost(MANY, 0), price.rates.cost(0, MANY)]);
+        let [of_sent, of_received] = rates.filter(|rates| *rates != [0, 0]).unwrap_or([MANY; 2]);
+        (sent * of_sent as f64 + received * of_received as f64) / MANY as f64
+    }
+}
+
+/// Returns the position of the option to take, and the record of that choice.
+fn weigh(
+    (subject, node, scope): (Subject, Option<&PlanNode>, Option<ScopePath>),
+    candidates: &[Candidate],
+    at_first: &str,
+) -> (usize, Choice) {
+    let advice = advise(candidates, at_first);
+    let (taken, node) = (
+        candidates[advice.taken].name.clone(),
+        node.map(|node| node.id.clone()),
+    );
+    (
+        advice.taken,
+        Choice {
+            subject,
+            node,
+            scope,
+            taken,
+            why: advice.why,
+            options: advice.options,
+        },
+    )
+}
+
+impl Chosen {
+    /// Returns its roles, which have the same files and tools as those before the choices.
+    pub fn roles(&self, before: &Roles) -> Result<Roles, UserError> {
+        before
+            .with_bundle(self.bundle.clone())
+            .map_err(|error| UserError::new(&codes::BUNDLE_INVALID, error))
+    }
+}

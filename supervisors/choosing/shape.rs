@@ -1,0 +1,175 @@
+//! The options of `shape = "advised"`. Each is the bundle's plan of that name, or else is derived from its usual plans.
+
+use std::sync::Arc;
+
+use anthill_actors::planner::{self, Costing};
+use anthill_actors::shapes::advisor::Candidate;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::{Bundle, Run, TEXT};
+use anthill_contracts::job::choice::{Subject, TrackRecord};
+use anthill_contracts::job::plan::{NodeKind, Plan};
+use anthill_contracts::job::shape::{Debate, Selector, Width};
+use anthill_contracts::job::spec::Shape;
+
+use super::{Chooser, Chosen, weigh};
+
+const SINGLE: &str = "single";
+const FAN_OUT: &str = "fan-out";
+const WIDTH: &str = "width";
+const DEBATE: &str = "debate";
+
+/// Returns the plan of an option, if the bundle has one or it can be derived.
+fn plan_of(option: &str, bundle: &Bundle) -> Option<Plan> {
+    let named = |name: &str| bundle.plans.get(name).cloned();
+    let single = || named(SINGLE).or_else(|| named(&bundle.usual_plan.one));
+    named(option).or_else(|| match option {
+        SINGLE => single(),
+        FAN_OUT => named(&bundle.usual_plan.many).filter(|plan| {
+            Some(plan) != single().as_ref() && plan.iter().any(|node| node.kind == NodeKind::Map)
+        }),
+        _ => {
+            let mut plan = single()?;
+            let node = plan
+                .nodes
+                .iter_mut()
+                .rfind(|node| node.has_agent() && node.kind != NodeKind::Tool)?;
+            let role = bundle
+                .role(node.role.as_ref()?)
+                .filter(|role| role.run == Run::Model && !node.is_shaped())?;
+            let node = Arc::make_mut(node);
+            if option == DEBATE {
+                node.debate = Some(Box::new(Debate::new(node.role.iter().cloned().collect())));
+            } else {
+                let select = match (role.has_verifier(), role.output == TEXT) {
+                    (true, _) => Selector::Check,
+                    // Two texts are rarely equal.
+                    (false, true) => Selector::Judge,
+                    (false, false) => Selector::Majority,
+                };
+                node.width = Some(Box::new(Width::new(3, select)));
+            }
+            Some(plan)
+        }
+    })
+}
+
+/// An option with its estimate: tokens, their cost, and the cost that cards state.
+struct Estimated {
+    job: Chosen,
+    tokens: [f64; 2],
+    of_tokens: f64,
+    of_cards: f64,
+}
+
+impl Chooser<'_> {
+    pub(super) async fn choose_shape(&self, job: Chosen) -> Result<Chosen, UserError> {
+        let is_sequential = self
+            .spec
+            .routing
+            .sequential
+            .unwrap_or_else(|| self.documents() < 2);
+        let order = if is_sequential {
+            [SINGLE, FAN_OUT, WIDTH, DEBATE]
+        } else {
+            [FAN_OUT, SINGLE, WIDTH, DEBATE]
+        };
+        let (mut names, mut options, mut problem) = (Vec::new(), Vec::new(), None);
+        for name in order {
+            let Some(plan) = plan_of(name, &job.bundle) else {
+                continue;
+            };
+            let mut job = job.clone();
+            job.bundle.plans.insert(name.to_owned(), plan);
+            job.spec.shape = Shape::Named(name.to_owned());
+            match self.complete(job).await.and_then(|job| self.estimate(job, name)) {
+                Ok(option) => {
+                    names.push(name.to_owned());
+                    options.push(option);
+                }
+                Err(flaw) => problem = problem.or(Some(flaw)),
+            }
+        }
+        let at_first = match names.first().map(String::as_str) {
+            None => {
+                return Err(problem.unwrap_or_else(|| {
+                    UserError::new(&codes::SPEC_VALUE, "the bundle has no plan to advise on")
+                }));
+            }
+            Some(SINGLE) if is_sequential => "the work is sequential, which one agent does best",
+            Some(FAN_OUT) if !is_sequential => "the work has independent parts",
+            Some(_) => "it is the simplest plan that fits",
+        };
+        let scope = self.scope(Subject::Shape, None);
+        let records = self
+            .records(scope.as_ref(), names)
+            .await
+            .into_iter()
+            .zip(&options);
+        let candidates: Vec<Candidate> = records
+            .map(|((name, record), option)| self.candidate(name, record, option))
+            .collect();
+        let (taken, choice) = weigh((Subject::Shape, None, scope), &candidates, at_first);
+        let mut job = options.swap_remove(taken).job;
+        job.choices.insert(0, choice);
+        Ok(job)
+    }
+
+    fn documents(&self) -> usize {
+        self.listed.map_or(0, |listed| listed.documents)
+    }
+
+    /// Estimates an option, or says why its plan does not fit the job.
+    fn estimate(&self, job: Chosen, name: &str) -> Result<Estimated, UserError> {
+        let (roles, plan) = (job.roles(self.roles)?, &job.bundle.plans[name]);
+        if let Some(flaw) = planner::validate(plan, &job.spec, (&roles, self.documents())).first() {
+            return Err(UserError::new(
+                &codes::SPEC_VALUE,
+                format!("invalid plan: {flaw}"),
+            ));
+        }
+        let listed = self.listed.map_or(&[][..], |listed| &listed.items);
+        let costing = Costing {
+            spec: &job.spec,
+            roles: &roles,
+            listed,
+            price: &|_| None,
+        };
+        let (mut tokens, mut of_tokens, mut of_cards) = ([0.0; 2], 0.0, 0.0);
+        for node in costing.nodes(&planner::expand(plan, &job.bundle).0) {
+            let role = node
+                .role
+                .as_ref()
+                .and_then(|name| job.bundle.role(name))
+                .map(|role| &**role);
+            let own = [node.usual.tokens_in as f64, node.usual.tokens_out as f64];
+            tokens = [tokens[0] + own[0], tokens[1] + own[1]];
+            of_tokens += self.cost(self.spec.usual_model(role), own);
+            of_cards += role
+                .and_then(|role| role.card.as_ref()?.cost)
+                .map_or(0.0, |cost| cost.0 as f64 * node.tasks as f64);
+        }
+        Ok(Estimated {
+            job,
+            tokens,
+            of_tokens,
+            of_cards,
+        })
+    }
+
+    /// Prices the measured tokens of an option at the mix of models that its estimate has.
+    fn candidate(&self, name: String, record: TrackRecord, option: &Estimated) -> Candidate {
+        let model = self.spec.usual_model(None);
+        let mix = if option.of_tokens > 0.0 {
+            option.of_tokens / self.cost(model, option.tokens).max(1.0)
+        } else {
+            1.0
+        };
+        Candidate {
+            name,
+            record,
+            cost: self.cost(model, record.tokens) * mix + option.of_cards,
+            estimate: option.of_tokens + option.of_cards,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The outcome of a choice that was made at submission: how well the work that it concerned went, and what that cost.
+
+use anthill_contracts::id::{ReceiptId, TaskId};
+use anthill_contracts::job::choice::{Choice, Subject};
+use anthill_contracts::job::plan::PlanNode;
+use anthill_contracts::job::state::JobState;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::knowledge::recall::Spent;
+
+use super::parts::{members, nodes_where, tasks_of, with_subtasks};
+
+const SCORE_FULL: u32 = 1000;
+
+/// Returns the choice that a receipt is for.
+pub(super) fn choice_of(job: &JobState, receipt_id: ReceiptId) -> Option<&Choice> {
+    let mut choices = job.choices.iter().enumerate();
+    choices.find_map(|(position, choice)| {
+        (Choice::receipt_id(job.job_id, position) == receipt_id).then_some(choice)
+    })
+}
+
+/// Returns the nodes that a choice concerns. A subplan adds a prefix to the names of its nodes, and its later rounds a suffix.
+fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
+    let is_named = |node: &PlanNode, name: &str| {
+        node.id == name || node.within.is_some() && format!("{}-", node.id).contains(&format!("-{name}-"))
+    };
+    // Another plan of the bundle may have a node of the same name.
+    let has_taken = |node: &PlanNode| match choice.subject {
+        Subject::Shape => node.has_agent(),
+        Subject::Form => node.debate.is_some(),
+        Subject::Role => node.needs.is_some() && node.role.as_deref() == choice.taken.split('@').next(),
+    };
+    nodes_where(job, |node| {
+        node.part.is_none() && has_taken(node) && choice.node.as_ref().is_none_or(|name| is_named(node, name))
+    })
+}
+
+/// Returns the score of a choice: for a node the mean of its tasks, and for a job that of its last one, or 0 if it has failed.
+pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
+    let nodes = concerned(job, choice);
+    let scores: Vec<u32> = tasks_of(job, &nodes)
+        .into_iter()
+        .filter_map(|task_id| score_of_task(job, task_id))
+        .collect();
+    let score = if choice.node.is_some() {
+        scores
+            .iter()
+            .sum::<u32>()
+            .checked_div(u32::try_from(scores.len()).ok()?)?
+    } else {
+        let is_fatal = |(index, node): (usize, &PlanNode)| {
+            let state = &job.nodes[index];
+            node.part.is_none()
+                && !state.is_dropped()
+                && state.failed > 0
+                && !(node.optional && state.succeeded > 0)
+        };
+        let has_failed = job.plan.as_ref()?.iter().enumerate().any(is_fatal);
+        let is_complete = nodes.iter().all(|index| job.nodes[*index].is_complete());
+        // A job that a provider has failed says nothing of its shape.
+        if has_failed {
+            scores.contains(&0).then_some(0)?
+        } else {
+            scores.last().copied().filter(|_| is_complete)?
+        }
+    };
+    u16::try_from(score).ok()
+}
+
+fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
+    let (task, (_, node)) = job.tasks.get(&task_id).zip(job.node_of(task_id))?;
+    match (task.status, task.reason) {
+        (TaskStatus::Succeeded, _) => {
+            let attempts = if node.is_shaped() {
+                tasks_of(job, &members(job, &node.id))
+            } else {
+                Vec::new()
+            };
+            let maker = attempts
+                .iter()
+                .map(|task_id| &job.tasks[task_id])
+                .find(|attempt| attempt.output == task.output);
+            let review = maker.unwrap_or(task).own_reviews().last();
+            Some(
+                review
+                    .and_then(|review| review.score_milli)
+                    .map_or(SCORE_FULL, |score| score.min(SCORE_FULL)),
+            )
+        }
+        (TaskStatus::Failed, Some(reason)) => (!matches!(
+            reason,
+            ReasonCode::DependencyFailed | ReasonCode::ModelError | ReasonCode::InputChanged
+        ))
+        .then_some(0),
+        _ => None,
+    }
+}
+
+/// Returns the tokens of a choice: those of the job, or the mean of a node's tasks with their attempts and subtasks.
+pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
+    let nodes = concerned(job, choice);
+    let is_owned = |node: &PlanNode| {
+        node.part.is_some()
+            && node
+                .within
+                .as_ref()
+                .and_then(|owner| job.node_index(owner))
+                .is_some_and(|owner| nodes.contains(&owner))
+    };
+    let (total, runs) = match choice.node {
+        None => (job.spent.plus(job.saved), 1),
+        Some(_) => {
+            let tasks = tasks_of(
+                job,
+                &with_subtasks(job, [nodes.clone(), nodes_where(job, is_owned)].concat()),
+            );
+            let costs = tasks
+                .iter()
+                .map(|task_id| &job.tasks[task_id])
+                .map(|task| task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved));
+            (
+                costs.reduce(|sum, cost| sum.plus(cost)).unwrap_or_default(),
+                tasks_of(job, &nodes).len().max(1) as u64,
+            )
+        }
+    };
+    Spent {
+        tokens_in: total.tokens_in / runs,
+        tokens_out: total.tokens_out / runs,
+    }
+}

@@ -1,0 +1,193 @@
+//! The outcomes of locks, leaderships, barriers, votes and subscriptions, as functions of the journal and the time.
+
+use std::collections::BTreeMap;
+
+use anthill_actors::worker::standing_of;
+use anthill_bundle::roles::Roles;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::plan::NodeKind;
+use anthill_contracts::job::state::{Ballots, JobState};
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
+use anthill_contracts::ports::clock::Timestamp;
+use serde_json::{Value, json};
+
+use super::bugs::LeadBugs;
+
+fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
+    WaitOutcome {
+        is_granted: true,
+        text: result.to_string(),
+        held_until,
+        ..WaitOutcome::default()
+    }
+}
+
+fn refused(text: String) -> WaitOutcome {
+    WaitOutcome {
+        text,
+        ..WaitOutcome::default()
+    }
+}
+
+/// Returns the outcome of a call, if it has one now.
+pub(super) fn outcome(
+    job: &JobState,
+    roles: &Roles,
+    wait: &Wait,
+    (now, planted): (Timestamp, LeadBugs),
+) -> Option<WaitOutcome> {
+    let grant = job
+        .waits
+        .grant(&wait.wanted)
+        .filter(|grant| grant.is_held(&job.tasks, now) && !planted.shares_locks);
+    let other = grant.filter(|grant| grant.task_id != wait.task_id);
+    let token = job.waits.next_token(wait, &job.tasks);
+    let after = |hold_ms: &u64| Some(Timestamp(now.0.saturating_add(*hold_ms)));
+    let timed_out = |what: &dyn Fn() -> String| {
+        wait.until
+            .filter(|until| *until <= now)
+            .map(|_| refused(format!("timed out: {}", what())))
+    };
+    match (&wait.wanted, other) {
+        (Wanted::Lock { hold_ms, .. }, None) => Some(granted(
+            &json!({ "locked": true, "token": token }),
+            after(hold_ms),
+        )),
+        (Wanted::Lock { .. }, Some(other)) => {
+            timed_out(&|| format!("`{}` holds the lock", name_of(job, other.task_id)))
+        }
+        (Wanted::Unlock { .. }, None) if grant.is_some() => {
+            Some(granted(&json!({ "locked": false }), Some(Timestamp(0))))
+        }
+        (Wanted::Unlock { .. }, _) => Some(refused(
+            "you do not hold the lock; it may have expired".to_owned(),
+        )),
+        (Wanted::Leader { hold_ms, .. }, None) => Some(granted(
+            &json!({ "is_leader": true, "leader": name_of(job, wait.task_id), "token": token }),
+            after(hold_ms),
+        )),
+        (Wanted::Leader { .. }, Some(other)) => Some(granted(
+            &json!({ "is_leader": false, "leader": name_of(job, other.task_id), "token": other.token }),
+            None,
+        )),
+        (Wanted::Barrier { parties, .. }, _) => {
+            timed_out(&|| format!("fewer than {parties} agents have reached the barrier"))
+        }
+        (Wanted::Vote { name, .. }, _) => {
+            let ballots = job.waits.ballots(name)?;
+            count(ballots).or_else(|| {
+                timed_out(&|| {
+                    format!(
+                        "only {} of {} agents have voted",
+                        ballots.cast.len(),
+                        ballots.voters
+                    )
+                })
+            })
+        }
+        (Wanted::Version { of, after }, _) => version(job, roles, *of, *after)
+            .or_else(|| timed_out(&|| "there is no newer version yet".to_owned())),
+        (Wanted::Subtask { .. }, _) => None,
+    }
+}
+
+/// Returns the outcomes of the tasks that pass a barrier together, given in the order of their arrival.
+pub(super) fn pass_barrier(tasks: Vec<TaskId>) -> impl Iterator<Item = (TaskId, WaitOutcome)> {
+    (1_u32..).zip(tasks).map(|(arrival, task_id)| {
+        (
+            task_id,
+            granted(&json!({ "passed": true, "arrival": arrival }), None),
+        )
+    })
+}
+
+/// Returns the result of a vote, once further ballots cannot change it.
+fn count(ballots: &Ballots) -> Option<WaitOutcome> {
+    let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
+    for choice in ballots.cast.values() {
+        *votes.entry(choice).or_default() += 1;
+    }
+    let (voters, most) = (ballots.voters as usize, *votes.values().max()?);
+    let best: Vec<&str> = votes
+        .iter()
+        .filter(|(_, count)| **count == most)
+        .map(|(choice, _)| *choice)
+        .collect();
+    let winner = best.first().filter(|_| best.len() == 1);
+    (most > voters / 2 || ballots.cast.len() >= voters)
+        .then(|| granted(&json!({ "winner": winner, "votes": votes }), None))
+}
+
+/// Returns a task's newest version if it is later than `after`, or the news that there will be none.
+fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<WaitOutcome> {
+    let (task, name) = (job.tasks.get(&of)?, name_of(job, of));
+    let posted = task
+        .versions
+        .last()
+        .map(|version| (version.version, version.body));
+    if let Some((number, body)) = posted
+        .or_else(|| Some((1, task.output?)))
+        .filter(|(number, _)| *number > after)
+    {
+        let role = job
+            .node_of(of)
+            .and_then(|(_, node)| roles.get(node.role.as_ref()?));
+        let standing = standing_of(
+            role.map(|role| &*role.spec),
+            task.reviews.iter().rfind(|review| review.version == number),
+        );
+        let text = format!("Version {number} of `{name}` ({standing}):");
+        return Some(WaitOutcome {
+            is_granted: true,
+            text,
+            body: Some(body),
+            ..WaitOutcome::default()
+        });
+    }
+    let may_change =
+        task.status == TaskStatus::Succeeded && roles.bundle().roles.values().any(|role| role.proposes);
+    (task.status.is_terminal() && !may_change)
+        .then(|| refused(format!("`{name}` has ended, and has no newer version")))
+}
+
+/// Returns the task that a subscription names. Within a subplan, a name means that subplan's node first.
+pub(super) fn followed(job: &JobState, by: TaskId, name: &str, item: Option<&str>) -> Result<TaskId, String> {
+    let around = job
+        .plan
+        .iter()
+        .zip(job.node_of(by))
+        .flat_map(|(plan, (_, node))| plan.subplans_around(node));
+    let mut names = around
+        .map(|subplan| format!("{}-{name}", subplan.id))
+        .chain([name.to_owned()]);
+    let index = names
+        .find_map(|name| job.node_index(&name))
+        .ok_or_else(|| format!("the plan has no node `{name}`"))?;
+    let is_map = job
+        .plan
+        .as_ref()
+        .is_some_and(|plan| plan.nodes[index].kind == NodeKind::Map);
+    let has_label = |task_id: &&TaskId| {
+        !is_map || job.tasks[*task_id].item.as_ref().map(|item| item.label.as_str()) == item
+    };
+    let found = job.nodes[index].tasks.iter().find(has_label);
+    found
+        .copied()
+        .ok_or_else(|| format!("`{name}` is a map: set `item` to one of the items that it has listed"))
+}
+
+/// Returns the name by which agents know a task.
+fn name_of(job: &JobState, task_id: TaskId) -> String {
+    let node = job.node_of(task_id).map_or("", |(_, node)| &node.id);
+    let item = job.tasks.get(&task_id).and_then(|task| task.item.as_ref());
+    item.map_or_else(|| node.to_owned(), |item| format!("{node}: {}", item.name()))
+}
+
+/// Returns the earliest time at which a wait ends without any event: at its deadline, or when its lock expires.
+pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
+    let open = job.waits.open(&job.tasks).into_iter();
+    open.flat_map(|wait| [wait.until, job.waits.grant(&wait.wanted).map(|grant| grant.until)])
+        .flatten()
+        .min()
+}

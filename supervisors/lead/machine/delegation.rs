@@ -1,0 +1,201 @@
+//! Subtasks: adding one to the plan, ending its parent's wait, and showing its steps.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_actors::planner::free_name;
+use anthill_actors::worker::standing_of;
+use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::job::budget::{Amount, Dimension, Limits};
+use anthill_contracts::job::bundle::DEPTH_USUAL;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{NodeKind, PlanNode, PlanPatch};
+use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::job::wait::{WaitOutcome, Wanted};
+
+use super::parts::{PARTS_AUTHOR, lineage, nodes_where, tasks_of, with_subtasks};
+use super::{Bugs, Lead};
+
+/// Maximum number of subtasks of a job.
+const SUBTASKS_MAX: usize = 256;
+
+impl<B: Bugs> Lead<B> {
+    /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
+    pub(super) fn delegate(
+        &mut self,
+        (parent, call_id): (TaskId, ToolCallId),
+        role: Option<&str>,
+        task: &str,
+    ) -> Result<String, String> {
+        let job = &self.record.job;
+        let (index, node) = job
+            .node_of(parent)
+            .ok_or("only a task of the plan can delegate")?;
+        let allowed = self
+            .roles
+            .bundle()
+            .delegates_of(node.role.as_deref().unwrap_or_default());
+        let named = allowed.iter().find(|name| role.is_none_or(|role| role == **name));
+        let role = named
+            .and_then(|name| self.roles.get(name))
+            .ok_or_else(|| format!("invalid `role`: expected `{}`", allowed.join("` or `")))?;
+        let depth_max = |task_id| {
+            self.role_of(task_id)
+                .and_then(|role| role.spec.depth_max)
+                .unwrap_or(DEPTH_USUAL)
+        };
+        if (1..)
+            .zip(lineage(job, parent))
+            .any(|(depth, above)| depth > depth_max(above))
+        {
+            return Err("the maximum depth of subtasks is reached: do this yourself".to_owned());
+        }
+        if nodes_where(job, |node| node.parent().is_some()).len() >= SUBTASKS_MAX {
+            return Err(format!(
+                "the job has its maximum of {SUBTASKS_MAX} subtasks: do this yourself"
+            ));
+        }
+        let budget = self.budget_for_subtask(parent, node);
+        if budget.steps == Some(0) {
+            return Err("too little of your budget is left for a subtask: finish by yourself".to_owned());
+        }
+        let item = job.nodes[index]
+            .tasks
+            .iter()
+            .position(|task_id| *task_id == parent)
+            .filter(|_| node.kind == NodeKind::Map);
+        let item = item
+            .map(|position| format!("-{}", position + 1))
+            .unwrap_or_default();
+        let number = nodes_where(job, |node| node.parent() == Some(parent)).len() + 1;
+        let taken: BTreeSet<String> = job
+            .plan
+            .iter()
+            .flat_map(|plan| &plan.nodes)
+            .map(|node| node.id.clone())
+            .collect();
+        let name = free_name(&format!("{}{item}-sub{number}", node.id), 2, &taken);
+        let subtask = PlanNode {
+            role: Some(role.name.clone()),
+            instructions: Some(format!(
+                "Do only this subtask of the goal, and report your conclusion:\n{task}"
+            )),
+            review: role.spec.has_verifier(),
+            budget,
+            within: node.within.clone(),
+            part: Some(Box::new(Part::Subtask { parent, call_id })),
+            ..PlanNode::new(name.clone(), NodeKind::Agent)
+        };
+        self.record.emit(JobEvent::PlanPatched {
+            version: self.standing().next_version(),
+            patch: PlanPatch {
+                add: vec![Arc::new(subtask)],
+                ..PlanPatch::default()
+            },
+            author: PARTS_AUTHOR.to_owned(),
+            reason: format!("`{}` delegates a subtask", node.id),
+        });
+        Ok(name)
+    }
+
+    /// Returns four fifths of what a task has left. It keeps at least enough to read the conclusion and to answer.
+    fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> Limits {
+        let job = &self.record.job;
+        let own = job
+            .tasks
+            .get(&parent)
+            .map_or(Amount::ZERO, |task| task.spent.minus(task.base().spent));
+        let spent = own.plus(job.waits.delegated(parent, &job.tasks));
+        Limits::from_fn(|dimension| {
+            let left = node.budget.get(dimension)?.saturating_sub(spent.get(dimension));
+            let kept = match dimension {
+                Dimension::Agents => return None,
+                Dimension::Steps => 2,
+                _ => 1,
+            };
+            Some(left.saturating_sub((left / 5).max(kept)))
+        })
+    }
+
+    /// Returns the outcome of a subtask that has ended. One that is overdue is cancelled, unless a write of its is under way.
+    pub(super) fn end_of_subtask(&mut self, name: &str, is_overdue: bool) -> Option<WaitOutcome> {
+        let index = self.record.job.node_index(name)?;
+        if is_overdue && !self.is_writing(index) {
+            self.cancel_parts(vec![index], 0, "its deadline has passed");
+        }
+        let job = &self.record.job;
+        let task_id = *job.nodes[index].tasks.first()?;
+        let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
+        let below = tasks_of(job, &with_subtasks(job, vec![index]));
+        let spent = below
+            .iter()
+            .fold(Amount::ZERO, |sum, task_id| sum.plus(job.tasks[task_id].spent));
+        let (steps, is_granted) = (task.steps.len(), task.status == TaskStatus::Succeeded);
+        let text = if is_granted {
+            let standing = standing_of(
+                self.role_of(task_id).map(|role| &*role.spec),
+                task.own_reviews().last(),
+            );
+            format!("Conclusion of the subtask `{name}` ({standing}; steps: {steps}):")
+        } else {
+            format!(
+                "the subtask `{name}` did not succeed (steps: {steps}): {}",
+                task.detail.as_deref().unwrap_or("it was cancelled")
+            )
+        };
+        Some(WaitOutcome {
+            is_granted,
+            text,
+            body: task.output,
+            held_until: None,
+            spent: Amount { agents: 0, ..spent },
+        })
+    }
+
+    fn is_writing(&self, index: usize) -> bool {
+        let job = &self.record.job;
+        let tasks = tasks_of(job, &with_subtasks(job, vec![index]));
+        tasks.into_iter().any(|task_id| {
+            job.calls
+                .of_task(task_id)
+                .any(|entry| entry.state == CallState::Prepared)
+        })
+    }
+
+    /// Cancels the open subtasks for which no task waits.
+    pub(super) fn cancel_orphans(&mut self) {
+        let job = &self.record.job;
+        let is_awaited = |parent: TaskId, name: &str| {
+            let wanted = job.waits.of(parent, &job.tasks).map(|state| &state.wait.wanted);
+            matches!(wanted, Some(Wanted::Subtask { node }) if node == name)
+        };
+        let mut orphans = nodes_where(job, |node| {
+            node.parent().is_some_and(|parent| !is_awaited(parent, &node.id))
+        });
+        orphans.retain(|index| !job.nodes[*index].is_complete() && !self.is_writing(*index));
+        self.cancel_parts(orphans, 0, "the task that delegated it no longer waits for it");
+    }
+
+    /// Returns the steps that a task may read back: its own, or those of a subtask below it.
+    pub(super) fn steps_to_expand(
+        &self,
+        task_id: TaskId,
+        subtask: Option<&str>,
+    ) -> Result<Vec<StepRecord>, String> {
+        let job = &self.record.job;
+        let of = subtask.map_or(Ok(task_id), |name| {
+            let named = job
+                .node_index(name.trim_matches('`'))
+                .and_then(|index| job.nodes[index].tasks.first());
+            named
+                .copied()
+                .filter(|named| lineage(job, *named).any(|above| above == task_id))
+                .ok_or_else(|| format!("you have no subtask named `{name}`"))
+        })?;
+        let steps = job.tasks.get(&of).into_iter().flat_map(|task| task.own_steps());
+        Ok(steps.filter(|step| step.phase == Phase::Work).cloned().collect())
+    }
+}

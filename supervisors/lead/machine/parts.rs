@@ -1,0 +1,123 @@
+//! Finding the nodes that the lead has added to a plan: the members of a shaped node, and subtasks.
+
+use anthill_actors::worker::{Peers, Statement, standing_of};
+use anthill_bundle::roles::Roles;
+use anthill_contracts::id::{ModelName, TaskId};
+use anthill_contracts::job::plan::PlanNode;
+use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::state::{JobState, TaskState};
+
+/// The author of changes to a plan that add or cancel parts.
+pub(super) const PARTS_AUTHOR: &str = "lead";
+
+/// Returns the positions of the nodes that pass a test, including dropped ones.
+pub(super) fn nodes_where(job: &JobState, fits: impl Fn(&PlanNode) -> bool) -> Vec<usize> {
+    let nodes = job.plan.iter().flat_map(|plan| plan.nodes.iter().enumerate());
+    nodes
+        .filter(|(_, node)| fits(node))
+        .map(|(index, _)| index)
+        .collect()
+}
+
+/// Returns the members of a shaped node that were not cancelled.
+pub(super) fn members(job: &JobState, owner: &str) -> Vec<usize> {
+    let mut members = nodes_where(job, |node| node.is_member_of(owner));
+    members.retain(|index| !job.nodes[*index].is_dropped());
+    members
+}
+
+/// Returns these nodes with all subtasks below them.
+pub(super) fn with_subtasks(job: &JobState, mut nodes: Vec<usize>) -> Vec<usize> {
+    // A subtask comes after its parent.
+    for (index, node) in job.plan.iter().flat_map(|plan| plan.nodes.iter().enumerate()) {
+        let parent = node.parent().and_then(|parent| job.node_of(parent));
+        if parent.is_some_and(|(parent, _)| nodes.contains(&parent)) && !nodes.contains(&index) {
+            nodes.push(index);
+        }
+    }
+    nodes
+}
+
+/// Returns the tasks of these nodes.
+pub(super) fn tasks_of(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
+    nodes
+        .iter()
+        .flat_map(|index| &job.nodes[*index].tasks)
+        .copied()
+        .collect()
+}
+
+/// Returns a task, the task that has delegated it, and so on.
+pub(super) fn lineage(job: &JobState, task_id: TaskId) -> impl Iterator<Item = TaskId> {
+    std::iter::successors(Some(task_id), |task_id| job.node_of(*task_id)?.1.parent())
+}
+
+/// Returns the subplans, shaped nodes and subtasks under whose supervisors a task's agents run, the outermost first.
+pub(super) fn branches(job: &JobState, task_id: TaskId) -> Vec<String> {
+    let Some((plan, (_, node))) = job.plan.as_ref().zip(job.node_of(task_id)) else {
+        return Vec::new();
+    };
+    let subtasks = lineage(job, task_id)
+        .filter_map(|task_id| Some(&**job.node_of(task_id)?.1))
+        .filter(|node| node.parent().is_some());
+    let mut names: Vec<String> = subtasks
+        .chain(plan.subplans_around(node))
+        .map(|node| node.id.clone())
+        .collect();
+    names.reverse();
+    names
+}
+
+/// Returns the model of an attempt that is not routed.
+pub(super) fn pinned_model(node: &PlanNode) -> Option<&ModelName> {
+    match node.part.as_deref()? {
+        Part::Attempt { model, .. } => model.as_ref(),
+        _ => None,
+    }
+}
+
+/// Returns the shaped node of which this one is a member, with its task.
+pub(super) fn owner_of<'a>(job: &'a JobState, node: &PlanNode) -> Option<(&'a PlanNode, &'a TaskState)> {
+    let owner = node.within.as_ref().filter(|owner| node.is_member_of(owner))?;
+    let task_id = *job.nodes[job.node_index(owner)?].tasks.first()?;
+    Some((job.node_of(task_id)?.1, job.tasks.get(&task_id)?))
+}
+
+/// Returns what a member reads of its peers.
+pub(super) fn peers(job: &JobState, roles: &Roles, node: &PlanNode) -> Peers {
+    let Some(((owner, _), plan)) = owner_of(job, node).zip(job.plan.as_ref()) else {
+        return Peers::default();
+    };
+    let before = node
+        .after
+        .iter()
+        .filter_map(|name| job.node_index(name))
+        .filter(|index| plan.nodes[*index].is_member_of(&owner.id));
+    let speaker = |node: &PlanNode| match node.part.as_deref() {
+        Some(Part::Statement { speaker, .. }) => Some(*speaker),
+        _ => None,
+    };
+    let statements = (1..).zip(before).filter_map(|(number, index)| {
+        let (peer, task) = (
+            &plan.nodes[index],
+            job.tasks.get(job.nodes[index].tasks.first()?)?,
+        );
+        let role = roles.get(peer.role.as_ref()?)?;
+        let is_own = speaker(node).is_some() && speaker(node) == speaker(peer);
+        Some(Statement {
+            number,
+            author: if is_own {
+                "you".to_owned()
+            } else {
+                format!("`{}`", role.name)
+            },
+            body: task.output?,
+            standing: standing_of(Some(&role.spec), task.own_reviews().last()),
+        })
+    });
+    let rounds = owner.debate.as_ref().map_or(0, |debate| debate.rounds);
+    Peers {
+        statements: statements.collect(),
+        personas: (owner.speakers().map(str::to_owned).collect(), rounds),
+    }
+}

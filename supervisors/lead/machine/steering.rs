@@ -1,0 +1,461 @@
+//! Nodes with `width` or `debate`: adding their attempts and statements to the plan, and ending them with a selection.
+//!
+//! Nothing is kept between moves. Each follows from the node's members as the journal has them, so a later lead continues alike.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_actors::planner::free_name;
+use anthill_actors::shapes::selection::{self, Attempt, Move, SCORE_FULL};
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::{PlanNode, PlanPatch};
+use anthill_contracts::job::shape::{DebateForm, Part, Selection};
+use anthill_contracts::job::state::TaskState;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+
+use super::parts::{PARTS_AUTHOR, members};
+use super::reading::{Answers, Compared, Found, Reading, ReadingPhase};
+use super::standing::NodePhase;
+use super::{Bugs, Lead};
+
+/// How long the model call of a cancelled attempt may continue by default.
+const GRACE_MS: u64 = 30_000;
+
+/// An attempt, a statement or a judge.
+struct Member {
+    index: usize,
+    task_id: TaskId,
+    node: Arc<PlanNode>,
+    state: Attempt,
+    /// The number that it has selected, if it is a judge that selects.
+    choice: Option<u32>,
+    tokens: u64,
+}
+
+/// A shaped node with its members.
+struct Shaped<'a> {
+    index: usize,
+    node: &'a PlanNode,
+    members: Vec<Member>,
+    judge: Option<Member>,
+    /// The distinct answers, if the node keeps all.
+    distinct: Option<Blob>,
+}
+
+impl Shaped<'_> {
+    fn states(&self) -> Vec<Attempt> {
+        self.members.iter().map(|member| member.state).collect()
+    }
+
+    /// Returns the groups of equal answers that count: of a debate, those of the last round that has any.
+    fn groups(&self) -> Vec<Vec<&Member>> {
+        let round = self
+            .node
+            .debate
+            .as_ref()
+            .map_or(usize::MAX, |debate| debate.with.len() + 1);
+        let grouped = self.members.chunks(round).rev().map(|members| {
+            let states: Vec<Attempt> = members.iter().map(|member| member.state).collect();
+            let groups = selection::groups(&states).into_iter();
+            groups
+                .map(|group| group.into_iter().map(|position| &members[position]).collect())
+                .collect::<Vec<_>>()
+        });
+        grouped
+            .into_iter()
+            .find(|groups| !groups.is_empty())
+            .unwrap_or_default()
+    }
+
+    fn next_move(&self) -> Move {
+        let states = self.states();
+        match (&self.node.width, &self.node.debate) {
+            (Some(width), _) => selection::of_width(width, &states),
+            (_, Some(debate)) if debate.form != Some(DebateForm::Collapsed) => {
+                let tokens: Vec<u64> = self.members.iter().map(|member| member.tokens).collect();
+                selection::of_debate(debate, &states, &tokens)
+            }
+            _ => match states.first() {
+                None => Move::Start(1),
+                Some(Attempt::Open) => Move::Wait,
+                Some(Attempt::Answered { .. }) => Move::Take(0, "one model played all speakers".to_owned()),
+                Some(_) => Move::Fail,
+            },
+        }
+    }
+
+    /// Returns the member that an ended judge has decided for, and why.
+    fn verdict<'a>(&'a self, judge: &'a Member, selects: bool) -> Option<(&'a Member, String)> {
+        let has_answered = |member: &&Member| matches!(member.state, Attempt::Answered { .. });
+        if !selects && has_answered(&judge) {
+            return Some((judge, "the judge wrote the answer".to_owned()));
+        }
+        let shown = judge
+            .node
+            .after
+            .iter()
+            .filter_map(|name| self.members.iter().find(|member| member.node.id == *name));
+        let chosen = judge
+            .choice
+            .and_then(|choice| shown.into_iter().nth((choice as usize).checked_sub(1)?));
+        match chosen.filter(has_answered) {
+            Some(member) => Some((member, format!("the judge selected `{}`", member.node.id))),
+            None => Some((
+                self.groups().first()?[0],
+                "the judge gave no valid decision, so the most frequent answer counts".to_owned(),
+            )),
+        }
+    }
+}
+
+impl<B: Bugs> Lead<B> {
+    /// Whether a node is shaped and open, and everything that it builds on has succeeded.
+    pub(super) fn is_steered(&self, index: usize) -> bool {
+        let standing = self.standing();
+        let Some(node) = standing.plan_node(index).filter(|node| node.is_shaped()) else {
+            return false;
+        };
+        let is_member = |dep: usize| {
+            standing
+                .plan_node(dep)
+                .is_some_and(|dep| dep.is_member_of(&node.id))
+        };
+        let is_ready = |dep: usize| is_member(dep) || standing.stands(dep) && standing.node_is_sound(dep);
+        !standing.open_tasks(index).is_empty()
+            && !standing.is_outdated(index)
+            && standing.dep_indexes(index).into_iter().all(is_ready)
+    }
+
+    /// Makes the next move of a shaped node; false if it waits.
+    pub(super) fn steer(&mut self, index: usize, node: &PlanNode) -> bool {
+        let indexes = members(&self.record.job, &node.id);
+        let is_skipped =
+            |member: &usize| self.standing().stands(*member) && self.record.job.nodes[*member].is_skipped();
+        if !indexes.is_empty() && indexes.iter().all(is_skipped) {
+            return self
+                .agentless()
+                .skip(index, node, "all of its attempts were skipped".to_owned());
+        }
+        let Some(shaped) = self.shaped(index, node, &indexes) else {
+            return false;
+        };
+        if let Some(judge) = &shaped.judge {
+            if judge.state == Attempt::Open {
+                return false;
+            }
+            let selects = judge
+                .node
+                .role
+                .as_ref()
+                .is_some_and(|role| self.roles.selects(role));
+            match shaped.verdict(judge, selects) {
+                Some((winner, why)) => self.select(&shaped, Some(winner), why),
+                None => self.fail_shaped(&shaped),
+            }
+            return true;
+        }
+        match shaped.next_move() {
+            Move::Wait => return false,
+            Move::Start(count) => self.start_members(&shaped, count),
+            Move::Take(position, why) => self.select(&shaped, Some(&shaped.members[position]), why),
+            Move::TakeAll => self.select(
+                &shaped,
+                None,
+                format!("distinct answers: {}", shaped.groups().len()),
+            ),
+            Move::Judge => {
+                let groups = shaped.groups();
+                let peers = groups.iter().flat_map(|group| {
+                    group
+                        .iter()
+                        .take(if node.debate.is_some() { usize::MAX } else { 1 })
+                });
+                let mut peers: Vec<&&Member> = peers.collect();
+                peers.sort_by_key(|member| member.index);
+                let peers: Vec<String> = peers.iter().map(|member| member.node.id.clone()).collect();
+                let judge = self.member(node, node.judge().or(node.role.as_deref()), Part::Judge, &peers);
+                self.add_members(node, vec![judge], "a judge decides");
+            }
+            Move::Fail => self.fail_shaped(&shaped),
+        }
+        true
+    }
+
+    /// Returns the node with the states of its members, once their answers have been read.
+    fn shaped<'a>(&mut self, index: usize, node: &'a PlanNode, indexes: &[usize]) -> Option<Shaped<'a>> {
+        let has_answer = |member: &&usize| {
+            self.standing().stands(**member) && !self.record.job.outputs_of(**member).is_empty()
+        };
+        let answered: Vec<usize> = indexes.iter().filter(has_answer).copied().collect();
+        let compared = self.compared(index, node, &answered)?;
+        let member = |index: &usize| {
+            let task_id = *self.record.job.nodes[*index].tasks.first()?;
+            let task = self.record.job.tasks.get(&task_id)?;
+            let answer = answered
+                .iter()
+                .zip(&compared.answers)
+                .find_map(|(other, answer)| (other == index).then_some(*answer));
+            let spent = task.spent.minus(task.base().spent);
+            Some(Member {
+                index: *index,
+                task_id,
+                node: Arc::clone(self.standing().plan_node(*index)?),
+                state: if self.standing().stands(*index) {
+                    state_of(task, answer.map(|(key, _)| key))
+                } else {
+                    Attempt::Open
+                },
+                choice: answer.and_then(|(_, choice)| choice),
+                tokens: spent.tokens_in + spent.tokens_out,
+            })
+        };
+        let mut members: Vec<Member> = indexes.iter().filter_map(member).collect();
+        let judge = members.pop_if(|member| member.node.part.as_deref() == Some(&Part::Judge));
+        Some(Shaped {
+            index,
+            node,
+            members,
+            judge,
+            distinct: compared.distinct,
+        })
+    }
+
+    /// Returns the comparison of these members' answers, or asks for it.
+    fn compared(&mut self, index: usize, node: &PlanNode, answered: &[usize]) -> Option<Compared> {
+        if answered.is_empty() {
+            return Some(Compared::default());
+        }
+        let names = answered
+            .iter()
+            .filter_map(|member| self.standing().plan_node(*member));
+        let outputs = names
+            .filter_map(|member| self.material().output_of(node, &member.id).ok())
+            .collect();
+        let compare = node
+            .width
+            .as_ref()
+            .and_then(|width| width.compare.clone())
+            .or_else(|| node.debate.as_ref()?.compare.clone());
+        let answers = Some(Answers {
+            outputs,
+            compare,
+            keeps_all: node.keeps_all(),
+        });
+        let reading = Reading {
+            node: index,
+            condition: None,
+            list: None,
+            question: None,
+            answers,
+        };
+        let found = self.found_for(reading.clone())?;
+        // The node is looked at whenever any task ends.
+        self.readings
+            .insert(index, ReadingPhase::Done(reading, found.clone()));
+        match found {
+            Found::Compared(compared) => Some(compared),
+            _ => None,
+        }
+    }
+
+    fn start_members(&mut self, shaped: &Shaped<'_>, count: u32) {
+        let (node, role) = (shaped.node, shaped.node.role.as_deref());
+        let last = shaped
+            .members
+            .last()
+            .and_then(|member| member.node.part.as_deref());
+        let (added, reason) = match (&node.width, &node.debate) {
+            (Some(width), _) => {
+                let of_role = role.and_then(|name| self.roles.get(name)).map(|role| &*role.spec);
+                let spec = self.record.job.spec.as_ref().filter(|_| width.each_model);
+                let mut models = spec
+                    .map(|spec| spec.models_of(of_role))
+                    .unwrap_or_default()
+                    .iter()
+                    .cycle();
+                let before = last.map_or(0, Part::sample);
+                let parts = (1..=before + count).map(|number| Part::Attempt {
+                    number,
+                    model: models.next().cloned(),
+                });
+                (
+                    parts
+                        .skip(before as usize)
+                        .map(|part| self.member(node, role, part, &[]))
+                        .collect(),
+                    "a wave of attempts starts",
+                )
+            }
+            (_, Some(debate)) if debate.form != Some(DebateForm::Collapsed) => {
+                let round = if let Some(Part::Statement { round, .. }) = last {
+                    round + 1
+                } else {
+                    1
+                };
+                let before = shaped
+                    .members
+                    .iter()
+                    .skip(shaped.members.len().saturating_sub(count as usize));
+                let peers: Vec<String> = before.map(|member| member.node.id.clone()).collect();
+                let speakers = (1..).zip(node.speakers());
+                let statements = speakers.map(|(speaker, role)| {
+                    self.member(node, Some(role), Part::Statement { round, speaker }, &peers)
+                });
+                (statements.collect(), "a round of the debate starts")
+            }
+            _ => (
+                vec![self.member(node, role, Part::Collapsed, &[])],
+                "the debate runs in one call",
+            ),
+        };
+        self.add_members(node, added, reason);
+    }
+
+    /// Returns a node that does the owner's work in this role, after these peers.
+    fn member(&self, owner: &PlanNode, role: Option<&str>, part: Part, peers: &[String]) -> PlanNode {
+        let name = match &part {
+            Part::Attempt { number, .. } => format!("try{number}"),
+            Part::Statement { round, speaker } => format!("round{round}-{speaker}"),
+            Part::Judge => "judge".to_owned(),
+            Part::Collapsed | Part::Subtask { .. } => "debate".to_owned(),
+        };
+        let plan = self.record.job.plan.as_ref();
+        let is_own = |name: &&String| {
+            !plan
+                .and_then(|plan| plan.node(name))
+                .is_some_and(|dep| dep.is_member_of(&owner.id))
+        };
+        let with_peers = |names: &[String]| names.iter().filter(is_own).chain(peers).cloned().collect();
+        let has_verifier = role
+            .and_then(|role| self.roles.get(role))
+            .is_some_and(|role| role.spec.has_verifier());
+        PlanNode {
+            role: role.map(str::to_owned),
+            deps: with_peers(&owner.deps),
+            after: with_peers(&owner.after),
+            instructions: owner.instructions.clone(),
+            review: has_verifier || owner.review && !role.is_some_and(|role| self.roles.selects(role)),
+            when: owner.when.clone(),
+            within: Some(owner.id.clone()),
+            part: Some(Box::new(part)),
+            ..PlanNode::new(format!("{}-{name}", owner.id), owner.kind)
+        }
+    }
+
+    fn add_members(&mut self, owner: &PlanNode, mut added: Vec<PlanNode>, reason: &str) {
+        let names = self.record.job.plan.iter().flat_map(|plan| &plan.nodes);
+        let mut taken: BTreeSet<String> = names.map(|node| node.id.clone()).collect();
+        let (mut owner, mut chosen) = (owner.clone(), Vec::new());
+        for member in &mut added {
+            member.id = free_name(&member.id, 2, &taken);
+            taken.insert(member.id.clone());
+            owner.deps.push(member.id.clone());
+            owner.after.push(member.id.clone());
+            if let Some(Part::Attempt {
+                model: Some(model), ..
+            }) = member.part.as_deref()
+            {
+                let task_id = TaskId::derive(self.record.job.job_id, &member.id, None);
+                chosen.push(JobEvent::ModelChosen {
+                    task_id,
+                    model: model.clone(),
+                });
+            }
+        }
+        self.record.emit(JobEvent::PlanPatched {
+            version: self.standing().next_version(),
+            patch: PlanPatch {
+                drop: Vec::new(),
+                add: added.into_iter().map(Arc::new).collect(),
+                replace: vec![Arc::new(owner)],
+            },
+            author: PARTS_AUTHOR.to_owned(),
+            reason: reason.to_owned(),
+        });
+        for event in chosen {
+            self.record.emit(event);
+        }
+    }
+
+    /// Ends the node with a member's answer, or else with all distinct ones, and cancels the members that are still open.
+    fn select(&mut self, shaped: &Shaped<'_>, winner: Option<&Member>, why: String) {
+        let open = shaped
+            .members
+            .iter()
+            .filter(|member| member.state == Attempt::Open);
+        let grace = shaped.node.width.as_ref().and_then(|width| width.grace);
+        self.cancel_parts(
+            open.map(|member| member.index).collect(),
+            grace.map_or(GRACE_MS, |grace| grace.0),
+            &why,
+        );
+        let output = winner.and_then(|winner| self.record.job.outputs_of(winner.index).pop());
+        let output = output.or_else(|| shaped.distinct.as_ref().map(Blob::digest));
+        self.record.outbox.blobs.extend(shaped.distinct.clone());
+        let groups = shaped.groups();
+        let distinct = groups
+            .iter()
+            .map(|group| group.iter().map(|member| member.task_id).collect())
+            .collect();
+        let selection = Box::new(Selection {
+            winner: winner.map(|winner| winner.task_id),
+            distinct,
+            why,
+        });
+        if let Some(task_id) = self.end_steering(shaped.index) {
+            self.record.emit(JobEvent::ResultSelected { task_id, selection });
+            self.record.emit(JobEvent::TaskSucceeded {
+                task_id,
+                output,
+                reused: None,
+                memo: None,
+            });
+        }
+    }
+
+    /// Fails the node for the reason of its first failed member.
+    fn fail_shaped(&mut self, shaped: &Shaped<'_>) {
+        let first = shaped
+            .members
+            .iter()
+            .find(|member| self.standing().has_failed(member.task_id));
+        let (reason, detail) = first.map_or(
+            (
+                ReasonCode::ContractViolation,
+                "none produced an output".to_owned(),
+            ),
+            |first| self.standing().first_failure(first.index),
+        );
+        if let Some(task_id) = self.end_steering(shaped.index) {
+            let detail = format!("no attempt succeeded: {detail}");
+            self.record.emit(JobEvent::TaskFailed {
+                task_id,
+                reason,
+                detail,
+            });
+        }
+    }
+
+    fn end_steering(&mut self, index: usize) -> Option<TaskId> {
+        self.readings.remove(&index);
+        self.nodes.insert(index, NodePhase::Launched);
+        self.standing().open_tasks(index).pop()
+    }
+}
+
+/// Returns the state of a member that has ended.
+fn state_of(task: &TaskState, key: Option<Digest>) -> Attempt {
+    match (key, task.status, task.reason) {
+        (Some(key), ..) => {
+            let score = task.own_reviews().last().and_then(|review| review.score_milli);
+            Attempt::Answered {
+                key,
+                score: score.unwrap_or(SCORE_FULL),
+            }
+        }
+        (None, TaskStatus::Failed, Some(ReasonCode::BudgetExhausted(_))) => Attempt::OutOfBudget,
+        _ => Attempt::Failed,
+    }
+}

@@ -1,0 +1,256 @@
+//! The tool calls that the lead answers. A call that must wait parks its task, so it holds no agent and no budget.
+//!
+//! The call and its outcome are durable before its agent hears of either. An agent that is restarted arrives at the same call, and
+//! gets the same outcome.
+
+use std::collections::BTreeMap;
+
+use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind};
+use anthill_actors::dispatch::CallOrder;
+use anthill_actors::lead_tools::{LeadCall, Seconds};
+use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+
+use super::coordination::{self, next_deadline};
+use super::ending::LeadState;
+use super::messages::LeadStep;
+use super::{Bugs, Lead};
+
+/// Default wait for other tasks.
+const WAIT_MS: u64 = 60_000;
+
+/// Default time for which a lock or a leadership is held.
+const HOLD_MS: u64 = 300_000;
+
+impl<B: Bugs> Lead<B> {
+    /// Handles a permitted call that is new.
+    pub(super) fn on_lead_call(&mut self, from: AgentKey, call_id: ToolCallId, call: &ToolCall) {
+        if self.state != LeadState::Working {
+            return self.stop(from, None);
+        }
+        let order = match LeadCall::read(call) {
+            _ if from.kind != AgentKind::Worker => Err("only workers may call this tool".to_owned()),
+            Ok(LeadCall::Expand { subtask, .. }) => self
+                .steps_to_expand(from.task_id, subtask.as_deref())
+                .map(CallOrder::Page),
+            read => read
+                .and_then(|read| self.start_wait((from.task_id, call_id), read))
+                .map(|()| self.order_of_wait(from.task_id)),
+        };
+        let failure = |problem| CallOrder::Return {
+            output: Box::new(ToolOutput::failure(problem)),
+            stored: None,
+        };
+        self.record.hold(LeadStep::Tell(
+            from,
+            AgentCommand::Call(order.unwrap_or_else(failure)),
+        ));
+    }
+
+    /// Answers a call that the journal already has; false for any other.
+    pub(super) fn answers_again(&mut self, from: AgentKey, call_id: ToolCallId) -> bool {
+        let job = &self.record.job;
+        let is_known = job
+            .waits
+            .of(from.task_id, &job.tasks)
+            .is_some_and(|state| state.wait.call_id == call_id);
+        if is_known {
+            let order = self.order_of_wait(from.task_id);
+            self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
+        }
+        is_known
+    }
+
+    fn order_of_wait(&self, task_id: TaskId) -> CallOrder {
+        let job = &self.record.job;
+        let Some(outcome) = job
+            .waits
+            .of(task_id, &job.tasks)
+            .and_then(|state| state.outcome.as_ref())
+        else {
+            return CallOrder::Stop;
+        };
+        let output = match (outcome.is_granted, outcome.body) {
+            (false, _) => ToolOutput::failure(&outcome.text),
+            (true, None) => ToolOutput::success(&outcome.text),
+            (true, Some(_)) => ToolOutput {
+                note: Some(outcome.text.clone()),
+                ..ToolOutput::success("")
+            },
+        };
+        CallOrder::Return {
+            output: Box::new(output),
+            stored: outcome.body,
+        }
+    }
+
+    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
+        let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
+        let wait = |given| Some(or(given, WAIT_MS));
+        let (wanted, wait_ms) = match call {
+            LeadCall::Delegate {
+                task,
+                role,
+                wait_seconds,
+            } => {
+                let node = self.delegate((task_id, call_id), role.as_deref(), &task)?;
+                (Wanted::Subtask { node }, wait_seconds.map(|given| given.ms))
+            }
+            LeadCall::Lock {
+                name,
+                release: Some(true),
+                ..
+            } => (Wanted::Unlock { name: name.0 }, None),
+            LeadCall::Lock {
+                name,
+                wait_seconds,
+                hold_seconds,
+                ..
+            } => (
+                Wanted::Lock {
+                    name: name.0,
+                    hold_ms: or(hold_seconds, HOLD_MS),
+                },
+                wait(wait_seconds),
+            ),
+            LeadCall::Leader { name, hold_seconds } => (
+                Wanted::Leader {
+                    name: name.0,
+                    hold_ms: or(hold_seconds, HOLD_MS),
+                },
+                None,
+            ),
+            LeadCall::Barrier {
+                name,
+                parties,
+                wait_seconds,
+            } => (
+                Wanted::Barrier {
+                    name: name.0,
+                    parties,
+                },
+                wait(wait_seconds),
+            ),
+            LeadCall::Vote {
+                name,
+                choice,
+                voters,
+                wait_seconds,
+            } => (
+                Wanted::Vote {
+                    name: name.0,
+                    choice: choice.0,
+                    voters,
+                },
+                wait(wait_seconds),
+            ),
+            LeadCall::Subscribe {
+                node,
+                item,
+                after,
+                wait_seconds,
+            } => {
+                let of = coordination::followed(&self.record.job, task_id, &node, item.as_deref())?;
+                (
+                    Wanted::Version {
+                        of,
+                        after: after.unwrap_or(0),
+                    },
+                    wait(wait_seconds),
+                )
+            }
+            LeadCall::Expand { .. } => return Err("it does not wait".to_owned()),
+        };
+        let is_subtask = matches!(wanted, Wanted::Subtask { .. });
+        let until = wait_ms.map(|wait_ms| Timestamp(self.record.now.0.saturating_add(wait_ms)));
+        self.record.emit(JobEvent::WaitStarted {
+            wait: Box::new(Wait {
+                task_id,
+                call_id,
+                wanted,
+                until,
+            }),
+        });
+        if is_subtask {
+            self.advance_nodes();
+        }
+        self.settle_waits();
+        Ok(())
+    }
+
+    /// Ends the waits that can end, and keeps a timer for the next deadline.
+    pub(super) fn settle_waits(&mut self) {
+        if self.record.job.waits.is_unused() {
+            return;
+        }
+        let mut is_due = self.waits_due.is_some_and(|at| at <= self.record.now);
+        while self.state == LeadState::Working
+            && (std::mem::take(&mut self.record.may_end_waits) | std::mem::take(&mut is_due))
+        {
+            let version = self.record.job.plan_version;
+            self.cancel_orphans();
+            self.end_waits();
+            if self.record.job.plan_version != version {
+                self.advance_nodes();
+            }
+            self.waits_due = next_deadline(&self.record.job);
+        }
+        if let Some(at) = self.waits_due.filter(|at| *at > self.record.now) {
+            self.arm_expiry(at);
+        }
+    }
+
+    fn end_waits(&mut self) {
+        let open: Vec<Wait> = self
+            .record
+            .job
+            .waits
+            .open(&self.record.job.tasks)
+            .into_iter()
+            .cloned()
+            .collect();
+        let mut arrived: BTreeMap<&str, Vec<TaskId>> = BTreeMap::new();
+        for wait in &open {
+            if let Wanted::Barrier { name, parties } = &wait.wanted {
+                let tasks = arrived.entry(name).or_default();
+                tasks.push(wait.task_id);
+                if tasks.len() >= *parties as usize {
+                    for (task_id, outcome) in coordination::pass_barrier(std::mem::take(tasks)) {
+                        self.end_wait(task_id, outcome);
+                    }
+                }
+            }
+        }
+        for wait in &open {
+            let job = &self.record.job;
+            if job
+                .waits
+                .of(wait.task_id, &job.tasks)
+                .is_none_or(|state| state.outcome.is_some())
+            {
+                continue;
+            }
+            let (now, planted) = (self.record.now, self.bugs.planted());
+            let outcome = match &wait.wanted {
+                Wanted::Subtask { node } => {
+                    self.end_of_subtask(node, wait.until.is_some_and(|until| until <= now))
+                }
+                _ => coordination::outcome(job, &self.roles, wait, (now, planted)),
+            };
+            if let Some(outcome) = outcome {
+                self.end_wait(wait.task_id, outcome);
+            }
+        }
+    }
+
+    fn end_wait(&mut self, task_id: TaskId, outcome: WaitOutcome) {
+        self.record.emit(JobEvent::WaitEnded {
+            task_id,
+            outcome: Box::new(outcome),
+        });
+        self.wake(task_id);
+    }
+}

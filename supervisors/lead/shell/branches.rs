@@ -1,0 +1,153 @@
+//! The supervisors of subplans, shaped nodes and subtasks.
+//!
+//! Each exists while an agent runs somewhere below it. It passes the ends of its children on to the lead, whose machine decides on
+//! restarts. If it dies, everything below it dies too, and nothing else does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ractor::{
+    Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatus, SpawnErr, SupervisionEvent,
+};
+
+/// Receives the end of an actor, with its cause.
+pub(super) type EndSink = Arc<dyn Fn(ActorId, String) + Send + Sync>;
+
+/// Returns the actor that has ended, and why.
+pub(super) fn end_of(event: SupervisionEvent) -> Option<(ActorId, String)> {
+    match event {
+        SupervisionEvent::ActorTerminated(cell, _, reason) => Some((
+            cell.get_id(),
+            reason.unwrap_or_else(|| "it stopped without reporting a result".to_owned()),
+        )),
+        SupervisionEvent::ActorFailed(cell, error) => Some((cell.get_id(), error.to_string())),
+        _ => None,
+    }
+}
+
+struct Branch;
+
+impl Actor for Branch {
+    type Msg = ();
+    type State = EndSink;
+    type Arguments = EndSink;
+
+    async fn pre_start(&self, _: ActorRef<()>, ends: EndSink) -> Result<EndSink, ActorProcessingErr> {
+        Ok(ends)
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        _: ActorRef<()>,
+        event: SupervisionEvent,
+        ends: &mut EndSink,
+    ) -> Result<(), ActorProcessingErr> {
+        if let Some((actor, detail)) = end_of(event) {
+            ends(actor, detail);
+        }
+        Ok(())
+    }
+}
+
+/// The tree below a lead.
+pub(super) struct Branches {
+    ends: EndSink,
+    /// Each supervisor by its parent and name, with the number of agents below it.
+    supervisors: BTreeMap<(ActorId, String), (ActorCell, usize)>,
+    /// Each agent, with the keys of the supervisors above it.
+    agents: BTreeMap<ActorId, (ActorCell, Path)>,
+}
+
+/// The supervisors above an agent, the outermost first: the key and the id of each.
+#[derive(Default)]
+pub(super) struct Path(Vec<((ActorId, String), ActorId)>);
+
+impl Branches {
+    pub(super) fn new(ends: EndSink) -> Self {
+        Self {
+            ends,
+            supervisors: BTreeMap::new(),
+            agents: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the supervisor for an agent below these names, and starts those that are missing.
+    pub(super) async fn grow(
+        &mut self,
+        mut parent: ActorCell,
+        names: Vec<String>,
+    ) -> Result<(ActorCell, Path), SpawnErr> {
+        let mut path = Path::default();
+        for name in names {
+            let key = (parent.get_id(), name);
+            let known = self
+                .supervisors
+                .get(&key)
+                .filter(|(cell, _)| cell.get_status() < ActorStatus::Draining);
+            let (cell, agents) = match known {
+                Some(known) => known.clone(),
+                None => (
+                    Actor::spawn_linked(None, Branch, Arc::clone(&self.ends), parent)
+                        .await?
+                        .0
+                        .get_cell(),
+                    0,
+                ),
+            };
+            path.0.push((key.clone(), cell.get_id()));
+            self.supervisors.insert(key, (cell.clone(), agents + 1));
+            parent = cell;
+        }
+        Ok((parent, path))
+    }
+
+    /// Records an agent that was started at the end of a path.
+    pub(super) fn insert(&mut self, agent: ActorCell, path: Path) {
+        self.agents.insert(agent.get_id(), (agent, path));
+    }
+
+    /// Returns the agents that have ended with an actor: itself, or all below it. Stops the supervisors that are left without any.
+    pub(super) fn remove(&mut self, actor: ActorId) -> Vec<ActorId> {
+        let ended: Vec<ActorId> = if self.agents.contains_key(&actor) {
+            vec![actor]
+        } else {
+            let below = self
+                .agents
+                .iter()
+                .filter(|(_, (_, path))| path.0.iter().any(|(_, id)| *id == actor));
+            below.map(|(id, _)| *id).collect()
+        };
+        for (agent, path) in ended.iter().filter_map(|id| self.agents.remove(id)) {
+            agent.kill();
+            for (key, id) in path.0 {
+                let Some((cell, agents)) = self
+                    .supervisors
+                    .get_mut(&key)
+                    .filter(|(cell, _)| cell.get_id() == id)
+                else {
+                    continue;
+                };
+                *agents -= 1;
+                if *agents == 0 {
+                    cell.stop(None);
+                    self.supervisors.remove(&key);
+                }
+            }
+        }
+        ended
+    }
+
+    /// Kills one agent, or all.
+    pub(super) fn kill(&self, only: Option<ActorId>) {
+        for (_, (agent, _)) in self
+            .agents
+            .iter()
+            .filter(|(id, _)| only.is_none_or(|only| only == **id))
+        {
+            agent.kill();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

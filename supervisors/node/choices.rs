@@ -1,0 +1,72 @@
+//! Makes the choices of a new job with what this node has and knows.
+
+use std::sync::{Arc, Weak};
+
+use anthill_actors::planner;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::choice::Choice;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::gateway::WorkerDirectory;
+
+use super::bundles::Kept;
+use super::{Listing, Node, defect};
+use crate::choosing::{Chooser, has_choices, has_needs};
+
+impl Node {
+    /// Lets nodes with `needs` find the roles of workers.
+    pub fn offer_workers(&self, directory: Weak<dyn WorkerDirectory>) {
+        self.workers.get_or_init(|| directory);
+    }
+
+    /// Returns a valid job and its bundle as they are after its choices.
+    pub(super) async fn choose(
+        &self,
+        spec: Arc<JobSpec>,
+        kept: Arc<Kept>,
+    ) -> Result<(Arc<JobSpec>, Arc<Kept>, Vec<Choice>), UserError> {
+        let (roles, arguments) = (&*kept.roles, &self.arguments);
+        if !has_choices(&spec, roles.bundle()) {
+            return Ok((spec, kept, Vec::new()));
+        }
+        let mut listed = None;
+        if planner::is_advised(&spec, roles.bundle()) {
+            let sources = self.open(&spec, Listing::Demanded).await?;
+            let listing = tokio::task::spawn_blocking(move || sources.list()).await;
+            listed = Some(crate::forecast::listed(
+                &listing.map_err(|error| defect(error.to_string()))??,
+            )?);
+        }
+        let workers = match self
+            .workers
+            .get()
+            .and_then(Weak::upgrade)
+            .filter(|_| has_needs(&spec, roles.bundle()))
+        {
+            Some(directory) => directory.roles(spec.tenant.clone()).await?,
+            None => Vec::new(),
+        };
+        let rules = arguments
+            .policy
+            .rules(roles.bundle())
+            .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
+        let chooser = Chooser {
+            spec: &spec,
+            roles,
+            listed: listed.as_ref(),
+            models: &*arguments.models,
+            rules: &*rules,
+            gate: &arguments.gate,
+            workers: &workers,
+            knowledge: Some(&self.knowledge),
+        };
+        let job = chooser.choose().await?;
+        let kept = Kept::new(Arc::new(job.roles(roles)?))?;
+        planner::validate_spec(&job.spec, &kept.roles)?;
+        Ok((
+            self.services.ports.bundles.name_in(job.spec, &kept),
+            Arc::new(kept),
+            job.choices,
+        ))
+    }
+}

@@ -1,0 +1,91 @@
+//! Debates between agents, and in one call.
+
+use super::*;
+
+fn stubborn() -> Team {
+    let team = Team::new(|call| match () {
+        () if call.user().contains("write a debate") => {
+            call.says("solver: right\nsceptic: yes\n**Final answer:** right")
+        }
+        () if is(call, "solver") => call.says("right"),
+        () if is(call, "sceptic") => call.says("wrong"),
+        () => call.says(r#"{"choice": 1}"#),
+    });
+    team.role("solver", "", CHECKED)
+        .role("sceptic", "", "")
+        .role("critic", "", "output: selection");
+    team
+}
+
+fn debate(more: &str) -> String {
+    format!("debate = {{ with = [\"sceptic\"], judge = \"critic\", {more} }}")
+}
+
+#[test]
+fn every_statement_says_whether_a_check_has_verified_it() {
+    let team = stubborn();
+    assert_eq!(team.node(&debate("rounds = 3"), "").result(), "right");
+    let (sceptic, critic) = (team.calls_of("sceptic"), team.calls_of("critic"));
+    assert_eq!((sceptic.len(), critic.len()), (3, 1));
+    assert!(!sceptic[0].user().contains("Statement"));
+    for (call, second) in [(&sceptic[1], "you"), (&critic[0], "`sceptic`")] {
+        let read = call.user();
+        assert!(
+            read.contains("Statement 1, by `solver` (verified by a check)"),
+            "{read}"
+        );
+        assert!(
+            read.contains(&format!("Statement 2, by {second} (not verified by any check)")),
+            "{read}"
+        );
+    }
+}
+
+#[test]
+fn no_round_starts_that_would_exceed_the_tokens() {
+    let team = stubborn();
+    // A round has two calls of 550 tokens.
+    team.node(&debate("rounds = 8, tokens = 3000"), "").result();
+    assert_eq!(team.calls_of("sceptic").len(), 2);
+}
+
+#[test]
+fn a_collapsed_debate_is_one_call_whose_conclusion_is_checked() {
+    let team = stubborn();
+    assert_eq!(team.node(&debate("form = \"collapsed\""), "").result(), "right");
+    let calls = team.model.calls();
+    assert!(calls.len() == 1 && calls[0].user().contains("- sceptic: You are sceptic."));
+    assert_eq!(team.events("artifact_reviewed").len(), 1);
+}
+
+#[test]
+fn outcomes_decide_between_the_two_forms() {
+    let team = stubborn();
+    let forms: Vec<Value> = (0..6)
+        .map(|number| {
+            team.node(
+                &format!("{}, instructions = \"Case {number}.\"", debate("rounds = 2")),
+                "",
+            )
+            .result();
+            team.events("choice_made")[0]["choice"].clone()
+        })
+        .collect();
+    let taken: Vec<&Value> = forms.iter().map(|choice| &choice["taken"]).collect();
+    assert_eq!(
+        taken,
+        [
+            "agents",
+            "agents",
+            "agents",
+            "collapsed",
+            "collapsed",
+            "collapsed"
+        ]
+    );
+    assert!(
+        forms[5]["why"].to_string().contains("lowest measured cost"),
+        "{}",
+        forms[5]
+    );
+}

@@ -1,0 +1,83 @@
+//! The time to find a role among many capability cards: gates, similarity and the choice by outcomes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_actors::shapes::advisor::{Candidate, advise};
+use anthill_actors::shapes::cards::{RoleCard, shortlist};
+use anthill_contracts::job::bundle::RoleSpec;
+use anthill_contracts::job::choice::TrackRecord;
+use anthill_contracts::job::shape::{Card, Needs};
+
+use crate::lots::Lots;
+use crate::spread::quantile;
+use crate::{Report, Target, WorldPatch};
+
+const CARDS: usize = 10_000;
+const QUERIES: usize = 1_000;
+
+/// Returns words of a vocabulary of 5 000, in which a word is as frequent as the inverse of its rank.
+fn words(lots: &mut Lots, count: usize) -> Vec<String> {
+    (0..count)
+        .map(|_| format!("word{:.0}", 5_000_f64.powf(lots.share())))
+        .collect()
+}
+
+/// Runs the experiment. Each query takes six words from one card, and every other one also demands a tag of it.
+pub fn run(patch: &WorldPatch, mono: &dyn Fn() -> Duration) -> Report {
+    let mut lots = Lots::of(&[patch.seed.unwrap_or(1)]);
+    let mut role = |_| {
+        let card = Card {
+            tags: words(&mut lots, 3),
+            ..Card::default()
+        };
+        Arc::new(RoleSpec {
+            description: words(&mut lots, 20).join(" "),
+            card: Some(card),
+            ..RoleSpec::default()
+        })
+    };
+    let roles: Vec<Arc<RoleSpec>> = (0..CARDS).map(&mut role).collect();
+    let ms_since = |start: Duration| mono().saturating_sub(start).as_secs_f64() * 1e3;
+    let start = mono();
+    let cards: Vec<RoleCard> = (0..)
+        .zip(&roles)
+        .map(|(number, role): (u32, _)| RoleCard::new(&format!("role{number}"), role, "1"))
+        .collect();
+    let mut report = Report::new("cards", patch.clone(), 1);
+    report.figure("read_card_us", ms_since(start) * 1e3 / CARDS as f64);
+    // A tenth of the roles is unavailable.
+    let gate = |card: &RoleCard| card.name.ends_with('0').then(|| "health".to_owned());
+    let (mut times, mut found) = (Vec::new(), 0.0);
+    for number in 0..QUERIES {
+        let meant = &cards[lots.below(CARDS) | 1];
+        let needs = Needs {
+            about: meant
+                .role
+                .description
+                .split(' ')
+                .take(6)
+                .collect::<Vec<_>>()
+                .join(" "),
+            tags: meant.card.tags[..number % 2].to_vec(),
+            ..Needs::default()
+        };
+        let start = mono();
+        let list = shortlist(&cards, &needs, gate);
+        let candidates = list.admitted.iter().map(|card| Candidate {
+            name: card.label.clone(),
+            record: TrackRecord::default(),
+            cost: 0.0,
+            estimate: 1.0,
+        });
+        let advice = advise(&candidates.collect::<Vec<_>>(), "");
+        times.push(ms_since(start));
+        found += f64::from(u8::from(advice.options[0].name == meant.label));
+    }
+    times.sort_by(f64::total_cmp);
+    report.figure("found_share", found / QUERIES as f64);
+    report.figure("p50_ms", quantile(&times, 0.5));
+    report.figure("p99_ms", quantile(&times, 0.99));
+    report.target("p99_ms", Target::AtMost(2.0));
+    report
+}

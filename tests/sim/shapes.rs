@@ -1,0 +1,92 @@
+//! Histories of jobs with widths, debates, subtasks and coordination: the real lead among agents and nodes that crash.
+//!
+//! An answer depends only on its task, so each history is compared with the same one without faults.
+
+use std::collections::BTreeSet;
+
+use anthill_kit::extent::extent;
+use anthill_supervisors::lead::machine::LeadBugs;
+
+use crate::checks::{Breach, ensure};
+use crate::seeds::{explore, guard};
+use world::World;
+
+mod agents;
+mod oracle;
+mod scenario;
+mod world;
+
+/// Number of histories unless `SIM_SEEDS` is set: by default, and in full.
+const SEEDS: (u64, u64) = (400, 20_000);
+
+/// Situations that a run must reach.
+const REQUIRED: [&str; 19] = [
+    "FirstValid",
+    "Check",
+    "Majority",
+    "Judge",
+    "All",
+    "Agents",
+    "Collapsed",
+    "compared",
+    "crash lost a selection",
+    "crash while a task waits",
+    "cancelled during a call",
+    "refused by a budget",
+    "job out of budget",
+    "subtask ended",
+    "subtask cancelled",
+    "lock expired",
+    "wait timed out",
+    "vote decided",
+    "version delivered",
+];
+
+/// Runs a history with its faults and without, and returns the situations that it has reached.
+fn run(seed: u64, bugs: LeadBugs) -> Result<BTreeSet<String>, Breach> {
+    let [calm, mut faulty] = [
+        guard(|| World::new(seed, false, bugs).run())?,
+        guard(|| World::new(seed, true, bugs).run())?,
+    ];
+    ensure(calm.results == faulty.results, oracle::SAME_SELECTION, || {
+        format!(
+            "{:?} without faults, {:?} with them",
+            calm.results, faulty.results
+        )
+    })?;
+    faulty.note_if(!calm.results.is_empty(), "compared");
+    Ok(faulty.reached)
+}
+
+#[test]
+fn many_shapes() {
+    let shares = explore(
+        "many_shapes",
+        extent(SEEDS.0, SEEDS.1),
+        |seed, reached: &mut (u64, BTreeSet<String>)| {
+            reached.0 += 1;
+            reached.1.extend(run(seed, LeadBugs::default())?);
+            Ok(())
+        },
+    );
+    let is_missed = |situation: &&str| !shares.iter().any(|(_, reached)| reached.contains(*situation));
+    let missed: Vec<&str> = REQUIRED.into_iter().filter(is_missed).collect();
+    let histories: u64 = shares.iter().map(|(histories, _)| histories).sum();
+    assert!(
+        missed.is_empty() || histories < SEEDS.0,
+        "void: no history has reached {missed:?}"
+    );
+}
+
+#[test]
+fn finds_planted_bugs_of_shapes() {
+    let (mut keeps, mut shares) = (LeadBugs::default(), LeadBugs::default());
+    (keeps.keeps_cancelled_budget, shares.shares_locks) = (true, true);
+    for (bugs, invariant) in [(keeps, oracle::RETURNED), (shares, oracle::ONE_HOLDER)] {
+        let mut breaches = (0..SEEDS.0).filter_map(|seed| run(seed, bugs).err());
+        assert!(
+            breaches.any(|breach| breach.invariant == invariant),
+            "`{invariant}` holds despite the bug"
+        );
+    }
+}

@@ -1,0 +1,279 @@
+//! Agents that ask a model and call the lead's tools. Their steps and their answer follow from their task alone.
+
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentReport, Reservation};
+use anthill_actors::dispatch::{CallIntent, CallOrder};
+use anthill_contracts::digest::Blob;
+use anthill_contracts::id::{ArtifactId, StepId, TaskId, ToolCallId};
+use anthill_contracts::job::artifact::{ArtifactVersion, Review, Trust};
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::model::Counted;
+use anthill_contracts::ports::tool::ToolCall;
+use anthill_supervisors::lead::machine::{AgentPlan, AgentTask, LeadInput};
+use serde_json::{Value, json};
+
+use super::world::{Event, World};
+use crate::agent::blob_of;
+use crate::dice::Dice;
+use crate::schedule::{AgentNo, Channel};
+use crate::swarm::TOOL_COST;
+
+/// Output tokens that a model call reserves, and that it uses.
+const TOKENS: (u64, u64) = (100, 40);
+
+/// A running worker.
+#[derive(Debug)]
+pub(super) struct Agent {
+    pub(super) key: AgentKey,
+    /// Its tool calls; `None` asks the model.
+    script: Vec<Option<ToolCall>>,
+    /// Its work; `None` fails.
+    answer: Option<String>,
+    seq: u32,
+    pub(super) is_asking: bool,
+}
+
+impl Agent {
+    fn step_id(&self) -> StepId {
+        StepId::derive(self.key.task_id, self.seq)
+    }
+
+    fn call(&self) -> Option<(ToolCallId, ToolCall)> {
+        let call = self.script.get(self.seq as usize)?.clone()?;
+        Some((ToolCallId::derive(self.step_id(), &call.tool, ""), call))
+    }
+}
+
+const fn model_call(tokens_out: u64) -> Amount {
+    Amount {
+        tokens_out,
+        steps: 1,
+        ..Amount::ZERO
+    }
+}
+
+fn script_of(role: &str, dice: &mut Dice) -> Vec<Option<ToolCall>> {
+    let mut call = |tool: &str, mut args: Value| {
+        if tool != "leader" {
+            args["wait_seconds"] = dice.pick(&[0.2, 600.0, 600.0]).into();
+        }
+        let (call, tool) = (String::new(), tool.to_owned());
+        Some(ToolCall { call, tool, args })
+    };
+    match role {
+        "parent" => vec![None, call("delegate", json!({ "task": "a part" })), None],
+        "watcher" => vec![call("subscribe", json!({ "node": "n0", "item": "a" })), None],
+        "peer" => vec![
+            call("lock", json!({ "name": "door", "hold_seconds": 0.3 })),
+            None,
+            call("lock", json!({ "name": "door", "release": true })),
+            call("leader", json!({ "name": "group" })),
+            call("barrier", json!({ "name": "meet", "parties": 3 })),
+            call("vote", json!({ "name": "way", "voters": 3, "choice": "CHOICE" })),
+        ],
+        _ => vec![None],
+    }
+}
+
+impl World {
+    fn dice_of(&self, task_id: TaskId) -> Dice {
+        let bytes = task_id.as_bytes().iter();
+        Dice::new(bytes.fold(self.seed, |seed, byte| seed.rotate_left(8) ^ u64::from(*byte)))
+    }
+
+    pub(super) fn start_agent(&mut self, plan: &AgentPlan) {
+        self.started += 1;
+        let (no, key, mut dice) = (self.started, plan.key, self.dice_of(plan.key.task_id));
+        let work = match &plan.task {
+            AgentTask::Work(work) => work,
+            AgentTask::Review(task) => {
+                let review = Review {
+                    artifact_id: task.subject.artifact_id,
+                    version: task.subject.version(),
+                    round: plan.round,
+                    violations: Vec::new(),
+                    score_milli: Some(dice.pick(&[300, 600, 1_000])),
+                    merged_with: None,
+                };
+                return self.report(no, key, AgentEvent::Reviewed { review });
+            }
+            AgentTask::Plan(_) => unreachable!("no model plans these jobs"),
+        };
+        let role = work.node.role.as_deref().unwrap_or_default();
+        let mut script = script_of(role, &mut dice);
+        let answer = match role {
+            "picker" => json!({ "choice": dice.between(0, 3) }).to_string(),
+            _ => dice.pick(&["a", "a", "b", "c"]).to_owned(),
+        };
+        for choice in script
+            .iter_mut()
+            .flatten()
+            .filter_map(|call| call.args.get_mut("choice"))
+        {
+            *choice = answer.as_str().into();
+        }
+        let fails = work.node.part.is_some() && dice.one_in(8);
+        let agent = Agent {
+            key,
+            script,
+            answer: Some(answer).filter(|_| !fails),
+            seq: plan.next_seq,
+            is_asking: false,
+        };
+        self.agents.insert(no, agent);
+        self.next_step(no);
+    }
+
+    fn next_step(&mut self, no: AgentNo) {
+        let agent = &self.agents[&no];
+        let news = match (agent.script.get(agent.seq as usize), &agent.answer) {
+            (Some(call), _) => AgentEvent::Reserve(Reservation {
+                step_id: agent.step_id(),
+                amount: if call.is_some() {
+                    TOOL_COST
+                } else {
+                    model_call(TOKENS.0)
+                },
+                floor: None,
+            }),
+            (None, Some(answer)) => posted(agent, answer),
+            (None, None) => failed(ReasonCode::ContractViolation),
+        };
+        self.say(no, news);
+    }
+
+    pub(super) fn on_order(&mut self, no: AgentNo, order: AgentCommand) {
+        let agent = self.agents.get_mut(&no).expect("only running agents get orders");
+        match (order, agent.call()) {
+            (AgentCommand::Granted(_), Some((call_id, call))) => {
+                let intent = CallIntent {
+                    call_id,
+                    call: Arc::new(call),
+                    own_step: None,
+                    reason: String::new(),
+                    refusal: None,
+                    question: None,
+                };
+                self.say(no, AgentEvent::Calls(Arc::new(intent)));
+            }
+            (AgentCommand::Granted(step_id), None) => self.say(no, AgentEvent::Asks(step_id)),
+            (AgentCommand::MayAsk(_), _) => {
+                agent.is_asking = true;
+                self.oracle.bill(agent.key.task_id, TOKENS.1);
+                self.schedule
+                    .after(self.dice.between(1, 300), (self.epoch, Event::Reply(no)));
+            }
+            (AgentCommand::Refused(_, dimension), _) => {
+                self.oracle.note_if(true, "refused by a budget");
+                self.say(no, failed(ReasonCode::BudgetExhausted(dimension)));
+            }
+            (AgentCommand::Durable(_), _) => self.next_step(no),
+            (AgentCommand::Call(CallOrder::Stop), _) => self.say(no, AgentEvent::Stopped),
+            (AgentCommand::Call(CallOrder::Return { output, .. }), _) => self.record_step(no, output.ok),
+            (order, _) => unreachable!("these agents never ask for {order:?}"),
+        }
+    }
+
+    pub(super) fn record_step(&mut self, no: AgentNo, ok: bool) {
+        let agent = self.agents.get_mut(&no).expect("only running agents take steps");
+        let asked = StepKind::Model {
+            model: "sim/chance".to_owned(),
+            counted: Counted::Provider,
+            alias: None,
+        };
+        let called = agent
+            .call()
+            .map(|(call_id, ToolCall { tool, .. })| (StepKind::Tool { call_id, tool, ok }, TOOL_COST));
+        let ((kind, cost), body) = (
+            called.unwrap_or((asked, model_call(TOKENS.1))),
+            blob_of(&agent.seq),
+        );
+        let step = Box::new(StepRecord {
+            step_id: agent.step_id(),
+            seq: agent.seq,
+            phase: Phase::Work,
+            round: 0,
+            kind,
+            request: body.digest(),
+            answer: body.digest(),
+            cost,
+            details: None,
+        });
+        (agent.seq, agent.is_asking) = (agent.seq + 1, false);
+        let (bodies, edit, next) = (vec![body], None, None);
+        self.say(
+            no,
+            AgentEvent::StepTaken {
+                step,
+                bodies,
+                edit,
+                next,
+            },
+        );
+    }
+
+    /// Ends an agent without a last report. The news may overtake its earlier reports.
+    pub(super) fn end_agent(&mut self, no: AgentNo) {
+        if let Some(Agent { key: agent, .. }) = self.agents.remove(&no) {
+            self.input_after(
+                0,
+                LeadInput::Crashed {
+                    agent,
+                    detail: "simulated".to_owned(),
+                },
+            );
+        }
+    }
+
+    fn say(&mut self, no: AgentNo, news: AgentEvent) {
+        let from = self.agents[&no].key;
+        if news.is_final() {
+            self.agents.remove(&no);
+        }
+        self.report(no, from, news);
+    }
+
+    fn report(&mut self, no: AgentNo, from: AgentKey, news: AgentEvent) {
+        self.send(
+            Channel::ToLead(no),
+            Event::Input(Box::new(LeadInput::Report(AgentReport { from, news }))),
+        );
+    }
+}
+
+fn posted(agent: &Agent, answer: &str) -> AgentEvent {
+    let (owner, body) = (agent.key.task_id, Blob::new(answer.as_bytes().to_vec()));
+    let version = Arc::new(ArtifactVersion {
+        artifact_id: ArtifactId::derive(owner, "work"),
+        name: "work".to_owned(),
+        version: 1,
+        parent: None,
+        body: body.digest(),
+        bytes: answer.len() as u64,
+        owner,
+        key: ToolCallId::derive(agent.step_id(), "post", ""),
+        contract: "text".to_owned(),
+        model: "sim/chance".to_owned(),
+        trust: Trust::Internal,
+        change: None,
+    });
+    AgentEvent::Posted {
+        version,
+        body,
+        lessons: Vec::new(),
+    }
+}
+
+fn failed(reason: ReasonCode) -> AgentEvent {
+    let (detail, concerns_job) = (String::new(), false);
+    AgentEvent::Failed {
+        failure: AgentFailure {
+            reason,
+            detail,
+            concerns_job,
+        },
+    }
+}

@@ -1,0 +1,301 @@
+//! One history: the node around the lead, with its journal and its crashes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anthill_actors::agent::{AgentCommand, AgentKey};
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::sources::Listing;
+use anthill_store::{decode_events, encode_events};
+use anthill_supervisors::lead::machine::{Cx, Lead, LeadBugs, LeadInput, LeadStep, Listed};
+
+use super::agents::Agent;
+use super::oracle::Oracle;
+use super::scenario::{draw, roles};
+use crate::checks::{Breach, ensure};
+use crate::dice::Dice;
+use crate::schedule::{AgentNo, Channel, Schedule};
+use crate::swarm::Rarity;
+
+/// Maximum number of events in one history.
+const EVENTS_MAX: u64 = 200_000;
+
+/// Faults stop at this time.
+const CALM_AT_MS: u64 = 10_000;
+
+#[derive(Debug)]
+pub(super) enum Event {
+    /// The oldest frame becomes durable.
+    Sync,
+    Input(Box<LeadInput>),
+    Order(AgentNo, AgentCommand),
+    /// An agent's model call ends.
+    Reply(AgentNo),
+}
+
+#[derive(Debug)]
+pub(super) struct World {
+    spec: Arc<JobSpec>,
+    plan: Plan,
+    pub(super) seed: u64,
+    pub(super) dice: Dice,
+    /// Each event with the epoch of its lead, which it does not outlive.
+    pub(super) schedule: Schedule<(u64, Event)>,
+    pub(super) epoch: u64,
+    pub(super) lead: Option<Lead<LeadBugs>>,
+    bugs: LeadBugs,
+    is_flush_armed: bool,
+    unsynced: VecDeque<(Vec<JobEvent>, Vec<Blob>)>,
+    frames: u64,
+    blobs: BTreeMap<Digest, Blob>,
+    pub(super) agents: BTreeMap<AgentNo, Agent>,
+    pub(super) started: AgentNo,
+    /// How rarely the node and an agent crash.
+    crashes: [Rarity; 2],
+    pub(super) oracle: Oracle,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, has_faults: bool, bugs: LeadBugs) -> Self {
+        let mut dice = Dice::new(seed);
+        let (spec, plan) = draw(&mut dice);
+        let crashes = [dice.pick(&[300, 100, 40]), dice.pick(&[0, 40, 12])];
+        Self {
+            oracle: Oracle::new(JobId::new(1, u128::from(seed))),
+            spec,
+            plan,
+            seed,
+            dice,
+            schedule: Schedule::default(),
+            epoch: 0,
+            lead: None,
+            bugs,
+            is_flush_armed: false,
+            unsynced: VecDeque::new(),
+            frames: 0,
+            blobs: BTreeMap::new(),
+            agents: BTreeMap::new(),
+            started: 0,
+            crashes: if has_faults { crashes } else { [0; 2] },
+        }
+    }
+
+    pub(super) fn run(mut self) -> Result<Oracle, Breach> {
+        for _ in 0..EVENTS_MAX {
+            let job = &self.oracle.job;
+            if self.lead.is_none() {
+                if job.status.is_terminal() || matches!(job.reason, Some(ReasonCode::BudgetExhausted(_))) {
+                    return self.oracle.concluded();
+                }
+                self.begin()?;
+            }
+            match self.schedule.next() {
+                Some((_, (epoch, event))) if epoch == self.epoch => self.handle(event)?,
+                Some(_) => {}
+                None => break,
+            }
+        }
+        let tasks = self
+            .oracle
+            .job
+            .tasks
+            .values()
+            .filter(|task| !task.status.is_terminal());
+        Err(Breach::new(
+            "I20 liveness",
+            format!("open: {:?}", tasks.collect::<Vec<_>>()),
+        ))
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Breach> {
+        let is_calm = self.schedule.now_ms() >= CALM_AT_MS;
+        let [node_crashes, agent_crashes] = self.crashes.map(|rarity| !is_calm && self.dice.one_in(rarity));
+        match event {
+            _ if node_crashes => self.crash()?,
+            Event::Sync => {
+                self.sync()?;
+                self.send(
+                    Channel::FromStore(0),
+                    Event::Input(Box::new(LeadInput::Appended { seq: self.frames })),
+                );
+            }
+            Event::Input(input) => self.feed(*input)?,
+            Event::Order(no, _) | Event::Reply(no) if !self.agents.contains_key(&no) => {}
+            Event::Order(no, _) | Event::Reply(no) if agent_crashes => self.end_agent(no),
+            Event::Order(no, order) => self.on_order(no, order),
+            Event::Reply(no) => self.record_step(no, true),
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self) -> Result<(), Breach> {
+        self.epoch += 1;
+        self.is_flush_armed = false;
+        self.lead = Some(Lead::with_bugs(
+            self.oracle.job.clone(),
+            self.frames,
+            (Arc::clone(roles()), self.bugs),
+        ));
+        self.feed(LeadInput::Begin {
+            node_id: NodeId::new(1, 1),
+            epoch: self.epoch,
+            spec: Some(Arc::clone(&self.spec)),
+            bundle: Vec::new(),
+            topup: None,
+            invalid: None,
+            request: None,
+        })
+    }
+
+    fn sync(&mut self) -> Result<(), Breach> {
+        let (events, blobs) = self.unsynced.pop_front().expect("a frame waits");
+        self.frames += 1;
+        self.blobs
+            .extend(blobs.into_iter().map(|blob| (blob.digest(), blob)));
+        let body = encode_events(&events).expect("events have an encoding");
+        for event in decode_events(&body).expect("a frame decodes") {
+            let is_whole = event.bodies().iter().all(|body| self.blobs.contains_key(body));
+            ensure(is_whole, "I2 durable ack", || {
+                format!("{event:?} names a missing blob")
+            })?;
+            self.oracle.take(&event, self.schedule.now_ms())?;
+        }
+        self.oracle
+            .job
+            .check()
+            .map_err(|flaw| Breach::new("I11 audit", flaw))
+    }
+
+    /// Loses the lead, its agents, and the later ones of its unsynced frames.
+    fn crash(&mut self) -> Result<(), Breach> {
+        for _ in 0..self.dice.index(self.unsynced.len() + 1) {
+            self.sync()?;
+        }
+        let mut lost = self.unsynced.drain(..).flat_map(|(events, _)| events);
+        let job = &self.oracle.job;
+        let waits = !job.waits.open(&job.tasks).is_empty();
+        self.oracle.note_if(waits, "crash while a task waits");
+        self.oracle.note_if(
+            lost.any(|event| matches!(event, JobEvent::ResultSelected { .. })),
+            "crash lost a selection",
+        );
+        self.lead = None;
+        self.agents.clear();
+        Ok(())
+    }
+
+    pub(super) fn send(&mut self, channel: Channel, event: Event) {
+        self.schedule
+            .send(channel, self.dice.between(1, 10), (self.epoch, event));
+    }
+
+    pub(super) fn input_after(&mut self, wait_ms: u64, input: LeadInput) {
+        let delay_ms = wait_ms + self.dice.between(0, 10);
+        self.schedule
+            .after(delay_ms, (self.epoch, Event::Input(Box::new(input))));
+    }
+
+    fn feed(&mut self, input: LeadInput) -> Result<(), Breach> {
+        let lead = self.lead.as_mut().expect("only a running lead has events");
+        let now_ms = self.schedule.now_ms();
+        let cx = Cx {
+            run_ms: now_ms,
+            random: self.dice.any(),
+            now: Timestamp(now_ms),
+            ..Cx::default()
+        };
+        self.is_flush_armed &= !matches!(input, LeadInput::Flush);
+        let mut steps = Vec::new();
+        lead.step(cx, input, &mut steps);
+        if lead.has_buffered_events() && !std::mem::replace(&mut self.is_flush_armed, true) {
+            self.input_after(0, LeadInput::Flush);
+        }
+        steps.sort_by_key(|step| matches!(step, LeadStep::End));
+        steps.into_iter().try_for_each(|step| self.perform(step))
+    }
+
+    fn agent_of(&self, key: AgentKey) -> Option<AgentNo> {
+        self.agents
+            .iter()
+            .find_map(|(no, agent)| (agent.key == key).then_some(*no))
+    }
+
+    fn perform(&mut self, step: LeadStep) -> Result<(), Breach> {
+        match step {
+            LeadStep::Append { events, blobs, .. } => {
+                self.unsynced.push_back((events, blobs));
+                self.send(Channel::FromStore(1), Event::Sync);
+            }
+            LeadStep::ListInputs => {
+                let listed = Listed::of(&Listing {
+                    documents: Vec::new(),
+                    skipped: Vec::new(),
+                });
+                self.input_after(0, LeadInput::Listed { listed });
+            }
+            LeadStep::MakePlan(_) => {
+                let plan = Some((self.plan.clone(), "sim".to_owned()));
+                self.input_after(
+                    0,
+                    LeadInput::Templated {
+                        plan,
+                        reasons: Vec::new(),
+                    },
+                );
+            }
+            LeadStep::LookUp(lookup) => {
+                let (task_id, key, memo) = (lookup.task_id, None, None);
+                self.input_after(0, LeadInput::MemoLookedUp { task_id, key, memo });
+            }
+            LeadStep::Read(reading) => {
+                let is_whole = reading.bodies().all(|body| self.blobs.contains_key(&body));
+                ensure(is_whole, "I2 durable ack", || {
+                    format!("{reading:?} names a missing blob")
+                })?;
+                let found = Ok(reading.found(&self.blobs));
+                self.input_after(0, LeadInput::Read { reading, found });
+            }
+            LeadStep::StartAgent(plan) => self.start_agent(&plan),
+            LeadStep::Tell(key, order) => {
+                if let Some(no) = self.agent_of(key) {
+                    self.send(Channel::ToAgent(no), Event::Order(no, order));
+                }
+            }
+            LeadStep::StopAgent(key) => {
+                Oracle::check_stopped(
+                    self.lead.as_ref().expect("only a lead stops agents").job(),
+                    key.task_id,
+                )?;
+                if let Some(no) = self.agent_of(key) {
+                    self.oracle
+                        .note_if(self.agents[&no].is_asking, "cancelled during a call");
+                    self.end_agent(no);
+                }
+            }
+            LeadStep::StopAgents => {
+                self.agents.clear();
+                self.input_after(0, LeadInput::AgentsStopped);
+            }
+            LeadStep::ArmBackoff { task_id, wait_ms } => {
+                self.input_after(wait_ms, LeadInput::BackoffOver { task_id })
+            }
+            LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
+            LeadStep::Compose(_) => self.input_after(0, LeadInput::PartialReady { body: None }),
+            LeadStep::End => {
+                ensure(self.agents.is_empty(), "no agent outlives its lead", || {
+                    format!("{:?}", self.agents)
+                })?;
+                self.lead = None;
+            }
+            LeadStep::OpenBlackboard { .. } | LeadStep::ShowVersion(_) | LeadStep::StopWaiting(_) => {}
+            step => unreachable!("these jobs have no documents, knowledge or planner: {step:?}"),
+        }
+        Ok(())
+    }
+}
