@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use anthill_actors::executor::{ExecutorArguments, ExecutorHandle};
 use anthill_actors::gate::{Gate, Outlook};
+use anthill_actors::lead_tools;
 use anthill_actors::planner;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
@@ -210,11 +211,8 @@ impl Node {
         let tenants = names
             .find("tenants")
             .ok_or_else(|| defect("the tenants have no supervisor"))?;
-        let tools = arguments.toolbox.specs().into_iter();
-        let tools: Arc<[ToolSpec]> = tools
-            .chain([arguments.answer_tool.clone()])
-            .chain(anthill_actors::lead_tools::specs())
-            .collect();
+        let own = [vec![arguments.answer_tool.clone()], lead_tools::specs()].concat();
+        let tools: Arc<[ToolSpec]> = [arguments.toolbox.specs(), own].concat().into();
         let services = LeadServices {
             node_id: arguments.node_id,
             clock: Arc::clone(&arguments.clock),

@@ -146,7 +146,7 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
                 drafted.push(Drafted::new("summary", Message::user(summary)));
             }
             Turn::Wrote(call) => {
-                let args = shortened(&call.args.to_string(), FLAW_CHARS_MAX).to_string();
+                let args = shortened(&call.args.to_string(), FLAW_CHARS_MAX);
                 let text = format!(
                     "You called {} {args}. It took effect, so do not call it again.",
                     call.tool

@@ -17,7 +17,7 @@ use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::shape::{Needs, Selector};
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::policy::CallFacts;
-use anthill_contracts::ports::tool::EffectClass;
+use anthill_contracts::ports::tool::{EffectClass, ToolSpec};
 use serde_json::Value;
 
 use super::{Chooser, TYPICAL_CALL, weigh};
@@ -36,17 +36,8 @@ fn input_of(plan: &Plan, node: &PlanNode) -> RoleInput {
 }
 
 impl Chooser<'_> {
-    /// Returns the role for a node. A worker's role is added to the bundle.
-    pub(super) async fn choose_role(
-        &self,
-        plan: &Plan,
-        node: &PlanNode,
-        bundle: &mut Bundle,
-    ) -> Result<(String, Choice), UserError> {
-        let (needs, input) = (
-            node.needs.as_deref().cloned().unwrap_or_default(),
-            input_of(plan, node),
-        );
+    /// Returns the cards of the bundle's roles and of workers, which take any input.
+    fn cards(&self, bundle: &Bundle, input: RoleInput) -> Vec<RoleCard> {
         let own = bundle
             .roles
             .iter()
@@ -66,7 +57,21 @@ impl Chooser<'_> {
                 "",
             )
         });
-        let cards: Vec<RoleCard> = own.chain(workers).collect();
+        own.chain(workers).collect()
+    }
+
+    /// Returns the role for a node. A worker's role is added to the bundle.
+    pub(super) async fn choose_role(
+        &self,
+        plan: &Plan,
+        node: &PlanNode,
+        bundle: &mut Bundle,
+    ) -> Result<(String, Choice), UserError> {
+        let (needs, input) = (
+            node.needs.as_deref().cloned().unwrap_or_default(),
+            input_of(plan, node),
+        );
+        let cards = self.cards(bundle, input);
         let list = shortlist(&cards, &needs, |card| self.obstacle(card, (node, input), &needs));
         if list.admitted.is_empty() {
             let reasons: Vec<String> = list
@@ -215,7 +220,7 @@ impl Chooser<'_> {
 
     fn tool_obstacle(&self, card: &RoleCard, tool: &str) -> Option<String> {
         let known = self.roles.tool(tool);
-        let is_implied = known.is_some_and(|known| known.only_reads()) && !LEAD_TOOLS.contains(&tool);
+        let is_implied = known.is_some_and(ToolSpec::only_reads) && !LEAD_TOOLS.contains(&tool);
         let mut own = card.role.tools.iter().chain(&card.card.tools);
         if !own.any(|name| name == tool || name == EVERY_TOOL && is_implied) {
             return Some(format!("tools: it lacks `{tool}`"));

@@ -51,7 +51,7 @@ impl BudgetedJob {
             JobEvent::StepLost { step_id, cost, .. } => self.ledger.lose(*step_id, *cost),
             JobEvent::TaskStarted { task_id, .. } if self.has_agent(*task_id) => self.charge_agent(*task_id),
             JobEvent::WaitEnded { task_id, outcome } if !outcome.spent.is_zero() => {
-                self.open_account(*task_id)
+                self.open_account(*task_id);
             }
             JobEvent::JobPaused { wall_ms, .. }
             | JobEvent::JobSucceeded { wall_ms, .. }

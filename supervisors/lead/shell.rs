@@ -744,7 +744,7 @@ fn reports_to(lead: ActorRef<Mail<LeadMessage>>) -> Mailbox<LeadMessage> {
 /// The way by which supervisors pass the ends of agents on to a lead, behind those agents' reports.
 fn ends_to(lead: ActorRef<Mail<LeadMessage>>) -> branches::EndSink {
     Arc::new(move |actor, detail| {
-        drop(lead.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail })))
+        drop(lead.send_message(Mail::own(LeadMessage::AgentEnded { actor, detail })));
     })
 }
 

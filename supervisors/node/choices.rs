@@ -46,7 +46,7 @@ impl Node {
             Some(directory) => directory.roles(spec.tenant.clone()).await?,
             None => Vec::new(),
         };
-        let rules = arguments
+        let policy = arguments
             .policy
             .rules(roles.bundle())
             .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
@@ -55,7 +55,7 @@ impl Node {
             roles,
             listed: listed.as_ref(),
             models: &*arguments.models,
-            rules: &*rules,
+            rules: &*policy,
             gate: &arguments.gate,
             workers: &workers,
             knowledge: Some(&self.knowledge),

@@ -55,8 +55,8 @@ async fn forecast_of(setting: &Setting, spec: JobSpec) -> Result<Forecast, Failu
     if !has_choices(&spec, roles.bundle()) {
         return Ok(forecast::of(&spec, &roles, &listing, &*models)?);
     }
-    let rules = boot::policy(&setting.config)?.rules(roles.bundle());
-    let rules = rules.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
+    let policy = boot::policy(&setting.config)?.rules(roles.bundle());
+    let policy = policy.map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
     let listed = forecast::listed(&listing)?;
     let learned = match boot::open_knowledge_read_only(&setting.config)? {
         Some(_) if spec.knowledge.used => Some(OfflineKnowledge::start(&setting.config).await?),
@@ -68,7 +68,7 @@ async fn forecast_of(setting: &Setting, spec: JobSpec) -> Result<Forecast, Failu
         roles: &roles,
         listed: Some(&listed),
         models: &*models,
-        rules: &*rules,
+        rules: &*policy,
         gate: &Gate::open(),
         workers: &[],
         knowledge,

@@ -73,6 +73,12 @@ fn show(
         console
             .line("This step starts a new conversation: the last one exceeded `work.context_tokens_max`.")?;
     }
+    if details.is_some_and(|details| details.summary) {
+        console.line("This step compacts the conversation: later ones continue from its response.")?;
+    }
+    if details.is_some_and(|details| details.cached) {
+        console.line("This response came from the answer cache.")?;
+    }
     for part in parts {
         console.coloured("\u{1b}[36m", &format!("[{}]", words::harmless(&part.name)), "")?;
         console.line(words::harmless(&part.text))?;

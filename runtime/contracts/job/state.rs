@@ -23,7 +23,6 @@ use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanNode};
 use crate::job::spec::JobSpec;
-use crate::job::step::StepKind;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
 use crate::job::workspace::PATCH;
@@ -594,9 +593,7 @@ impl JobState {
                 Some(self.run(position, self.tasks[position].attempt))
             }
             JobEvent::StepRecorded { task_id, step } => {
-                if let StepKind::Tool { call_id, .. } = step.kind {
-                    self.waits.forget(*task_id, call_id);
-                }
+                self.waits.forget(*task_id, step);
                 Some(self.record_step(*task_id, step))
             }
             JobEvent::ResultSelected { task_id, selection } => {

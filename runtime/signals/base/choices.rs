@@ -32,14 +32,14 @@ pub(super) fn measure(held: &mut Holdings, option: SignalId, run: &RunReport, no
         now,
     };
     let mut facts = route::measure(replica, writer, &[scope], &measured);
-    let score = fixed::from_f64(f64::from(outcome.score_milli.min(1000)) / 1000.0);
+    let success = fixed::from_f64(f64::from(outcome.score_milli.min(1000)) / 1000.0);
     let key = CellKey {
         signal: option.measure(SUCCESS),
         scope,
         bundle,
     };
     facts.push(writer.cell(replica, key, now, |cell| {
-        cell.slow = cell.slow.with(score, 0);
+        cell.slow = cell.slow.with(success, 0);
         cell.total = cell.total.saturating_add(1);
     }));
     facts

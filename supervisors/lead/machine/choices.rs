@@ -1,6 +1,7 @@
 //! The outcome of a choice that was made at submission: how well the work that it concerned went, and what that cost.
 
 use anthill_contracts::id::{ReceiptId, TaskId};
+use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::choice::{Choice, Subject};
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::JobState;
@@ -107,22 +108,21 @@ pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
                 .and_then(|owner| job.node_index(owner))
                 .is_some_and(|owner| nodes.contains(&owner))
     };
-    let (total, runs) = match choice.node {
-        None => (job.spent.plus(job.saved), 1),
-        Some(_) => {
-            let tasks = tasks_of(
-                job,
-                &with_subtasks(job, [nodes.clone(), nodes_where(job, is_owned)].concat()),
-            );
-            let costs = tasks
-                .iter()
-                .map(|task_id| &job.tasks[task_id])
-                .map(|task| task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved));
-            (
-                costs.reduce(|sum, cost| sum.plus(cost)).unwrap_or_default(),
-                tasks_of(job, &nodes).len().max(1) as u64,
-            )
-        }
+    let (total, runs) = if choice.node.is_none() {
+        (job.spent.plus(job.saved), 1)
+    } else {
+        let tasks = tasks_of(
+            job,
+            &with_subtasks(job, [nodes.clone(), nodes_where(job, is_owned)].concat()),
+        );
+        let costs = tasks
+            .iter()
+            .map(|task_id| &job.tasks[task_id])
+            .map(|task| task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved));
+        (
+            costs.reduce(Amount::plus).unwrap_or_default(),
+            tasks_of(job, &nodes).len().max(1) as u64,
+        )
     };
     Spent {
         tokens_in: total.tokens_in / runs,

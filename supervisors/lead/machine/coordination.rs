@@ -108,14 +108,14 @@ fn count(ballots: &Ballots) -> Option<WaitOutcome> {
     for choice in ballots.cast.values() {
         *votes.entry(choice).or_default() += 1;
     }
-    let (voters, most) = (ballots.voters as usize, *votes.values().max()?);
+    let (electorate, most) = (ballots.voters as usize, *votes.values().max()?);
     let best: Vec<&str> = votes
         .iter()
         .filter(|(_, count)| **count == most)
         .map(|(choice, _)| *choice)
         .collect();
     let winner = best.first().filter(|_| best.len() == 1);
-    (most > voters / 2 || ballots.cast.len() >= voters)
+    (most > electorate / 2 || ballots.cast.len() >= electorate)
         .then(|| granted(&json!({ "winner": winner, "votes": votes }), None))
 }
 

@@ -12,6 +12,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode, PlanPatch};
 use anthill_contracts::job::shape::Part;
+use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::wait::{WaitOutcome, Wanted};
@@ -195,7 +196,7 @@ impl<B: Bugs> Lead<B> {
                 .filter(|named| lineage(job, *named).any(|above| above == task_id))
                 .ok_or_else(|| format!("you have no subtask named `{name}`"))
         })?;
-        let steps = job.tasks.get(&of).into_iter().flat_map(|task| task.own_steps());
+        let steps = job.tasks.get(&of).into_iter().flat_map(TaskState::own_steps);
         Ok(steps.filter(|step| step.phase == Phase::Work).cloned().collect())
     }
 }

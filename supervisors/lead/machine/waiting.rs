@@ -87,10 +87,15 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
+    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan.
+    fn wanted(
+        &mut self,
+        (task_id, call_id): (TaskId, ToolCallId),
+        call: LeadCall,
+    ) -> Result<(Wanted, Option<u64>), String> {
         let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
         let wait = |given| Some(or(given, WAIT_MS));
-        let (wanted, wait_ms) = match call {
+        Ok(match call {
             LeadCall::Delegate {
                 task,
                 role,
@@ -163,7 +168,11 @@ impl<B: Bugs> Lead<B> {
                 )
             }
             LeadCall::Expand { .. } => return Err("it does not wait".to_owned()),
-        };
+        })
+    }
+
+    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
+        let (wanted, wait_ms) = self.wanted((task_id, call_id), call)?;
         let is_subtask = matches!(wanted, Wanted::Subtask { .. });
         let until = wait_ms.map(|wait_ms| Timestamp(self.record.now.0.saturating_add(wait_ms)));
         self.record.emit(JobEvent::WaitStarted {

@@ -22,7 +22,7 @@ fn gates_come_first_and_the_journal_says_whom_they_stopped() {
         .role("fit", "search", &card("version: \"7\""));
     team.place.write(
         "policy.toml",
-        "[[rules]]\nname = \"no\"\nroles = [\"denied\"]\ntools = [\"search\"]\ndecision = \"deny\"\n",
+        "[[rules]]\nname = \"no\"\nwhen = 'role == \"denied\"'\ntools = [\"search\"]\ndecision = \"deny\"\n",
     );
     team.plan(
         &needs(r#"tags = ["tax"], tools = ["search"], sensitivity = "confidential""#),

@@ -125,9 +125,9 @@ fn a_subscriber_is_woken_by_each_version_and_spends_nothing_meanwhile() {
         if is(call, "solver") {
             let is_second = call.user().contains("rejected");
             if is_second {
-                again.pass()
+                again.pass();
             } else {
-                subscribed.pass()
+                subscribed.pass();
             }
             return call.says(if is_second { "right" } else { "draft" });
         }
@@ -146,10 +146,11 @@ fn a_subscriber_is_woken_by_each_version_and_spends_nothing_meanwhile() {
         )
     });
     let nodes = r#"{ id = "work", kind = "agent", role = "solver", review = true }, { id = "watch", kind = "agent", role = "watcher" },
-                   { id = "all", kind = "reduce", role = "join", deps = ["work", "watch"] }"#;
+                   { id = "all", kind = "reduce", role = "both", deps = ["work", "watch"] }"#;
     let result = team
         .role("solver", "", CHECKED)
         .role("watcher", "subscribe", "")
+        .role("both", "", "input: outputs, run: {native: join}")
         .plan(nodes, "")
         .result();
     for part in [

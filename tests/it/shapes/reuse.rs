@@ -10,17 +10,23 @@ use super::*;
 fn the_cache_is_opt_in_serves_one_tenant_and_expires() {
     let model = ModelServer::start(|call| call.says(format!("answer {}", call.number())));
     let served = Served::start(&model.config(Protocol::Openai, ""));
-    // A role that can claim is never reused as a whole.
-    served.place.write("team/bundle.toml", "name = \"team\"\n");
-    served.place.write(
-        "team/roles/solver.md",
-        "---\ntools: [claim]\nanthill: {input: none, output: text}\n---\nSolve.\n",
-    );
     let keys = ["web", "shop"].map(|tenant| served.key(tenant, "developer", tenant));
-    for tenant in ["web", "shop"] {
-        served
-            .place
-            .run(["bundle", "push", "team", "--tenant", tenant])
+    for key in &keys {
+        let client = crate::cli::workplace().with_variable("ANTHILL_KEY", key);
+        client.write("team/bundle.toml", "name = \"team\"\n");
+        // The work of a role that can claim is never reused as a whole.
+        client.write(
+            "team/roles/solver.md",
+            "---\ntools: [claim]\nanthill: {input: none, output: text}\n---\nSolve.\n",
+        );
+        client
+            .run([
+                "bundle",
+                "push",
+                "team",
+                "--server",
+                &format!("http://{}", served.http),
+            ])
             .ok();
     }
     let run = |key: &str, cache: Option<&str>| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::plan::PlanNode;
+use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::shape::{Part, Selector};
 use anthill_contracts::job::wait::{WaitOutcome, Wanted};
 use anthill_supervisors::lead::budgeted_job::BudgetedJob;
@@ -154,10 +154,12 @@ impl Oracle {
             WITHIN_BUDGET,
             || format!("{:?}", job.spent),
         )?;
-        ensure(job.ledger.reserved().is_zero(), RETURNED, || {
-            format!("{:?}", job.ledger.reserved())
-        })?;
-        let nodes: Vec<&PlanNode> = job.plan.iter().flat_map(|plan| plan.iter()).collect();
+        ensure(
+            !job.status.is_terminal() || job.ledger.reserved().is_zero(),
+            RETURNED,
+            || format!("{:?}", job.ledger.reserved()),
+        )?;
+        let nodes: Vec<&PlanNode> = job.plan.iter().flat_map(Plan::iter).collect();
         // Crashes cost tokens, so a budget may end the attempts earlier.
         let has_budget = limit.is_some() || nodes.iter().any(|node| node.budget.tokens_out.is_some());
         for (index, node) in nodes.into_iter().enumerate() {

@@ -283,7 +283,7 @@ impl World {
                 self.input_after(0, LeadInput::AgentsStopped);
             }
             LeadStep::ArmBackoff { task_id, wait_ms } => {
-                self.input_after(wait_ms, LeadInput::BackoffOver { task_id })
+                self.input_after(wait_ms, LeadInput::BackoffOver { task_id });
             }
             LeadStep::ArmExpiry { wait_ms } => self.input_after(wait_ms, LeadInput::ExpiryDue),
             LeadStep::Compose(_) => self.input_after(0, LeadInput::PartialReady { body: None }),

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Tasks;
-use crate::id::{TaskId, ToolCallId};
+use crate::id::TaskId;
 use crate::job::budget::Amount;
+use crate::job::step::{StepKind, StepRecord};
 use crate::job::wait::{Wait, WaitOutcome, Wanted};
 use crate::ports::clock::Timestamp;
 
@@ -166,7 +167,7 @@ impl Waits {
         });
         match &state.wait.wanted {
             Wanted::Lock { name, .. } | Wanted::Unlock { name } => {
-                self.locks.extend(grant.map(|grant| (name.clone(), grant)))
+                self.locks.extend(grant.map(|grant| (name.clone(), grant)));
             }
             Wanted::Leader { name, .. } => self.leaders.extend(grant.map(|grant| (name.clone(), grant))),
             Wanted::Subtask { .. } => {
@@ -180,11 +181,9 @@ impl Waits {
     }
 
     /// Forgets a call whose step is recorded.
-    pub(super) fn forget(&mut self, task_id: TaskId, call_id: ToolCallId) {
-        if self
-            .calls
-            .get(&task_id)
-            .is_some_and(|state| state.wait.call_id == call_id)
+    pub(super) fn forget(&mut self, task_id: TaskId, step: &StepRecord) {
+        if let (Some(state), StepKind::Tool { call_id, .. }) = (self.calls.get(&task_id), &step.kind)
+            && state.wait.call_id == *call_id
         {
             self.calls.remove(&task_id);
         }
