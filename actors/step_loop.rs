@@ -54,7 +54,7 @@ pub enum Turn {
     Rejected(Vec<Violation>),
     /// Its searches bring nothing new: it is to answer, and may call no tool for that.
     Enough,
-    /// The model summarized the turns so far, and this text replaces them.
+    /// The model summarized the turns so far, and this text replaces them. An empty one has failed, and replaces nothing.
     Summary(String),
     /// A write that took effect before a summary.
     Wrote(Arc<ToolCall>),
@@ -401,8 +401,13 @@ impl<P: Asks> Talk<P> {
             return Then::GoOn;
         }
         if reply.is_summary {
-            self.turns
-                .extend([Turn::Summary(reply.text.clone()), Turn::NewConversation]);
+            let text = reply.text.trim();
+            if reply.stop == StopReason::End && !text.is_empty() {
+                self.turns
+                    .extend([Turn::Summary(text.to_owned()), Turn::NewConversation]);
+            } else {
+                self.turns.push(Turn::Summary(String::new()));
+            }
             return Then::GoOn;
         }
         self.turns.push(Turn::Reply(Arc::clone(reply)));

@@ -162,9 +162,13 @@ impl Chooser<'_> {
             .speakers()
             .map(|name| bundle.role(name).map(|role| &**role))
             .collect();
-        let can_collapse = speakers
-            .iter()
-            .all(|role| role.is_some_and(|role| role.run == Run::Model));
+        // One call has one model and one set of tools.
+        let can_collapse = speakers.iter().all(|role| {
+            let pair = role.zip(speakers[0]);
+            pair.is_some_and(|(role, own)| {
+                role.run == Run::Model && (&role.models, &role.tools) == (&own.models, &own.tools)
+            })
+        });
         let forms = &[DebateForm::Agents, DebateForm::Collapsed][..=usize::from(can_collapse)];
         let model = self.spec.usual_model(speakers.first().copied().flatten());
         let rounds = node.debate.as_ref().map_or(1, |debate| debate.rounds);

@@ -15,7 +15,10 @@ const REQUEST: &str = "Summarize your work so far. The summary will replace the 
 
 /// Returns the turns that are still shown.
 pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
-    let Some(last) = turns.iter().rposition(|turn| matches!(turn, Turn::Summary(_))) else {
+    let Some(last) = turns
+        .iter()
+        .rposition(|turn| matches!(turn, Turn::Summary(text) if !text.is_empty()))
+    else {
         return Cow::Borrowed(turns);
     };
     let (replaced, rest) = turns.split_at(last);
@@ -37,7 +40,7 @@ pub(super) fn shown<'a>(turns: &'a [Turn], roles: &Roles) -> Cow<'a, [Turn]> {
     effects.chain(rejection).chain(rest.iter().cloned()).collect()
 }
 
-/// Returns the turns since the last summary.
+/// Returns the turns since the last request for a summary.
 pub(super) fn fresh(turns: &[Turn]) -> &[Turn] {
     turns
         .rsplit(|turn| matches!(turn, Turn::Summary(_)))

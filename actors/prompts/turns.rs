@@ -141,6 +141,7 @@ pub(super) fn draft(turns: &[Turn], (roles, names): (&Roles, &FenceNames)) -> Ve
                 close(&mut open, &mut drafted);
                 drafted.push(Drafted::new("enough", Message::user(ENOUGH)));
             }
+            Turn::Summary(text) if text.is_empty() => {}
             Turn::Summary(text) => {
                 let summary = format!("Your summary of it:\n{}", fence::wrap(text));
                 drafted.push(Drafted::new("summary", Message::user(summary)));

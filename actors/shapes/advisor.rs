@@ -82,7 +82,7 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
             "it has the lowest measured cost per success, {}",
             Usd(whole(price(&candidates[taken])))
         ),
-        _ => "it is being tried, because it may have the lowest cost per success".to_owned(),
+        _ => "it is worth a try: its cost per success may be the lowest".to_owned(),
     };
     let weighed = candidates
         .iter()
@@ -97,7 +97,7 @@ pub fn advise(candidates: &[Candidate], at_first: &str) -> Advice {
             rejected: (position != taken).then(|| {
                 match (is_early, is_measured(one)) {
                     (true, _) => "not tried yet",
-                    (false, true) => "higher cost per success",
+                    (false, true) => "not likely to cost less per success",
                     (false, false) => "too expensive to be worth a try",
                 }
                 .to_owned()

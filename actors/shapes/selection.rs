@@ -126,7 +126,13 @@ pub fn of_width(width: &Width, attempts: &[Attempt]) -> Move {
         Selector::Judge if !is_agreed && groups.len() > 1 => Move::Judge,
         Selector::Majority | Selector::Judge => Move::Take(
             groups[0][0],
-            format!("{} of {ended} attempts gave this answer", size(0)),
+            match ended - groups.iter().map(Vec::len).sum::<usize>() {
+                0 => format!("{} of {ended} attempts gave this answer", size(0)),
+                failed => format!(
+                    "{} of {ended} attempts gave this answer, and {failed} failed",
+                    size(0)
+                ),
+            },
         ),
     }
 }

@@ -55,7 +55,7 @@ pub(super) async fn page(
         page.extend(["Step ", &number.to_string(), cut, ": ", shown, "\n\n"]);
     }
     Ok(ToolOutput::success(match page.trim_end() {
-        "" => "no such step",
+        "" => "no step matches",
         page => page,
     }))
 }

@@ -302,7 +302,7 @@ impl AgentState {
         match dimension {
             Dimension::Steps => format!(
                 "the task reached its step limit: `work.steps_per_task_max` is {}, and its plan node may \
-                 set a lower limit",
+                 set a lower limit, which its attempts and subtasks share",
                 self.arguments.spec.work.steps_per_task_max
             ),
             _ => format!("the task reached the plan's limit on {dimension}"),

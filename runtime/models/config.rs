@@ -277,7 +277,13 @@ impl ProviderConfig {
     fn check(&self, name: &str) -> Result<(), ConfigError> {
         self.endpoint(name)?;
         for replica in &self.replicas {
-            self.at(replica).endpoint(name)?;
+            self.at(replica).endpoint(name).map_err(|error| match error {
+                ConfigError::BaseUrl { detail, .. } => ConfigError::Entry {
+                    table: format!("models.providers.{name}"),
+                    detail: format!("invalid URL in `replicas`: {detail}"),
+                },
+                error => error,
+            })?;
         }
         self.extras().check().map_err(|detail| ConfigError::Entry {
             table: format!("models.providers.{name}"),

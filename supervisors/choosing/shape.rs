@@ -76,9 +76,14 @@ impl Chooser<'_> {
         };
         let (mut names, mut options, mut problem) = (Vec::new(), Vec::new(), None);
         for name in order {
-            let Some(plan) = plan_of(name, &job.bundle) else {
+            let Some(mut plan) = plan_of(name, &job.bundle) else {
                 continue;
             };
+            // Attempts always run their checks, so a plan that skipped them would win unfairly.
+            for node in &mut plan.nodes {
+                let role = node.role.as_ref().and_then(|role| job.bundle.role(role));
+                Arc::make_mut(node).review |= role.is_some_and(|role| role.has_verifier());
+            }
             let mut job = job.clone();
             job.bundle.plans.insert(name.to_owned(), plan);
             job.spec.shape = Shape::Named(name.to_owned());

@@ -231,6 +231,10 @@ fn a_shape_that_cannot_work_is_refused_before_any_call() {
             "its tool `pay` changes things",
         ),
         (r#"debate = { with = ["solver"], rounds = 9 }"#, "choose 1 to 8"),
+        (
+            r#"needs = { sensitivity = "restricted", about = "tax" }"#,
+            "does not meet its `needs`",
+        ),
         (r#"part = "judge""#, "`part`"),
     ];
     for (keys, expected) in cases {

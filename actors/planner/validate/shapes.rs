@@ -10,6 +10,8 @@ use anthill_contracts::job::shape::{
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::TOOLS;
 
+use crate::shapes::cards::RoleCard;
+
 /// Maximum bytes of all texts of `needs`.
 const NEEDS_BYTES_MAX: usize = 4096;
 
@@ -33,6 +35,16 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
             "has empty or overlong `needs`",
             "set `about`, `tags` or `tools`, in at most 4096 bytes",
         )?;
+        let named = node
+            .role
+            .as_ref()
+            .and_then(|name| Some((name, roles.bundle().role(name)?)));
+        if let Some(lack) = named.and_then(|(name, role)| RoleCard::new(name, role, "").lacks(needs)) {
+            return Err((
+                format!("names a role that does not meet its `needs` ({lack})"),
+                "remove `role`, or change the card",
+            ));
+        }
     }
     if !node.is_shaped() {
         return Ok(());
@@ -62,12 +74,17 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
         let fits = if own.output == TEXT {
             compare == LAST_LINE
         } else {
-            compare.starts_with('/')
+            let schema = roles.bundle().contracts.get(&own.output);
+            let fields = schema.and_then(|schema| schema.get("properties")?.as_object());
+            let first = compare.strip_prefix('/').and_then(|rest| rest.split('/').next());
+            first.is_some_and(|first| {
+                first.contains('~') || fields.is_none_or(|fields| fields.contains_key(first))
+            })
         };
         demand(
             fits,
             "has a `compare` that does not fit its output",
-            "use `last_line` for text, and a pointer such as `/answer` for JSON",
+            "use `last_line` for text, and for JSON a pointer to a field of the contract, such as `/answer`",
         )?;
     }
     let is_collapsed = node

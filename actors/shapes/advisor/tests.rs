@@ -20,7 +20,7 @@ fn candidate(name: &str, (successes, jobs): (f64, f64), cost: f64) -> Candidate 
 fn it_takes_the_first_option_until_that_is_measured_and_then_the_cheapest_success() {
     let cases = [
         ((0.0, 2.0), (0.0, 0.0), 100.0, "one", "it is simple"),
-        ((0.0, 9.0), (0.0, 0.0), 200.0, "two", "being tried"),
+        ((0.0, 9.0), (0.0, 0.0), 200.0, "two", "worth a try"),
         ((9.0, 9.0), (0.0, 0.0), 300.0, "one", "lowest measured"),
         ((10.0, 50.0), (45.0, 50.0), 200.0, "two", "lowest measured"),
         ((30.0, 50.0), (45.0, 50.0), 200.0, "one", "lowest measured"),

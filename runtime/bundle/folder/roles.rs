@@ -247,7 +247,8 @@ impl Reader<'_> {
                     }
                     Some(_) => continue,
                 };
-                let remedy = "list roles without `compose` and `proposes` in `delegates`".to_owned();
+                let remedy =
+                    "list roles of this bundle in `delegates`, without `compose` or `proposes`".to_owned();
                 flaws.push((
                     file.clone(),
                     1,

@@ -48,7 +48,7 @@ fn no_steps(task: &TaskRow, wanted: Option<u32>) -> Failure {
             "its work was reused from {}, task {}",
             reuse.job_id, reuse.task_id
         ),
-        (None, None) => "the task has no recorded model response".to_owned(),
+        (None, None) => "the task has no recorded model response; for a width or debate, `anthill job show` lists the tasks that have".to_owned(),
     };
     UserError::new(&codes::STEP_NOT_FOUND, what).into()
 }
@@ -71,13 +71,13 @@ fn show(
     console.coloured("\u{1b}[1m", &format!("## Step {}: {title}", step.seq), &cost)?;
     if details.is_some_and(|details| details.new_conversation) {
         console
-            .line("This step starts a new conversation: the last one exceeded `work.context_tokens_max`.")?;
+            .line("This step starts a new conversation: the last one exceeded `work.context_tokens_max` or was summarized.")?;
     }
     if details.is_some_and(|details| details.summary) {
         console.line("This step compacts the conversation: later ones continue from its response.")?;
     }
     if details.is_some_and(|details| details.cached) {
-        console.line("This response came from the answer cache.")?;
+        console.line("This response was reused from an earlier job.")?;
     }
     for part in parts {
         console.coloured("\u{1b}[36m", &format!("[{}]", words::harmless(&part.name)), "")?;

@@ -51,7 +51,8 @@ pub(super) fn line(note: &Note) -> String {
         Note::Skipped { node, detail } => format!("{node}: skipped ({detail})"),
         Note::Replanned { nodes, reason } => {
             let reason = words::shortened(reason, DETAIL_CHARS_MAX);
-            format!("plan changed: {reason}; new: {}", nodes.join(", "))
+            let new = if nodes.is_empty() { "" } else { "; new: " };
+            format!("plan changed: {reason}{new}{}", nodes.join(", "))
         }
         Note::Invalidated { task, because } => {
             let because = words::shortened(because, DETAIL_CHARS_MAX);

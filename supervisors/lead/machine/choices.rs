@@ -8,7 +8,7 @@ use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::recall::Spent;
 
-use super::parts::{members, nodes_where, tasks_of, with_subtasks};
+use super::parts::{maker_of, nodes_where, tasks_of, with_subtasks};
 
 const SCORE_FULL: u32 = 1000;
 
@@ -69,19 +69,10 @@ pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
 }
 
 fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
-    let (task, (_, node)) = job.tasks.get(&task_id).zip(job.node_of(task_id))?;
+    let task = job.tasks.get(&task_id)?;
     match (task.status, task.reason) {
         (TaskStatus::Succeeded, _) => {
-            let attempts = if node.is_shaped() {
-                tasks_of(job, &members(job, &node.id))
-            } else {
-                Vec::new()
-            };
-            let maker = attempts
-                .iter()
-                .map(|task_id| &job.tasks[task_id])
-                .find(|attempt| attempt.output == task.output);
-            let review = maker.unwrap_or(task).own_reviews().last();
+            let review = job.tasks[&maker_of(job, task_id)].own_reviews().last();
             Some(
                 review
                     .and_then(|review| review.score_milli)

@@ -13,6 +13,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use serde_json::{Value, json};
 
 use super::bugs::LeadBugs;
+use super::parts::maker_of;
 
 fn granted(result: &Value, held_until: Option<Timestamp>) -> WaitOutcome {
     WaitOutcome {
@@ -130,12 +131,16 @@ fn version(job: &JobState, roles: &Roles, of: TaskId, after: u32) -> Option<Wait
         .or_else(|| Some((1, task.output?)))
         .filter(|(number, _)| *number > after)
     {
+        let maker = maker_of(job, of);
         let role = job
-            .node_of(of)
+            .node_of(maker)
             .and_then(|(_, node)| roles.get(node.role.as_ref()?));
         let standing = standing_of(
             role.map(|role| &*role.spec),
-            task.reviews.iter().rfind(|review| review.version == number),
+            job.tasks[&maker]
+                .reviews
+                .iter()
+                .rfind(|review| maker != of || review.version == number),
         );
         let text = format!("Version {number} of `{name}` ({standing}):");
         return Some(WaitOutcome {
@@ -186,8 +191,12 @@ fn name_of(job: &JobState, task_id: TaskId) -> String {
 
 /// Returns the earliest time at which a wait ends without any event: at its deadline, or when its lock expires.
 pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
-    let open = job.waits.open(&job.tasks).into_iter();
-    open.flat_map(|wait| [wait.until, job.waits.grant(&wait.wanted).map(|grant| grant.until)])
+    // A subtask with a write in doubt outlives its deadline, until a person resolves that.
+    let has_doubt = job.calls.counts().in_doubt > 0;
+    let mut open = job.waits.open(&job.tasks);
+    open.retain(|wait| !(has_doubt && matches!(wait.wanted, Wanted::Subtask { .. })));
+    open.into_iter()
+        .flat_map(|wait| [wait.until, job.waits.grant(&wait.wanted).map(|grant| grant.until)])
         .flatten()
         .min()
 }

@@ -17,7 +17,7 @@ use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::wait::{WaitOutcome, Wanted};
 
-use super::parts::{PARTS_AUTHOR, lineage, nodes_where, tasks_of, with_subtasks};
+use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
 use super::{Bugs, Lead};
 
 /// Maximum number of subtasks of a job.
@@ -43,6 +43,11 @@ impl<B: Bugs> Lead<B> {
         let role = named
             .and_then(|name| self.roles.get(name))
             .ok_or_else(|| format!("invalid `role`: expected `{}`", allowed.join("` or `")))?;
+        if job.has_workspace() && self.roles.bundle().needs_workspace(&role.spec) {
+            return Err(
+                "a subtask would edit another copy of the workspace than yours: do this yourself".to_owned(),
+            );
+        }
         let depth_max = |task_id| {
             self.role_of(task_id)
                 .and_then(|role| role.spec.depth_max)
@@ -121,7 +126,7 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    /// Returns the outcome of a subtask that has ended. One that is overdue is cancelled, unless a write of its is under way.
+    /// Returns the outcome of a subtask that has ended. One that is overdue is cancelled, unless a write of its is under way or in doubt.
     pub(super) fn end_of_subtask(&mut self, name: &str, is_overdue: bool) -> Option<WaitOutcome> {
         let index = self.record.job.node_index(name)?;
         if is_overdue && !self.is_writing(index) {
@@ -142,8 +147,15 @@ impl<B: Bugs> Lead<B> {
             );
             format!("Conclusion of the subtask `{name}` ({standing}; steps: {steps}):")
         } else {
+            let writes = match calls_below(job, task_id)
+                .filter(|entry| entry.is_in_effect())
+                .count()
+            {
+                0 => String::new(),
+                writes => format!("; writes that took effect: {writes}"),
+            };
             format!(
-                "the subtask `{name}` did not succeed (steps: {steps}): {}",
+                "the subtask `{name}` did not succeed (steps: {steps}{writes}): {}",
                 task.detail.as_deref().unwrap_or("it was cancelled")
             )
         };
@@ -158,12 +170,11 @@ impl<B: Bugs> Lead<B> {
 
     fn is_writing(&self, index: usize) -> bool {
         let job = &self.record.job;
-        let tasks = tasks_of(job, &with_subtasks(job, vec![index]));
-        tasks.into_iter().any(|task_id| {
-            job.calls
-                .of_task(task_id)
-                .any(|entry| entry.state == CallState::Prepared)
-        })
+        let mut calls = job.nodes[index]
+            .tasks
+            .iter()
+            .flat_map(|task_id| calls_below(job, *task_id));
+        calls.any(|entry| matches!(entry.state, CallState::Prepared | CallState::InDoubt))
     }
 
     /// Cancels the open subtasks for which no task waits.

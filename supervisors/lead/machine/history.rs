@@ -19,6 +19,7 @@ use anthill_contracts::job::workspace::APPLY_TOOL;
 use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
+use super::parts::{calls_below, root_of};
 use super::{Bugs, Lead};
 
 impl<B: Bugs> Lead<B> {
@@ -47,7 +48,18 @@ impl<B: Bugs> Lead<B> {
     fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
         let job = &*self.record.job;
         let own = job.node_of(task_id).map(|(node, _)| node);
-        let label = |task_id: TaskId| job.tasks.get(&task_id)?.item.as_ref().map(|item| &item.label);
+        let label = |task_id: TaskId| {
+            job.tasks
+                .get(&root_of(job, task_id))?
+                .item
+                .as_ref()
+                .map(|item| &item.label)
+        };
+        // A subtask is also dropped when it is cancelled, and then nothing replaces it.
+        let is_replaced = |task_id: TaskId| {
+            let root = job.node_of(root_of(job, task_id));
+            root.is_some_and(|(index, _)| job.nodes[index].is_dropped())
+        };
         let nodes = job.nodes.iter().enumerate().filter(move |(index, node)| {
             own.is_some()
                 && !job.calls.entries().is_empty()
@@ -56,7 +68,7 @@ impl<B: Bugs> Lead<B> {
         let tasks = nodes.flat_map(move |(_, node)| {
             node.tasks.iter().filter(move |other| {
                 if node.is_dropped() {
-                    label(**other) == label(task_id)
+                    is_replaced(**other) && label(**other) == label(task_id)
                 } else {
                     job.tasks[*other].status == TaskStatus::Skipped
                 }
@@ -74,6 +86,7 @@ impl<B: Bugs> Lead<B> {
         }
         let equal = self
             .replaced_calls(task_id)
+            .chain(calls_beside(&self.record.job, task_id))
             .filter(|entry| equal_to(intent)(entry));
         let recorded = self.equal_write(task_id, intent).into_iter();
         let undos = recorded.flat_map(|of| {
@@ -130,7 +143,8 @@ impl<B: Bugs> Lead<B> {
     /// A model that repeats a write has lost track, so it never gets a second effect. A program repeats one on purpose, so each
     /// earlier write answers only one call of its current run.
     pub(super) fn equal_write(&self, task_id: TaskId, intent: &CallIntent) -> Option<ToolCallId> {
-        let (is_equal, earlier) = (equal_to(intent), self.earlier_writes(task_id));
+        let beside = calls_beside(&self.record.job, task_id).filter(|entry| has_outcome(entry));
+        let (is_equal, earlier) = (equal_to(intent), self.earlier_writes(task_id).chain(beside));
         let own = self
             .record
             .job
@@ -214,9 +228,15 @@ impl<B: Bugs> Lead<B> {
     }
 }
 
-/// Whether a task has made an irreversible write that no person has acknowledged, so that it must not start over by itself.
+/// Whether a task or one of its subtasks has made an irreversible write that no person has acknowledged, so that it must not start
+/// over by itself.
 pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
-    job.calls.of_task(task_id).any(LedgerEntry::forbids_retry)
+    calls_below(job, task_id).any(LedgerEntry::forbids_retry)
+}
+
+/// Returns the calls of the other tasks of a task's tree of subtasks. They all do one agent's work.
+fn calls_beside(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+    calls_below(job, root_of(job, task_id)).filter(move |entry| entry.task_id != task_id)
 }
 
 /// Returns a test for entries with the tool and the arguments of a call, as requested or as edited.

@@ -22,13 +22,14 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::{Escalation, JobEvent};
 use anthill_contracts::job::level::Level;
-use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
+use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::TierOutcome;
 
 use super::assignment::{author_of, routed, usual_model};
 use super::bugs::LeadBugs;
+use super::history::forbids_retry;
 use super::learning::is_opinion;
 use super::parts::pinned_model;
 use super::record::Record;
@@ -161,7 +162,7 @@ impl Ladder<'_> {
         let has_agent = agents_left(job, task_id).is_none_or(|left| left > 1);
         // A model that could not be asked takes nothing over.
         let has_step = job.ledger.task_left(task_id, Dimension::Steps) != Some(0);
-        let may_retry = !job.calls.of_task(task_id).any(LedgerEntry::forbids_retry);
+        let may_retry = !forbids_retry(job, task_id);
         (has_asked && has_agent && has_step && may_retry).then_some((role, [from, to]))
     }
 }

@@ -260,7 +260,7 @@ impl<'a> Material<'a> {
             contract.is_some()
                 && self.contract_of(other) == contract
                 && other.kind != NodeKind::Map
-                && other.parent().is_none()
+                && other.part.is_none()
         });
         let alike = alike.map(|(index, _)| index).filter(stands);
         let finished = alike.flat_map(|index| job.outputs_of(index)).last();

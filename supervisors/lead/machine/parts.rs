@@ -5,7 +5,7 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::id::{ModelName, TaskId};
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::shape::Part;
-use anthill_contracts::job::state::{JobState, TaskState};
+use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
 
 /// The author of changes to a plan that add or cancel parts.
 pub(super) const PARTS_AUTHOR: &str = "lead";
@@ -50,6 +50,29 @@ pub(super) fn tasks_of(job: &JobState, nodes: &[usize]) -> Vec<TaskId> {
 /// Returns a task, the task that has delegated it, and so on.
 pub(super) fn lineage(job: &JobState, task_id: TaskId) -> impl Iterator<Item = TaskId> {
     std::iter::successors(Some(task_id), |task_id| job.node_of(*task_id)?.1.parent())
+}
+
+/// Returns the task that a subtask ultimately works for; any other task itself.
+pub(super) fn root_of(job: &JobState, task_id: TaskId) -> TaskId {
+    lineage(job, task_id).last().unwrap_or(task_id)
+}
+
+/// Returns the calls of a task and of all subtasks below it.
+pub(super) fn calls_below(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+    let below = nodes_where(job, |node| {
+        node.parent()
+            .is_some_and(|parent| lineage(job, parent).any(|above| above == task_id))
+    });
+    let tasks = [task_id].into_iter().chain(tasks_of(job, &below));
+    tasks.flat_map(|task_id| job.calls.of_task(task_id))
+}
+
+/// Returns the task whose agent has made a task's output: for a shaped node, the selected member.
+pub(super) fn maker_of(job: &JobState, task_id: TaskId) -> TaskId {
+    let shaped = job.node_of(task_id).filter(|(_, node)| node.is_shaped());
+    let members = shaped.map(|(_, node)| tasks_of(job, &members(job, &node.id)));
+    let has_made = |member: &TaskId| job.tasks[member].output == job.tasks[&task_id].output;
+    members.into_iter().flatten().find(has_made).unwrap_or(task_id)
 }
 
 /// Returns the subplans, shaped nodes and subtasks under whose supervisors a task's agents run, the outermost first.

@@ -18,7 +18,7 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 
 use super::Invalidation;
 use super::bugs::LeadBugs;
-use super::parts::{PARTS_AUTHOR, nodes_where, tasks_of};
+use super::parts::{PARTS_AUTHOR, members, nodes_where, tasks_of};
 use super::record::Record;
 use super::standing::{NodePhase, Standing};
 
@@ -115,7 +115,15 @@ impl Reopening<'_> {
     }
 
     pub(super) fn reopen(&mut self, task_id: TaskId, item: Option<Arc<Item>>) {
-        self.drop_members(task_id);
+        if !self
+            .record
+            .job
+            .tasks
+            .get(&task_id)
+            .is_some_and(|task| task.outdated)
+        {
+            self.drop_members(task_id);
+        }
         // Earlier work is looked for anew: it is other work now.
         self.looked_up.remove(&task_id);
         self.record.emit(JobEvent::TaskReopened { task_id, item });
@@ -123,12 +131,12 @@ impl Reopening<'_> {
         self.record.forget_lessons(task_id);
     }
 
-    /// Has a shaped node start without its earlier attempts, and with its whole budget. Those of an outdated one are redone anyway.
-    fn drop_members(&mut self, task_id: TaskId) {
+    /// Has a shaped node start without its earlier attempts, and with its whole budget.
+    pub(super) fn drop_members(&mut self, task_id: TaskId) {
         let job = &self.record.job;
         let owner = job
             .node_of(task_id)
-            .filter(|(_, node)| node.is_shaped() && !job.tasks[&task_id].outdated);
+            .filter(|(_, node)| node.is_shaped() && !members(job, &node.id).is_empty());
         let Some((_, owner)) = owner else { return };
         let nodes = nodes_where(job, |node| node.within.as_ref() == Some(&owner.id));
         let drop: Vec<String> = nodes

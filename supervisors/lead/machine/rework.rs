@@ -91,6 +91,9 @@ impl<B: Bugs> Lead<B> {
             for task_id in &tasks {
                 self.phases.leave(*task_id, TaskPhase::Queued);
             }
+            if let Some(task_id) = tasks.first().filter(|_| self.awaits_new_input(index)) {
+                self.reopening().drop_members(*task_id);
+            }
             let mut deps = self.standing().dep_indexes(index);
             let restarts = self.may_restart(index);
             if restarts {

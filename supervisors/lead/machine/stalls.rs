@@ -13,10 +13,11 @@ use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::RoutingSpec;
-use anthill_contracts::job::state::{JobState, LedgerEntry, TaskState};
+use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::task::ReasonCode;
 
 use super::bugs::LeadBugs;
+use super::history::forbids_retry;
 use super::phases::{Phases, TaskPhase};
 use super::record::Record;
 use super::shares::agents_left;
@@ -42,7 +43,7 @@ impl Stalls<'_> {
         let is_stalled = failure.reason == ReasonCode::Stalled && from.kind == AgentKind::Worker;
         // The stalled agent is one of those that are left.
         let may_go_on = lost < attempts_max(job)
-            && !job.calls.of_task(task_id).any(LedgerEntry::forbids_retry)
+            && !forbids_retry(job, task_id)
             && agents_left(job, task_id).is_none_or(|left| left > 1)
             && job.ledger.task_left(task_id, Dimension::Steps) != Some(0);
         if !is_stalled || !may_go_on {

@@ -128,6 +128,17 @@ impl<B: Bugs> Lead<B> {
             && standing.dep_indexes(index).into_iter().all(is_ready)
     }
 
+    /// Whether a node is shaped, and something that it builds on, other than a member, is being redone.
+    pub(super) fn awaits_new_input(&self, index: usize) -> bool {
+        let standing = self.standing();
+        let is_input = |dep: usize| standing.plan_node(dep).is_some_and(|dep| dep.part.is_none());
+        standing.plan_node(index).is_some_and(|node| node.is_shaped())
+            && standing
+                .dep_indexes(index)
+                .into_iter()
+                .any(|dep| is_input(dep) && !standing.stands(dep))
+    }
+
     /// Makes the next move of a shaped node; false if it waits.
     pub(super) fn steer(&mut self, index: usize, node: &PlanNode) -> bool {
         let indexes = members(&self.record.job, &node.id);

@@ -190,7 +190,7 @@ impl<B: Bugs> Lead<B> {
             self.fail(
                 task_id,
                 reason,
-                "its subplan may not start another agent".to_owned(),
+                "the budget of its subplan, width or debate allows no further agent".to_owned(),
             );
             return;
         }

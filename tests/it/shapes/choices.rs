@@ -91,7 +91,7 @@ fn the_advisor_starts_with_one_agent_learns_by_kind_and_says_why() {
     });
     team.role("solver", "", &format!("rounds: 1, {CHECKED}"))
         .role("sceptic", "", "");
-    let node = "[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"solver\"\nreview = true\n";
+    let node = "[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"solver\"\n";
     team.place.write("plans/default.toml", node);
     team.place.write(
         "plans/debate.toml",

@@ -206,3 +206,91 @@ case $answer in *'did not succeed'*) echo '{"finish": "survived"}' ;; esac
     );
     assert_eq!(team.events("wait_started").len(), 1);
 }
+
+/// Returns a team with the irreversible tool `send`, which runs this script, and a helper that calls it once.
+fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
+    let team = Team::new(move |call| match () {
+        () if is(call, "solver") => solver(call),
+        () => script(call, &[("send", json!({ "to": "bob" }))]),
+    });
+    team.place.write("programs/send", send);
+    team.place.write(
+        "tools/send.toml",
+        "description = \"Sends.\"\neffect = \"irreversible\"\nprogram = [\"sh\", \"programs/send\"]\n",
+    );
+    team.place.write(
+        "policy.toml",
+        "[[rules]]\nname = \"all\"\ntools = [\"send\"]\ndecision = \"allow\"\n",
+    );
+    team.place.write(
+        "anthill.toml",
+        team.place.read("anthill.toml") + "\n[policy]\nfile = \"policy.toml\"\n",
+    );
+    team.role("solver", "delegate, lock", "delegates: [helper]")
+        .role("helper", "send", "");
+    team
+}
+
+#[test]
+fn the_write_of_a_subtask_is_not_repeated_when_its_parent_stalls_or_is_redone() {
+    let team = sending("echo '{}'", |call| match call.tool_outcomes().len() {
+        0 => script(call, &delegation(&Value::Null)),
+        _ => ask(call, "lock", &json!({ "name": "door", "release": true })),
+    });
+    assert_eq!(team.node("review = false", "").run().exit(), Some(1));
+    assert_eq!(
+        team.calls_of("helper").len(),
+        2,
+        "the stalled parent has started over"
+    );
+    team.place.run([
+        "job",
+        "invalidate",
+        "job",
+        "work",
+        "--because",
+        "again",
+        "--config",
+        "anthill.toml",
+    ]);
+    assert_eq!(
+        (
+            team.events("effect_prepared").len(),
+            team.events("effect_replayed").len()
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn a_subtask_with_a_write_in_doubt_outlives_its_deadline() {
+    let team = sending("sleep 6; kill -KILL $$", |call| {
+        script(call, &delegation(&json!({ "wait_seconds": 5 })))
+    });
+    team.node("review = false", "").run();
+    assert_eq!(team.show()["job"]["reason"], "effect_in_doubt");
+}
+
+#[test]
+fn a_summary_that_fails_replaces_nothing() {
+    let team = Team::new(|call| match call.tool_outcomes().len() {
+        _ if call.user().contains("Summarize your work") => call.says(""),
+        12 => call.says("all there"),
+        turn => ask(
+            call,
+            "claim",
+            &json!({ "name": format!("{turn}{}", "x".repeat(500)) }),
+        ),
+    });
+    assert_eq!(
+        team.role("solver", "claim", "compact_tokens: 500")
+            .node("review = false", "")
+            .result(),
+        "all there"
+    );
+    assert!(
+        (14..18).contains(&team.model.calls().len()),
+        "{}",
+        team.model.calls().len()
+    );
+}

@@ -89,3 +89,36 @@ fn outcomes_decide_between_the_two_forms() {
         forms[5]
     );
 }
+
+#[test]
+fn a_debate_starts_over_when_its_input_is_redone() {
+    let team = Team::new(|call| match call.user() {
+        user if is(call, "source") => call.says(if user.contains("too vague") {
+            "clear"
+        } else {
+            "vague"
+        }),
+        user if user.contains("clear") => call.says("agreed"),
+        _ => call.says(call.number().to_string()),
+    });
+    team.role("source", "", "").role("solver", "", "input: outputs");
+    let nodes = r#"{ id = "facts", kind = "agent", role = "source" },
+                   { id = "work", kind = "reduce", role = "solver", deps = ["facts"], debate = { with = ["solver"], rounds = 3 } }"#;
+    team.plan(nodes, "").result();
+    team.place
+        .run([
+            "job",
+            "invalidate",
+            "job",
+            "facts",
+            "--because",
+            "too vague",
+            "--config",
+            "anthill.toml",
+        ])
+        .ok();
+    assert_eq!(
+        (team.output().as_str(), team.calls_of("solver").len()),
+        ("agreed", 7 + 2)
+    );
+}
