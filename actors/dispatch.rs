@@ -58,6 +58,8 @@ pub enum CallOrder {
         /// The blob that holds its text, if the outcome comes from the ledger.
         stored: Option<Digest>,
     },
+    /// Record this blob, the outcome of a step of the fork's parent, as the step's outcome. The exchange ends.
+    Recorded(Digest),
     /// Record a page of these steps as the outcome of `expand`. The exchange ends.
     Page(Vec<StepRecord>),
     /// Stop; the lead has already decided what becomes of the task.

@@ -49,11 +49,13 @@ mod own_steps;
 mod paging;
 mod program;
 mod question;
+mod recording;
 mod shell;
 mod state;
 mod transcript;
 
 pub use crate::step_loop::{Answer, POST_ARTIFACT};
+pub use recording::Recording;
 pub use transcript::{Past, replay};
 
 /// What every agent of a job needs.
@@ -85,6 +87,8 @@ pub struct AgentPorts {
     pub sources: SourcesRef,
     /// The job's workspace, if it has one.
     pub workspace: Option<Arc<JobWorkspace>>,
+    /// The steps of the job's parent, if it is a fork.
+    pub recording: Option<Arc<Recording>>,
     /// Hears the pieces of answers, for live views; must not block.
     pub live: Arc<dyn Fn(TaskId, ModelDelta) + Send + Sync>,
 }

@@ -23,8 +23,10 @@ use anthill_bundle::roles::Roles;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, NodeId, TenantId};
-use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::provenance::Provenance;
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::GuardMode;
@@ -277,14 +279,50 @@ impl Node {
 
     /// The same under an id that the caller has written down before, and under which no job is in the store.
     pub async fn submit_as(&self, job_id: JobId, spec: impl Into<Arc<JobSpec>>) -> Result<JobRun, UserError> {
-        let (spec, bundle) = self.services.ports.bundles.of_new(spec.into()).await?;
-        let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy)?;
+        self.submit_with(job_id, spec.into(), Provenance::default()).await
+    }
+
+    /// The same for a job with an origin. A fork is given as its parent was journaled, so it may name a stored bundle, and its
+    /// workspace has been copied.
+    pub async fn submit_with(
+        &self,
+        job_id: JobId,
+        spec: Arc<JobSpec>,
+        provenance: Provenance,
+    ) -> Result<JobRun, UserError> {
+        let (bundles, is_fork) = (&self.services.ports.bundles, provenance.fork.is_some());
+        let is_kept = is_fork && !matches!(spec.bundle, Some(BundleRef::Folder(_)));
+        let (spec, bundle) = if is_kept {
+            bundles.of_fork(spec, &*self.arguments.store).await?
+        } else {
+            bundles.of_new(spec).await?
+        };
+        let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
         planner::validate_spec(&spec, &bundle.roles)?;
-        let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
+        let (spec, bundle, choices) = if is_kept {
+            (spec, bundle, Vec::new())
+        } else {
+            Box::pin(self.choose(spec, bundle)).await?
+        };
         self.check_models(&spec, &bundle.roles)?;
         let sources = self.open(&spec, Listing::Demanded).await?;
-        let (spec, copy) = workspace::copy(spec, &sources).await?;
-        self.knowledge.learn_prior(&spec, bundle.roles.bundle()).await?;
+        let (spec, copy) = if is_fork {
+            (spec, Vec::new())
+        } else {
+            workspace::copy(spec, &sources).await?
+        };
+        if !is_fork {
+            self.knowledge
+                .learn_prior(&spec, bundle.roles.bundle(), provenance.teaches_as)
+                .await?;
+        }
+        let origin = (provenance != Provenance::default()).then(|| JobEvent::ProvenanceRecorded {
+            provenance: Box::new(provenance),
+        });
+        let choices = choices.into_iter().map(|choice| JobEvent::ChoiceMade {
+            choice: Box::new(choice),
+        });
+        let opening = origin.into_iter().chain(choices).collect();
         let tenant = spec.tenant.clone();
         let run = self.run(job_id, tenant, |arguments| LeadArguments {
             spec: Some(Arc::clone(&spec)),
@@ -293,7 +331,7 @@ impl Node {
                 copy,
             ]
             .concat(),
-            choices,
+            opening,
             sources: Arc::clone(&sources),
             ..arguments
         });
@@ -303,6 +341,11 @@ impl Node {
             Some(problem) => Err(problem),
             None => Ok(run),
         }
+    }
+
+    /// Fails if the roles of a bundle could act outside the ledger in a draft.
+    pub fn check_draft(&self, bundle: &Bundle) -> Result<(), UserError> {
+        draft::check(bundle, false, &*self.arguments.policy)
     }
 
     /// Says what a job would do here and what it may cost, and does none of it.
@@ -479,7 +522,7 @@ impl Node {
             job_id,
             spec: None,
             bundle: Vec::new(),
-            choices: Vec::new(),
+            opening: Vec::new(),
             topup: None,
             invalid: None,
             request: None,

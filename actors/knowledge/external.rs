@@ -333,6 +333,7 @@ impl KnowledgeState {
             at,
             spent: None,
             refused: false,
+            version: None,
         });
         concluded.expect("the receipt was just accepted");
         Counting::Counted

@@ -14,7 +14,7 @@ use anthill_contracts::ports::knowledge::{
 };
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
-use anthill_signals::base::{KnowledgeBase, Snapshot};
+use anthill_signals::base::{Concluded, KnowledgeBase, Snapshot};
 use anthill_signals::choice::guard::Breaker;
 use anthill_signals::facts::codec;
 use anthill_signals::facts::codec::bytes::ByteReader;
@@ -24,6 +24,7 @@ use anthill_signals::facts::replica::{Earlier, Proof, RecordKey, Versions};
 use anthill_signals::facts::short::FullNumbers;
 use serde::{Deserialize, Serialize};
 
+use super::bundle_versions::BundleVersions;
 use super::open_receipts::OpenReceipts;
 use super::pages::Pages;
 
@@ -122,7 +123,7 @@ pub async fn claim_node_number(
 }
 
 /// The end of a run as it is kept.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct ConclusionRow {
     outcomes: Vec<Outcome>,
     proposals: Vec<Proposal>,
@@ -130,6 +131,45 @@ pub(super) struct ConclusionRow {
     at: Timestamp,
     #[serde(default)]
     spent: Option<Spent>,
+    #[serde(default)]
+    refused: bool,
+    #[serde(default)]
+    pub(super) taught: Taught,
+}
+
+/// What is needed to take a run's teaching back.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct Taught {
+    /// The key of its bundle's version.
+    pub(super) version: Option<Digest>,
+    /// The baseline against which it was credited.
+    pub(super) baseline: f64,
+    /// The signals that its proposals became.
+    pub(super) lessons: Vec<SignalId>,
+}
+
+impl ConclusionRow {
+    pub(super) fn into_report(self, receipt: Receipt) -> RunReport {
+        let Self {
+            outcomes,
+            proposals,
+            share,
+            at,
+            spent,
+            refused,
+            taught,
+        } = self;
+        RunReport {
+            receipt,
+            outcomes,
+            proposals,
+            share,
+            at,
+            spent,
+            refused,
+            version: taught.version,
+        }
+    }
 }
 
 /// Everything that was kept and could be read.
@@ -149,6 +189,7 @@ pub(super) struct Kept {
     pub(super) vectors: BTreeMap<Vec<u8>, Vec<i8>>,
     pub(super) cuts: StoredCuts,
     pub(super) open: OpenReceipts,
+    pub(super) versions: BundleVersions,
     /// What vouches for facts, by the keys of their rows.
     pub(super) proofs: BTreeMap<Vec<u8>, Proof>,
     /// Rows that could not be read.
@@ -271,10 +312,9 @@ impl Kept {
                 }
                 continue;
             }
-            let is_read = match kept.cuts.read(&row.key, value) {
-                Ok(false) => kept.open.read(&row.key, value),
-                read => read,
-            };
+            let is_read = kept.cuts.read(&row.key, value).and_then(|is_read| {
+                Ok(is_read || kept.open.read(&row.key, value)? || kept.versions.read(&row.key, value)?)
+            });
             if is_read.inspect_err(|error| kept.tell(&row.key, error)) != Ok(false) {
                 continue;
             }
@@ -438,14 +478,25 @@ pub(super) fn receipt_of(row: &ReceiptRow) -> Result<Receipt, KnowledgeError> {
 }
 
 /// The end of a run, as bytes.
-pub(super) fn conclusion_bytes(conclusion: &RunReport) -> Vec<u8> {
+pub(super) fn conclusion_bytes(conclusion: &RunReport, concluded: &Concluded) -> Vec<u8> {
     encode(&ConclusionRow {
         outcomes: conclusion.outcomes.clone(),
         proposals: conclusion.proposals.clone(),
         share: conclusion.share,
         at: conclusion.at,
         spent: conclusion.spent,
+        refused: conclusion.refused,
+        taught: Taught {
+            version: conclusion.version,
+            baseline: concluded.baseline,
+            lessons: concluded.signals.clone(),
+        },
     })
+}
+
+/// Returns the end of a row's run, if it has one that can be read.
+pub(super) fn conclusion_of(row: &ReceiptRow) -> Option<ConclusionRow> {
+    decode(row.conclusion.as_ref()?).ok()
 }
 
 fn encode(value: &impl Serialize) -> Vec<u8> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
@@ -25,6 +26,7 @@ use anthill_signals::facts::codec;
 use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::replica::Versions;
 use archive::{Signed, Unarchived};
+use bundle_versions::BundleVersions;
 use exchange::{Exchange, Fleet, Word};
 use external::ExternalMessage;
 use kept::{Kept, NodeRow};
@@ -35,9 +37,11 @@ use question::Question;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use recent::Recent;
 use tokio::task::JoinSet;
+use withdrawal::WithdrawalMessage;
 
 mod archive;
 mod arguments;
+mod bundle_versions;
 mod cuts;
 mod exchange;
 mod external;
@@ -55,6 +59,7 @@ mod receipts;
 mod recent;
 mod upkeep;
 mod verbs;
+mod withdrawal;
 
 pub use anthill_signals::base::Builtin;
 pub use anthill_signals::params::Params;
@@ -85,12 +90,15 @@ enum KnowledgeMessage {
     /// Takes in a signal of a person or of another program.
     Contribute {
         contribution: Box<Contribution>,
+        /// The key of the bundle version that ships it.
+        version: Option<Digest>,
         reply: Reply<Contributed>,
     },
     /// Takes in what a person thinks of a run, under a receipt of its own.
     Judge {
         receipt: Box<Receipt>,
         rating: Rating,
+        version: Option<Digest>,
         reply: Reply<()>,
     },
     /// Takes signals out of use.
@@ -125,6 +133,8 @@ enum KnowledgeMessage {
     },
     /// A request of an external agent, or a change by curation.
     External { message: ExternalMessage },
+    /// A step of withdrawing a version.
+    Withdrawal(WithdrawalMessage),
     /// Something of the exchange with other nodes.
     Exchange { word: Word },
     /// Own mail: the node has come to a fleet.
@@ -170,6 +180,7 @@ struct KnowledgeState {
     damaged: usize,
     recent: Recent,
     open: OpenReceipts,
+    versions: BundleVersions,
     /// The snapshots of running jobs.
     cuts: BTreeMap<JobId, Snapshot>,
     /// After a failed write the memory is ahead of the store, so nothing more is told or taken in.
@@ -250,6 +261,7 @@ impl KnowledgeState {
             vectors,
             cuts: _,
             open,
+            versions,
             mut keys,
             proofs,
             is_old,
@@ -308,6 +320,7 @@ impl KnowledgeState {
             damaged,
             recent: Recent::default(),
             open,
+            versions,
             cuts: BTreeMap::new(),
             failed: None,
             schedule: Schedule::default(),
@@ -363,14 +376,18 @@ impl KnowledgeState {
             } => {
                 drop(reply.send(Ok(self.base.track_records(tenant, &scope, &options, self.now()))));
             }
-            KnowledgeMessage::Contribute { contribution, reply } => {
-                self.on_contribute(&contribution, reply, permit);
-            }
+            KnowledgeMessage::Contribute {
+                contribution,
+                version,
+                reply,
+            } => self.on_contribute(&contribution, version, reply, permit),
+            KnowledgeMessage::Withdrawal(message) => self.on_withdrawal(message, permit),
             KnowledgeMessage::Judge {
                 receipt,
                 rating,
+                version,
                 reply,
-            } => self.on_judge(*receipt, rating, (reply, permit)),
+            } => self.on_judge(*receipt, (rating, version), (reply, permit)),
             KnowledgeMessage::Revoke {
                 what,
                 why,
@@ -527,9 +544,13 @@ impl KnowledgeState {
         }
         // What counts is what was issued, not what a report says was.
         conclusion.receipt.clone_from(receipt);
+        if self.versions.is_withdrawn(conclusion.version) {
+            conclusion.outcomes.clear();
+        }
         let concluded = self.base.conclude(&conclusion, self.now());
         metrics::knowledge_concluded(&concluded);
-        self.ledger.conclude(id, kept::conclusion_bytes(&conclusion));
+        self.ledger
+            .conclude(id, kept::conclusion_bytes(&conclusion, &concluded));
         if !conclusion.outcomes.is_empty() {
             self.archive_outcome(&conclusion.receipt);
         }
@@ -545,10 +566,19 @@ impl KnowledgeState {
         }
     }
 
-    fn on_contribute(&mut self, contribution: &Contribution, reply: Reply<Contributed>, permit: MailPermit) {
+    fn on_contribute(
+        &mut self,
+        contribution: &Contribution,
+        version: Option<Digest>,
+        reply: Reply<Contributed>,
+        permit: MailPermit,
+    ) {
         let taken = self.base.contribute(contribution, self.now());
         match taken {
             Ok(contributed) => {
+                let by = version.map(|version| (version, contribution.tenant));
+                self.versions
+                    .note(contributed.signal, by, contributed.is_new, &mut self.ledger);
                 self.keep(&contributed.facts);
                 self.answer_when_durable(contributed, reply, permit);
             }
@@ -705,7 +735,12 @@ impl KnowledgeState {
         }
     }
 
-    fn on_judge(&mut self, receipt: Receipt, rating: Rating, (reply, permit): (Reply<()>, MailPermit)) {
+    fn on_judge(
+        &mut self,
+        receipt: Receipt,
+        (rating, version): (Rating, Option<Digest>),
+        (reply, permit): (Reply<()>, MailPermit),
+    ) {
         let (receipt_id, at) = (receipt.receipt_id, self.arguments.clock.now());
         self.accept(&receipt);
         let verdict = Outcome {
@@ -723,6 +758,7 @@ impl KnowledgeState {
             at,
             spent: None,
             refused: false,
+            version,
         });
         match judged {
             Ok(()) => self.answer_when_durable((), reply, permit),

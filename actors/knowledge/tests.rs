@@ -185,6 +185,7 @@ pub(super) fn conclusion(receipt: &Receipt) -> RunReport {
         at: Timestamp(5),
         spent: None,
         refused: false,
+        version: None,
     }
 }
 
@@ -307,7 +308,7 @@ async fn a_persons_verdict_counts_beside_that_of_a_program_and_once() {
         .expect("it is durable");
     let by_program = rows(&store).await;
     handle
-        .judge(receipt.task_id, Rating::Bad)
+        .judge(receipt.task_id, Rating::Bad, None)
         .await
         .expect("it is durable");
     let by_both = rows(&store).await;
@@ -315,7 +316,7 @@ async fn a_persons_verdict_counts_beside_that_of_a_program_and_once() {
     kill(cell).await;
     let (handle, _) = start(Arc::clone(&store) as _).await;
     for task_id in [receipt.task_id, ask(7).task_id] {
-        let refused = handle.judge(task_id, Rating::Good).await;
+        let refused = handle.judge(task_id, Rating::Good, None).await;
         assert!(
             matches!(refused, Err(KnowledgeError::Refused { .. })),
             "{refused:?}"
@@ -341,7 +342,7 @@ async fn what_two_persons_call_harmful_is_no_longer_shown() {
         .expect("one of three");
     for (task_id, expected) in tasks.iter().zip([false, true]) {
         handle
-            .judge(*task_id, Rating::Harmful)
+            .judge(*task_id, Rating::Harmful, None)
             .await
             .expect("it is durable");
         let rows = list(&store).await;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::choice::{TrackRecord, signal_of};
@@ -188,8 +189,17 @@ impl KnowledgeHandle {
 
     /// Takes in a signal of a person or of another program; answers when it is durable.
     pub async fn contribute(&self, contribution: Contribution) -> Result<Contributed, KnowledgeError> {
+        self.contribute_as(contribution, None).await
+    }
+
+    async fn contribute_as(
+        &self,
+        contribution: Contribution,
+        version: Option<Digest>,
+    ) -> Result<Contributed, KnowledgeError> {
         self.call(|reply| KnowledgeMessage::Contribute {
             contribution: Box::new(contribution),
+            version,
             reply,
         })
         .await
@@ -230,7 +240,12 @@ impl KnowledgeHandle {
 
     /// Takes in what a person thinks of the work of a task; answers when that is durable. Refused where the task was judged
     /// before, or where nothing is kept of what its agent was shown.
-    pub async fn judge(&self, task_id: TaskId, rating: Rating) -> Result<(), KnowledgeError> {
+    pub async fn judge(
+        &self,
+        task_id: TaskId,
+        rating: Rating,
+        version: Option<Digest>,
+    ) -> Result<(), KnowledgeError> {
         let row = self.worker_row(task_id).await?;
         let row = row.ok_or_else(|| KnowledgeError::Refused {
             detail: format!(
@@ -238,11 +253,16 @@ impl KnowledgeHandle {
                  older than `knowledge.keep_receipts`"
             ),
         })?;
-        self.judge_run(kept::receipt_of(&row)?, rating).await
+        self.judge_run(kept::receipt_of(&row)?, rating, version).await
     }
 
     /// Like [`Self::judge`], for the worker's receipt from a job's journal.
-    pub async fn judge_run(&self, shown: Receipt, rating: Rating) -> Result<(), KnowledgeError> {
+    pub async fn judge_run(
+        &self,
+        shown: Receipt,
+        rating: Rating,
+        version: Option<Digest>,
+    ) -> Result<(), KnowledgeError> {
         let receipt = Receipt {
             receipt_id: ReceiptId::derive(shown.task_id, PERSON),
             ..shown
@@ -258,6 +278,7 @@ impl KnowledgeHandle {
         self.call(|reply| KnowledgeMessage::Judge {
             receipt: Box::new(receipt),
             rating,
+            version,
             reply,
         })
         .await
@@ -276,7 +297,12 @@ impl KnowledgeHandle {
 
     /// Takes in what the bundle of a new job knows from the start, as said by a person of the job's tenant. What is known
     /// already changes nothing.
-    pub async fn learn_prior(&self, spec: &JobSpec, bundle: &Bundle) -> Result<(), KnowledgeError> {
+    pub async fn learn_prior(
+        &self,
+        spec: &JobSpec,
+        bundle: &Bundle,
+        version: Option<Digest>,
+    ) -> Result<(), KnowledgeError> {
         if !spec.knowledge.used {
             return Ok(());
         }
@@ -288,6 +314,8 @@ impl KnowledgeHandle {
         // tasks that move between threads.
         let known: Vec<_> = lessons.chain(ways(bundle)).collect();
         for (scope, polarity, body) in known {
+            // A strategy is only ever chosen for a bundle that lists it.
+            let version = version.filter(|_| matches!(body, SignalBody::Text { .. }));
             let contribution = Contribution {
                 scope,
                 proposal: Proposal {
@@ -302,7 +330,7 @@ impl KnowledgeHandle {
                 born_in: None,
                 bundle: BundleClass::default(),
             };
-            self.contribute(contribution).await?;
+            self.contribute_as(contribution, version).await?;
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Once};
 
 use anthill_contracts::codes;
-use anthill_contracts::id::{ModelName, StepId};
+use anthill_contracts::id::{ModelName, StepId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::step::CallDetails;
 use anthill_contracts::job::task::ReasonCode;
@@ -19,6 +19,7 @@ use tokio::sync::SetOnce;
 use tracing::debug_span;
 
 use super::cache::CacheSlot;
+use super::recording::Recording;
 use super::state::{AgentMessage, AgentState, ModelCall, Stage};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::gate::BrokenOff;
@@ -81,7 +82,11 @@ impl AgentState {
         });
         let span =
             debug_span!(parent: &self.arguments.span, "chat", %task_id, %step_id, model = %request.model);
-        let (gate, origin) = (ports.gate.clone(), Arc::clone(&self.arguments.origin));
+        let (gate, origin, recording) = (
+            ports.gate.clone(),
+            Arc::clone(&self.arguments.origin),
+            ports.recording.clone(),
+        );
         let full = self.call.worst;
         let worst = WorstCase {
             amount: self.call.lowered.unwrap_or(full.amount),
@@ -94,9 +99,7 @@ impl AgentState {
             reply: Box::new(reply.map(|reply| ModelReply { is_summary, ..reply })),
         };
         let asking = async move {
-            if let Some(cache) = &cache
-                && let Some(reply) = cache.find().await
-            {
+            if let Some(reply) = known_reply(recording.as_deref(), cache.as_ref(), task_id, &request).await {
                 deltas(ModelDelta::Text(reply.text.clone()));
                 return replied(Ok(reply));
             }
@@ -242,6 +245,19 @@ impl AgentState {
             Some(LoopStep::Record(taken)) => self.keep((taken.step_id, taken.seq), &taken.outcome, None),
             _ => Ok(()),
         }
+    }
+}
+
+/// Returns the answer that a fork's parent or the cache has.
+async fn known_reply(
+    recording: Option<&Recording>,
+    cache: Option<&CacheSlot>,
+    task_id: TaskId,
+    request: &Arc<ModelRequest>,
+) -> Option<ModelReply> {
+    match recording {
+        Some(recording) => Box::pin(recording.reply(task_id, request)).await,
+        None => cache?.find().await,
     }
 }
 

@@ -50,22 +50,10 @@ impl CacheSlot {
             .await
             .ok()??;
         let stored: ModelReply = body(&self.ports, entry.output).await.ok()?;
-        let CacheUse::Stored { at, until, .. } = *stored.cache? else {
+        let CacheUse::Stored { at, until, .. } = **stored.cache.as_ref()? else {
             return None;
         };
-        (self.ports.clock.now() < until.min(self.expiry(at))).then(|| ModelReply {
-            text: stored.text,
-            tool_calls: stored.tool_calls,
-            stop: stored.stop,
-            model: stored.model,
-            state: stored.state,
-            cost: Amount {
-                steps: 1,
-                ..Amount::ZERO
-            },
-            cache: Some(Box::new(CacheUse::Served)),
-            ..ModelReply::default()
-        })
+        (self.ports.clock.now() < until.min(self.expiry(at))).then(|| served(stored))
     }
 
     /// Marks a complete answer, so that recording it fills the slot.
@@ -82,5 +70,22 @@ impl CacheSlot {
 
     const fn expiry(&self, at: Timestamp) -> Timestamp {
         Timestamp(at.0.saturating_add(self.lifetime.0))
+    }
+}
+
+/// Returns a recorded answer as it is served again.
+pub(super) fn served(stored: ModelReply) -> ModelReply {
+    ModelReply {
+        text: stored.text,
+        tool_calls: stored.tool_calls,
+        stop: stored.stop,
+        model: stored.model,
+        state: stored.state,
+        cost: Amount {
+            steps: 1,
+            ..Amount::ZERO
+        },
+        cache: Some(Box::new(CacheUse::Served)),
+        ..ModelReply::default()
     }
 }

@@ -235,6 +235,10 @@ impl Caller {
                     }
                 }
                 CallOrder::Return { output, stored } => return Ok(self.returned(*output, stored).await),
+                CallOrder::Recorded(digest) => {
+                    let output = transcript::body(&self.ports, digest).await;
+                    return Ok(ended(self.step_id, output.unwrap_or_else(ToolOutput::not_begun)));
+                }
                 CallOrder::Page(steps) => {
                     let page = paging::page(&self.ports, &steps, &intent.call).await;
                     return Ok(ended(self.step_id, page.unwrap_or_else(ToolOutput::not_begun)));
@@ -276,6 +280,12 @@ impl Caller {
     }
 
     async fn read(&self, call: &ToolCall, edit: Option<Arc<Value>>) -> Result<ToolOutput, Box<Obstacle>> {
+        if let Some(recording) = &self.ports.recording
+            && let Some(output) =
+                Box::pin(recording.output(self.context.task_id, call, self.program.is_some())).await
+        {
+            return Ok(output);
+        }
         let calling = async {
             let call = edited(call, edit.as_deref());
             match &self.program {

@@ -1,7 +1,7 @@
 //! Work that a program does itself, between its `step` and its `done`.
 //!
 //! A read that no rule covers starts at once, runs beside other requests, and becomes a step when it is done. Everything else is a
-//! call that the lead decides and records like any other, and runs alone.
+//! call that the lead decides and records like any other, and runs alone. So does a read in a fork, which may be on record.
 
 use std::sync::Arc;
 
@@ -53,7 +53,10 @@ impl AgentState {
             return Ok(());
         };
         let ports = &self.arguments.ports;
-        if running.own.effect != Some(StepEffect::Read) || ports.rules.may_apply(&call.tool) {
+        if running.own.effect != Some(StepEffect::Read)
+            || ports.rules.may_apply(&call.tool)
+            || ports.recording.is_some()
+        {
             return self.reserve(&action, false);
         }
         if let Err(obstacle) = ports.gate.may_call(&self.arguments.origin, &call.tool) {

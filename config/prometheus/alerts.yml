@@ -180,6 +180,16 @@ groups:
           summary: "a call of {{ $labels.tenant }} has waited for approval for {{ $value | humanizeDuration }}"
           runbook: anthill explain AnthillApprovalOld
 
+      # A person who aborts a rollout needs no alert.
+      - alert: AnthillRolloutRolledBack
+        expr: increase(anthill_daemon_ended_rollouts_total{outcome="rolled_back"}[15m]) > 0
+        for: 0m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.instance }} rolled a new version of a bundle back"
+          runbook: anthill explain AnthillRolloutRolledBack
+
   - name: anthill-providers
     rules:
       # Jobs keep retrying an unavailable provider, so an outage is visible while attempts fail; without

@@ -71,6 +71,10 @@ tests:
       - {series: 'anthill_actors_knowledge_missing_facts{instance="a", peer="two"}', values: '0x59 1001x179 0x359'}
       - {series: 'anthill_actors_knowledge_missing_facts{instance="b", peer="two"}', values: '1000x599'}
 
+      # Rollouts. Those of `b` are aborted by a person.
+      - {series: 'anthill_daemon_ended_rollouts_total{instance="a", outcome="rolled_back"}', values: '0x59 1+1x179 180x359'}
+      - {series: 'anthill_daemon_ended_rollouts_total{instance="b", outcome="aborted"}', values: '0+1x599'}
+
       # Cluster. `b` sees a quick promotion, a short lack of room and a rolling change of its settings.
       - {series: 'anthill_postgres_ready{instance="a"}', values: '1x59 0x179 1x359'}
       - {series: 'anthill_postgres_ready{instance="b"}', values: '1x59 0 1x538'}
@@ -124,6 +128,7 @@ tests:
           - {labels: '{alertname="AnthillBudgetSpent"}', value: 2}
           - {labels: '{alertname="AnthillEffectsInDoubt"}', value: 1}
           - {labels: '{alertname="AnthillApprovalOld"}', value: 1}
+          - {labels: '{alertname="AnthillRolloutRolledBack"}', value: 1}
           - {labels: '{alertname="AnthillProviderAway"}', value: 1}
           - {labels: '{alertname="AnthillBreakerOpen"}', value: 1}
           - {labels: '{alertname="AnthillNodesAway"}', value: 1}

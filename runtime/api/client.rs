@@ -120,6 +120,7 @@ impl Client {
             teaching: knowledge,
             uploads: Arc::new(Archives(exchange.clone())),
             bundles: Arc::new(Bundles(exchange.clone())),
+            rollouts: Arc::new(Bundles(exchange.clone())),
             keys: Arc::new(Keys(exchange)),
             private_paths: Arc::default(),
         }

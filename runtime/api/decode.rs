@@ -12,6 +12,7 @@ use anthill_contracts::ports::colony::{BundleRow, JobView};
 use anthill_contracts::ports::fleet::FleetNode;
 use anthill_contracts::ports::inspection::{Activity, CitedSource};
 use anthill_contracts::ports::operations::{Degradation, Health, Hold, TenantRow};
+use anthill_contracts::ports::rollouts::{Rollout, ShadowReport};
 use anthill_contracts::ports::store::{ArtifactRow, TaskRow};
 use serde_json::Value;
 
@@ -48,6 +49,7 @@ decode!(
     JobView,
     KnowledgeStats
 );
+decode!(Page<Rollout>, ShadowReport);
 decode!(Plan, Reach, SignalLife, Transcript, Tree, Trend, Value, Why);
 decode!(
     Page<ArtifactRow>,

@@ -30,6 +30,7 @@ mod problem;
 mod rates;
 mod redaction;
 mod repeats;
+mod rollouts;
 mod route;
 mod server;
 mod shares;

@@ -201,6 +201,7 @@ pub fn status_of(code: &Code) -> StatusCode {
         &codes::DATA_IN_USE,
         &codes::FENCED,
         &codes::LEASE_ENDED,
+        &codes::ROLLOUT_STATE,
         &codes::SUBMISSION_DIFFERS,
     ]) {
         return StatusCode::CONFLICT;

@@ -75,7 +75,15 @@ pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
 
 /// How the paths of requests end that do something else the second time: a second key or token, one more version back, work that is
 /// done again, a write that is sent again.
-const AT_MOST_ONCE: [&str; 5] = ["/v1/keys", "/v1/join-tokens", "/rollback", "/resume", "/resolve"];
+const AT_MOST_ONCE: [&str; 7] = [
+    "/v1/keys",
+    "/v1/join-tokens",
+    "/rollback",
+    "/advance",
+    "/fork",
+    "/resume",
+    "/resolve",
+];
 
 /// What is said of such a request whose end is not on record.
 const END_UNKNOWN: &str = "the outcome of the first request with this idempotency key is unknown: check whether it \

@@ -204,6 +204,7 @@ fn table() -> Vec<Route> {
         keys::routes(),
         uploads::routes(),
         bundles::routes(),
+        crate::rollouts::routes(),
         operations::routes(),
         nodes::routes(),
         audit::routes(),

@@ -18,6 +18,7 @@ use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::{JobEnd, JobUpdate};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::{Kind, Reason, Why};
@@ -45,6 +46,7 @@ use anthill_contracts::ports::operations::{
     AuditEntry, Collection, CollectionRequest, Degradation, DegradeRequest, Health, Hold, HoldControl,
     HoldRequest, Reloaded, Scope, TenantReads, TenantRow, Upkeep,
 };
+use anthill_contracts::ports::rollouts::{Rollout, RolloutControl, RolloutRequest, ShadowReport};
 use anthill_contracts::ports::store::{ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
 use anthill_kit::jobs::job_row;
 use axum::Router;
@@ -178,6 +180,7 @@ fn colony(job: Arc<OneJob>) -> Colony {
         teaching: Arc::clone(&nothing) as _,
         uploads: Arc::clone(&nothing) as _,
         bundles: Arc::clone(&nothing) as _,
+        rollouts: Arc::clone(&nothing) as _,
         holds: Arc::clone(&nothing) as _,
         tenants: Arc::clone(&nothing) as _,
         upkeep: Arc::clone(&nothing) as _,
@@ -301,6 +304,10 @@ impl JobControl for OneJob {
         let mut keys = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
         keys.push(submission.key);
         Box::pin(ready(Ok(self.row.job_id)))
+    }
+
+    fn fork(&self, parent: JobId, _: ForkRequest) -> Answer<'_, JobId> {
+        self.of(parent, || parent)
     }
 
     fn forecast(&self, _: JobSpec) -> Answer<'_, Forecast> {
@@ -487,6 +494,28 @@ impl Upkeep for Nothing {
 
 impl Uploads for Nothing {
     fn take(&self, _: BoxStream<'static, std::io::Result<Vec<u8>>>) -> Answer<'_, Upload> {
+        nothing()
+    }
+}
+
+impl RolloutControl for Nothing {
+    fn list(&self) -> Answer<'_, Vec<Rollout>> {
+        nothing()
+    }
+
+    fn start(&self, _: String, _: RolloutRequest) -> Answer<'_, Rollout> {
+        nothing()
+    }
+
+    fn advance(&self, _: String) -> Answer<'_, Rollout> {
+        nothing()
+    }
+
+    fn abort(&self, _: String, _: String) -> Answer<'_, Rollout> {
+        nothing()
+    }
+
+    fn shadow_report(&self, _: String) -> Answer<'_, ShadowReport> {
         nothing()
     }
 }

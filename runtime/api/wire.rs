@@ -253,6 +253,14 @@ pub(crate) struct BundlePath {
     pub(crate) name: String,
 }
 
+/// The abort of a rollout.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Abort {
+    /// The reason; at most 500 characters are kept.
+    pub(crate) because: String,
+}
+
 /// The bundle version to make active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

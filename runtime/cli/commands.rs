@@ -29,6 +29,7 @@ mod prefix;
 mod prices;
 mod reload;
 mod role;
+mod rollout;
 mod run;
 mod schema;
 mod serve;
@@ -589,6 +590,28 @@ pub struct RunOptions {
     pub metrics_addr: Option<String>,
 }
 
+/// The arguments of `anthill job fork`.
+#[derive(Debug, Args)]
+pub struct ForkArguments {
+    /// Job ID, ID prefix, or name (selects the newest job with that name)
+    pub job: String,
+    /// Run this task live in any case, with everything that depends on it
+    #[arg(long, value_name = "TASK")]
+    pub at: Option<String>,
+    /// Bundle directory, or a name on the daemon such as `triage` or `triage@2` [default: the job's own version]
+    #[arg(long, value_name = "DIR|NAME")]
+    pub bundle: Option<String>,
+    /// Model for every worker, as PROVIDER/NAME
+    #[arg(long, value_name = "MODEL")]
+    pub model: Option<ModelName>,
+    /// Execute writes that the job did not make
+    #[arg(long)]
+    pub live: bool,
+    /// Output directory [default: anthill-out/fork-NAME]
+    #[arg(long, value_name = "DIR")]
+    pub out: Option<PathBuf>,
+}
+
 /// `anthill job`.
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
@@ -707,6 +730,11 @@ pub enum JobCommand {
         /// Your rating of the work
         verdict: Verdict,
     },
+    /// Run a job again from its record, with changes, and show the difference
+    ///
+    /// Each task of the new job is served the recorded answers and lessons until its first different request, and runs live from
+    /// there. A write that the job made is answered from the record; other writes are drafted unless `--live` is given.
+    Fork(ForkArguments),
     /// Undo the writes of a finished job, the latest first
     ///
     /// Runs the tool that each write names in `undo`, under the same policy as any other call. Exits with 0 if no write
@@ -765,6 +793,9 @@ pub enum BundleCommand {
     /// What new jobs of a daemon run on.
     #[command(flatten)]
     Version(VersionCommand),
+    /// Move new jobs to a new version in stages, with automatic rollback
+    #[command(subcommand)]
+    Rollout(rollout::RolloutCommand),
     /// Remove a pushed bundle from the daemon, unless unfinished jobs use it
     Remove {
         /// Bundle name
@@ -792,7 +823,9 @@ pub enum VersionCommand {
         /// Address of the version, as printed by `anthill bundle list`
         address: Digest,
     },
-    /// Use the previous version of a bundle for new jobs
+    /// Use the previous version of a bundle for new jobs, and withdraw what the current one taught
+    ///
+    /// If a rollout is active, this aborts it instead.
     Rollback {
         /// Bundle name
         name: String,

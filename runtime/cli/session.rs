@@ -19,7 +19,9 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{Resumption, Submission};
@@ -143,11 +145,7 @@ impl<'a> Session<'a> {
     /// Submits a job whose result can be written.
     async fn begin(&mut self, spec: JobSpec, out: Option<PathBuf>) -> Result<Begun, Failure> {
         let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
-        let target = self.outputs.of_new((&spec, &bundle), out)?;
-        self.outputs.check(&target)?;
-        let folder = ResultFolder(target.folder.clone());
-        export::prepare(&target.folder)?;
-        let target = self.outputs.remember(target, None).await?;
+        let (target, folder) = self.prepare((&spec, &bundle), out).await?;
         self.view.prelude("listing files");
         let here = (&bundle, self.outputs.data_dir());
         let submission = Submission {
@@ -158,7 +156,24 @@ impl<'a> Session<'a> {
                 None => Some(format!("{:032x}", boot::random())),
             },
         };
-        let job_id = self.place.control.submit(submission).await?;
+        self.begun(self.place.control.submit(submission).await?, target, folder)
+            .await
+    }
+
+    /// Makes the folder for the result of a new job.
+    async fn prepare(
+        &self,
+        job: (&JobSpec, &Bundle),
+        out: Option<PathBuf>,
+    ) -> Result<(Target, ResultFolder), Failure> {
+        let target = self.outputs.of_new(job, out)?;
+        self.outputs.check(&target)?;
+        let folder = ResultFolder(target.folder.clone());
+        export::prepare(&target.folder)?;
+        Ok((self.outputs.remember(target, None).await?, folder))
+    }
+
+    async fn begun(&self, job_id: JobId, target: Target, folder: ResultFolder) -> Result<Begun, Failure> {
         self.record_policy(job_id).await?;
         Ok(Begun {
             job_id,
@@ -166,6 +181,33 @@ impl<'a> Session<'a> {
             target: self.outputs.remember(target, Some(job_id)).await?,
             _folder: folder,
         })
+    }
+
+    /// Carries a fork out and returns the exit code. `comparison` is set once it has stopped, however that was.
+    pub(crate) async fn fork(
+        mut self,
+        (parent, request): (JobId, ForkRequest),
+        out: Option<PathBuf>,
+        comparison: &mut Option<Comparison>,
+    ) -> Result<u8, Failure> {
+        let beginning = async {
+            let mut spec = JobSpec::clone(&*self.spec(parent).await?);
+            spec.name = name_of_copy("fork", &spec.name);
+            let (target, folder) = self
+                .prepare((&spec, &self.bundle(parent, &spec).await?), out)
+                .await?;
+            self.begun(self.place.control.fork(parent, request).await?, target, folder)
+                .await
+        };
+        let begun = match beginning.await {
+            Ok(begun) => begun,
+            Err(failure) => return self.refuse(Failure::into_problem(failure)).await,
+        };
+        let Some(row) = self.finish(begun.job_id, begun.from_seq).await? else {
+            return Ok(crate::signals::KILLED_EXIT);
+        };
+        *comparison = Some(self.place.jobs.compare([parent, row.job_id]).await?);
+        self.conclude(&row, &begun.target).await
     }
 
     /// Goes on with a job and answers with the exit code.

@@ -51,19 +51,14 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
             "Answered.",
         ),
         ["jobs", _, "resume"] if form.0.contains_key("limit") => {
-            // A limit of time is a text, such as `10m`.
-            let limit = form
-                .get("limit")
-                .parse()
-                .map_or_else(|_| json!(form.get("limit")), Value::Number);
-            (
-                own,
-                json!({ "budget": { form.get("dimension"): limit } }),
-                "The limit was changed, and the job resumed.",
-            )
+            (own, budget(form), "The limit was changed, and the job resumed.")
         }
         ["jobs", _, "resume"] => (own, json!({}), "The job was resumed."),
         ["jobs", verb @ ("cancel" | "resume")] => return bulk(api, verb, form.get("jobs")).await.map(Some),
+        ["bundles", _, "rollout", "advance"] => (own, json!({}), "The rollout advanced."),
+        ["bundles", _, "rollout", "abort"] => {
+            (own, json!({ "because": because }), "The rollout was aborted.")
+        }
         ["knowledge", signal, "revoke"] => (
             "knowledge/revocations".to_owned(),
             json!({ "what": { "signal": signal } }),
@@ -101,6 +96,16 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
         _ => return Ok(None),
     };
     change(api, &path, &body, notice).await.map(Some)
+}
+
+/// Returns the request that raises the limit of a form.
+fn budget(form: &Fields) -> Value {
+    // A limit of time is a text, such as `10m`.
+    let limit = form
+        .get("limit")
+        .parse()
+        .map_or_else(|_| json!(form.get("limit")), Value::Number);
+    json!({ "budget": { form.get("dimension"): limit } })
 }
 
 /// Sends a change, and returns its notice with whatever else the person should know.

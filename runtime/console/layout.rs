@@ -8,10 +8,11 @@ use crate::site::Site;
 use crate::visit::Visit;
 
 /// Paths and names of the sections.
-const SECTIONS: [(&str, &str); 4] = [
+const SECTIONS: [(&str, &str); 5] = [
     ("", "Needs me"),
     ("jobs", "Jobs"),
     ("knowledge", "Knowledge"),
+    ("rollouts", "Rollouts"),
     ("fleet", "Fleet"),
 ];
 

@@ -17,6 +17,7 @@ mod knowledge;
 mod needs;
 mod outputs;
 mod overview;
+mod rollouts;
 mod switches;
 mod transcript;
 
@@ -35,6 +36,7 @@ pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {
         ["knowledge"] => Ok(knowledge::list(visit).await),
         ["knowledge", signal] => knowledge::lesson(visit, signal).await,
         ["knowledge", signal, "revoke"] => knowledge::confirm(visit, signal).await,
+        ["rollouts"] => Ok(rollouts::page(visit).await),
         ["fleet"] => Ok(fleet::page(visit).await),
         ["fleet", action] => switches::confirm(visit, action)?.ok_or_else(not_found),
         _ => Err(not_found()),

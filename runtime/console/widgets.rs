@@ -81,8 +81,9 @@ pub(crate) fn stats(figures: &[(&str, Markup)]) -> Markup {
 
 pub(crate) fn badge(state: &str) -> Markup {
     let tone = match state {
-        "succeeded" | "active" | "up" | "here" | "accepted" | "ok" => "good",
-        "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" => "bad",
+        "succeeded" | "active" | "up" | "here" | "accepted" | "ok" | "completed" => "good",
+        "failed" | "quarantined" | "down" | "revoked" | "rejected" | "failing" | "rolled_back"
+        | "aborted" => "bad",
         "paused" | "waiting" | "probation" | "draft" | "draining" | "unknown" => "warn",
         "running" => "busy",
         _ => "plain",

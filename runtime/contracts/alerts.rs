@@ -49,6 +49,7 @@ alerts! {
     "AnthillBudgetSpent",
     "AnthillEffectsInDoubt",
     "AnthillApprovalOld",
+    "AnthillRolloutRolledBack",
     "AnthillProviderAway",
     "AnthillBreakerOpen",
     "AnthillNodesAway",

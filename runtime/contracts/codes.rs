@@ -254,6 +254,8 @@ codes! {
     LEASE_ENDED = "AH0721", 7, "the task's lease has ended", "stop working on the task and lease another; `anthill job why JOB` shows what became of it";
     /// A budget has refused a call of a worker or of the model endpoint.
     BUDGET_SPENT = "AH0722", 3, "a budget does not cover the call", "lower the call's output limit, or have the budget raised; `anthill explain AH0722` says how";
+    /// A rollout is not in a state that allows the request.
+    ROLLOUT_STATE = "AH0723", 6, "the bundle's rollout does not allow this", "see its state with `anthill bundle rollout status`";
     /// This node belongs to no fleet.
     FLEET_NONE = "AH0801", 6, "this node is not in a fleet", "create one with `anthill node ca init`, or join one with `anthill node join ADDRESS TOKEN`";
     /// A node cannot join.

@@ -164,6 +164,23 @@ impl JobId {
         Self(Ulid::from_parts(now_ms, random).to_bytes())
     }
 
+    /// What the id of a shadow has after its time. A random id has it once in 2^48.
+    const SHADOW: [u8; 6] = *b"shadow";
+
+    /// Returns the id of the job that shadows this one.
+    #[must_use]
+    pub fn shadow(self) -> Self {
+        let mut bytes = derive("shadow", &self.0, &[]);
+        bytes[..6].copy_from_slice(&self.0[..6]);
+        bytes[6..12].copy_from_slice(&Self::SHADOW);
+        Self(bytes)
+    }
+
+    /// Whether the job shadows another one.
+    pub fn is_shadow(self) -> bool {
+        self.0[6..12] == Self::SHADOW
+    }
+
     /// Returns the ID that stands for the run of an external agent. No job has it: its time is 0.
     pub fn external(receipt_id: ReceiptId) -> Self {
         let mut bytes = derive("external", receipt_id.as_bytes(), &[]);

@@ -17,6 +17,7 @@ pub mod obstacle;
 pub mod plan;
 pub mod posted;
 pub mod protocol;
+pub mod provenance;
 pub mod request;
 pub mod run;
 pub mod shape;

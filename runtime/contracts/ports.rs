@@ -20,6 +20,7 @@ pub mod native;
 pub mod operations;
 pub mod policy;
 pub mod program;
+pub mod rollouts;
 pub mod sources;
 pub mod store;
 pub mod tool;

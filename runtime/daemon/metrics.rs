@@ -6,6 +6,7 @@ use std::panic::PanicHookInfo;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anthill_contracts::ports::rollouts::RolloutState;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rustix::fs::statvfs;
 use tokio::runtime::Handle;
@@ -27,6 +28,12 @@ pub const SPANS: &str = "anthill_daemon_spans_total";
 pub const WEBHOOKS: &str = "anthill_daemon_webhook_deliveries_total";
 /// Scheduled times and incoming webhooks, by `outcome`.
 pub const TRIGGERS: &str = "anthill_daemon_trigger_events_total";
+/// Rollouts that are active.
+pub const ROLLOUTS: &str = "anthill_daemon_active_rollouts";
+/// Rollouts that have ended, by `outcome`.
+pub const ROLLOUT_ENDS: &str = "anthill_daemon_ended_rollouts_total";
+/// Jobs that rollouts have counted, by `arm` and `outcome`.
+pub const ROLLOUT_JOBS: &str = "anthill_daemon_rollout_jobs_total";
 /// Configuration keys whose values differ between the nodes of a cluster.
 pub const SETTINGS_DIFFERING: &str = "anthill_daemon_differing_settings";
 /// 1, with the `version` and `commit` of the program.
@@ -154,6 +161,18 @@ pub(crate) fn count_tasks() {
 }
 
 fn describe_automation() {
+    describe_gauge!(
+        ROLLOUTS,
+        "Active rollouts of bundles, the same on every node. Moves when one starts or ends."
+    );
+    describe_counter!(
+        ROLLOUT_ENDS,
+        "Rollouts by `outcome` (completed, `rolled_back`, aborted or superseded). Moves when this node ends one."
+    );
+    describe_counter!(
+        ROLLOUT_JOBS,
+        "Jobs of rollouts, by `arm` (stable or candidate) and `outcome` (succeeded or failed). Moves when one ends."
+    );
     describe_counter!(
         WEBHOOKS,
         "Outgoing webhooks, by `outcome` (delivered, failed or abandoned). Moves when an attempt ends."
@@ -164,17 +183,39 @@ fn describe_automation() {
     );
 }
 
-/// Exports the counters of webhooks and triggers from 0, so that their first increase shows.
+/// Exports the metrics of webhooks, triggers and rollouts from 0, so that their first increase shows.
 pub(crate) fn start_automation() {
     let outcomes = [
         (WEBHOOKS, &["delivered", "failed", "abandoned"][..]),
         (TRIGGERS, &["started", "skipped", "failed", "rejected"]),
+        (
+            ROLLOUT_ENDS,
+            &["completed", "rolled_back", "aborted", "superseded"],
+        ),
     ];
+    gauge!(ROLLOUTS).increment(0);
+    for (is_candidate, has_succeeded) in [(false, false), (false, true), (true, false), (true, true)] {
+        rollout_jobs(is_candidate, has_succeeded).increment(0);
+    }
     for (name, outcomes) in outcomes {
         for outcome in outcomes {
             counter!(name, "outcome" => *outcome).increment(0);
         }
     }
+}
+
+/// Returns the counter of a rollout's jobs.
+pub(crate) fn rollout_jobs(is_candidate: bool, has_succeeded: bool) -> metrics::Counter {
+    let arm = if is_candidate { "candidate" } else { "stable" };
+    counter!(ROLLOUT_JOBS, "arm" => arm, "outcome" => if has_succeeded { "succeeded" } else { "failed" })
+}
+
+pub(crate) fn rollout_ended(state: RolloutState) {
+    counter!(ROLLOUT_ENDS, "outcome" => state.as_str()).increment(1);
+}
+
+pub(crate) fn rollouts_active(count: usize) {
+    gauge!(ROLLOUTS).set(count as f64);
 }
 
 /// Counts an outgoing webhook.

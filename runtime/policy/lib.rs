@@ -11,6 +11,7 @@ pub mod key;
 pub mod lease;
 pub mod ledger;
 pub mod periods;
+pub mod rollout;
 pub mod turns;
 
 pub use ledger::{Broken, Ledger, LimitOwner, Refusal, Reserved};

@@ -187,6 +187,7 @@ impl JobFold {
             warnings: state.warnings.iter().map(ToString::to_string).collect(),
             draft: spec.draft,
             effects: state.calls.counts(),
+            provenance: state.provenance.clone(),
         })
     }
 

@@ -20,7 +20,6 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, NodeId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::call::DeferredEnd;
-use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::clock::Timestamp;
@@ -64,6 +63,7 @@ mod dispatch;
 mod ending;
 mod frames;
 mod history;
+mod inheritance;
 mod ladder;
 mod learning;
 mod listed_text;
@@ -97,6 +97,7 @@ mod workspace;
 pub use assignment::{AgentPlan, AgentTask};
 pub use bugs::{Bugs, LeadBugs, NoBugs};
 pub use call_answer::{CallAnswer, CallAnswerKind};
+pub use inheritance::Inheritance;
 pub use ladder::tier_end;
 pub use learning::unreported;
 pub use listed_text::{ListedText, LoadedText};
@@ -136,8 +137,8 @@ pub struct Lead<B = NoBugs> {
     waits_due: Option<Timestamp>,
     /// Cancelled tasks whose model calls may still end.
     leftovers: BTreeSet<TaskId>,
-    /// The choices to record if the job is new.
-    choices: Vec<Choice>,
+    /// The events that follow the submission if the job is new.
+    opening: Vec<JobEvent>,
     /// The current task of a compensation, and the write that it undoes.
     undoing: Option<(TaskId, ToolCallId)>,
     /// The changes to the workspace that belong to the review being handled.
@@ -206,7 +207,7 @@ impl<B: Bugs> Lead<B> {
             expiry_timer: None,
             waits_due: None,
             leftovers: BTreeSet::new(),
-            choices: Vec::new(),
+            opening: Vec::new(),
             undoing: None,
             merging: None,
             is_patch_asked: false,
@@ -249,11 +250,25 @@ impl<B: Bugs> Lead<B> {
         self
     }
 
-    /// The same lead for a job that was submitted with these choices.
+    /// The same lead for a job that was submitted with these choices and this provenance.
     #[must_use]
-    pub fn with_choices(mut self, choices: Vec<Choice>) -> Self {
-        self.choices = choices;
+    pub fn with_opening(mut self, events: Vec<JobEvent>) -> Self {
+        self.opening = events;
         self
+    }
+
+    /// The same lead for a fork.
+    #[must_use]
+    pub fn with_inheritance(mut self, inheritance: Arc<Inheritance>) -> Self {
+        self.record.inheritance = inheritance;
+        self
+    }
+
+    /// Whether a task may reuse the work of earlier jobs, and offer its own to later ones. A shadow is to be measured and stay
+    /// unseen, and a fork is served by its parent alone.
+    pub fn shares_work(&self, task_id: TaskId) -> bool {
+        let job = &self.record.job;
+        !job.job_id.is_shadow() && (job.fork().is_none() || self.record.inheritance.was_reused(task_id))
     }
 
     /// The job as far as it is decided; what is not yet durable is included.
@@ -434,10 +449,8 @@ impl<B: Bugs> Lead<B> {
         if let Some((spec, bundle)) = new.filter(|_| self.record.job.spec.is_none()) {
             self.record.outbox.blobs.extend(bundle);
             self.record.emit(JobEvent::JobSubmitted { spec });
-            for choice in std::mem::take(&mut self.choices) {
-                self.record.emit(JobEvent::ChoiceMade {
-                    choice: Box::new(choice),
-                });
+            for event in std::mem::take(&mut self.opening) {
+                self.record.emit(event);
             }
         }
         let job = &self.record.job;

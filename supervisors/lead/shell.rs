@@ -23,11 +23,12 @@ use anthill_contracts::id::{JobId, NodeId, StepId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::bundle::{Bundle, BundleRef, RoleInput};
-use anthill_contracts::job::choice::Choice;
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::{DocumentSlice, Passage};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::provenance::ForkPoint;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::state::JobState;
 use anthill_contracts::job::workspace::TOOLS;
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::ports::clock::Clock;
@@ -50,7 +51,9 @@ use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span, debug, info, info_span, warn};
 
 use super::budgeted_job::BudgetedJob;
+use super::fork::Parent;
 use super::journal::fold;
+use super::machine::Inheritance;
 use super::machine::{AgentPlan, AgentTask, Cx, Invalidation, JobRequest, Lead, LeadInput, LeadStep, Prices};
 use crate::lead::machine::{Lookup, PartialResult, PlanProposal, PlanRequest, Reading};
 use crate::metrics;
@@ -133,8 +136,8 @@ pub(crate) struct LeadArguments {
     pub(crate) spec: Option<Arc<JobSpec>>,
     /// The body of a new job's bundle.
     pub(crate) bundle: Vec<Blob>,
-    /// The choices that were made for a new job.
-    pub(crate) choices: Vec<Choice>,
+    /// The choices and the provenance of a new job.
+    pub(crate) opening: Vec<JobEvent>,
     pub(crate) topup: Option<Limits>,
     /// Work that a person calls wrong.
     pub(crate) invalid: Option<Invalidation>,
@@ -278,7 +281,7 @@ impl LeadShell {
     /// Takes the lease, folds the journal and begins.
     async fn open(
         myself: ActorRef<Mail<LeadMessage>>,
-        arguments: LeadArguments,
+        mut arguments: LeadArguments,
     ) -> Result<Self, ActorProcessingErr> {
         let services = &arguments.services;
         let lease = services
@@ -289,12 +292,17 @@ impl LeadShell {
             0 => BudgetedJob::new(arguments.job_id),
             _ => fold(&*services.store, arguments.job_id).await?,
         };
-        let spec = job.spec.as_ref().or(arguments.spec.as_ref());
-        let bundles = &services.ports.bundles;
-        let roles = bundles
-            .of_known(spec.map(|spec| &**spec), &*services.store)
-            .await?;
-        let ports = agent_ports(&arguments, spec.map(|spec| &**spec), &roles)?;
+        let spec = job.spec.clone().or_else(|| arguments.spec.clone());
+        let spec = spec.as_deref();
+        let roles = services.ports.bundles.of_known(spec, &*services.store).await?;
+        let mut ports = agent_ports(&arguments, spec, &roles)?;
+        let inheritance = match fork_point(&job, &arguments.opening) {
+            Some(point) => {
+                Box::pin(inherit((point, &job), spec, &mut ports, &mut arguments.services)).await?
+            }
+            None => Arc::default(),
+        };
+        let services = &arguments.services;
         let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
@@ -319,7 +327,8 @@ impl LeadShell {
             machine: Lead::new(job, lease.last_seq, roles)
                 .with_tools(tools, prices)
                 .with_rules(policy)
-                .with_choices(arguments.choices.clone()),
+                .with_opening(arguments.opening.clone())
+                .with_inheritance(inheritance),
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
@@ -625,7 +634,7 @@ impl LeadShell {
             self.arguments.services.ports.knowledge.release(job.job_id);
         }
         let services = &self.arguments.services;
-        if let Some(spec) = &job.spec {
+        if let Some(spec) = job.spec.as_ref().filter(|_| !job.job_id.is_shadow()) {
             let took = services.outages.uptime().saturating_sub(self.began);
             metrics::job_ended(&spec.tenant, job.status, job.reason, took);
         }
@@ -664,6 +673,44 @@ impl LeadShell {
     }
 }
 
+/// Returns where a job branches off, if it is a fork.
+fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
+    job.fork().or_else(|| {
+        opening.iter().find_map(|event| match event {
+            JobEvent::ProvenanceRecorded { provenance } => provenance.fork,
+            _ => None,
+        })
+    })
+}
+
+/// Has a fork's agents and recalls served from its parent's record, and returns what its lead is served.
+async fn inherit(
+    (point, job): (ForkPoint, &JobState),
+    spec: Option<&JobSpec>,
+    ports: &mut AgentPorts,
+    services: &mut LeadServices,
+) -> Result<Arc<Inheritance>, ActorProcessingErr> {
+    let parent = Parent::read(&*services.store, point.parent, job.job_id, point.at).await?;
+    let is_draft = spec.is_some_and(|spec| spec.draft);
+    if parent.job.spec.is_none() && !is_draft {
+        // It could repeat the parent's writes.
+        return Err(StoreError::NoJob { job_id: point.parent }.into());
+    }
+    let theirs = services
+        .ports
+        .bundles
+        .of_known(parent.job.spec.as_deref(), &*services.store)
+        .await?;
+    ports.recording = Some(Arc::new(parent.recording(
+        Arc::clone(&services.store),
+        job,
+        [&theirs, &ports.roles],
+    )));
+    let inheritance = parent.inheritance(is_draft);
+    services.ports.knowledge = Arc::new(parent.knowledge(Arc::clone(&services.ports.knowledge)));
+    Ok(Arc::new(inheritance))
+}
+
 /// Returns what the agents of a job need.
 fn agent_ports(
     arguments: &LeadArguments,
@@ -692,6 +739,7 @@ fn agent_ports(
     let tools = services.ports.tools.iter().filter(is_offered).cloned().collect();
     Ok(AgentPorts {
         workspace,
+        recording: None,
         roles: Arc::clone(roles),
         natives: Arc::clone(&services.ports.natives),
         programs: Arc::clone(&services.ports.programs),
@@ -908,9 +956,9 @@ impl LeadShell {
 
     pub(super) fn look_up(&mut self, lookup: Lookup) {
         let (ports, job_id) = (self.ports.clone(), self.arguments.job_id);
+        let (task_id, shares_work) = (lookup.task_id, self.machine.shares_work(lookup.task_id));
         self.spawn(async move {
-            let task_id = lookup.task_id;
-            let key = key_of(&lookup, &ports).await;
+            let key = key_of(&lookup, &ports).await.filter(|_| shares_work);
             let memo = match key {
                 None => None,
                 Some(key) => {

@@ -106,6 +106,21 @@ impl Bundles {
         Ok((self.name_in(JobSpec::clone(&spec), &kept), kept))
     }
 
+    /// The same for a fork that keeps its parent's bundle.
+    pub(crate) async fn of_fork(
+        &self,
+        spec: Arc<JobSpec>,
+        store: &dyn Store,
+    ) -> Result<(Arc<JobSpec>, Arc<Kept>), UserError> {
+        let kept = Kept::new(self.of_known(Some(&spec), store).await?)?;
+        let spec = if spec.bundle.is_some() {
+            self.name_in(JobSpec::clone(&spec), &kept)
+        } else {
+            spec
+        };
+        Ok((spec, Arc::new(kept)))
+    }
+
     /// Returns a job that names this bundle by its address.
     pub(crate) fn name_in(&self, spec: JobSpec, kept: &Kept) -> Arc<JobSpec> {
         let address = kept.body.digest();

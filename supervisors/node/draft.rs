@@ -8,29 +8,42 @@ use anthill_contracts::job::bundle::{Bundle, CheckSpec, Run};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::policy::Policy;
+use anthill_contracts::ports::policy::{Policy, Rules};
 use anthill_contracts::ports::program::Program;
 
 /// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft could act
-/// outside the ledger.
+/// outside the ledger. A draft uses no knowledge, unless it is a fork, which is shown what its parent was.
 pub(super) fn apply(
     mut spec: Arc<JobSpec>,
     bundle: &Bundle,
     policy: &dyn Policy,
+    is_fork: bool,
 ) -> Result<Arc<JobSpec>, UserError> {
-    let rules = policy
-        .rules(bundle)
-        .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))?;
-    if !spec.draft && !rules.is_draft(&spec.tenant) {
-        return Ok(spec);
+    if rules(bundle, policy)?.is_draft(&spec.tenant) || spec.draft {
+        check(bundle, spec.workspace.is_some(), policy)?;
+        let draft = Arc::make_mut(&mut spec);
+        draft.draft = true;
+        draft.knowledge.used &= is_fork;
     }
+    Ok(spec)
+}
+
+fn rules(bundle: &Bundle, policy: &dyn Policy) -> Result<Arc<dyn Rules>, UserError> {
+    policy
+        .rules(bundle)
+        .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))
+}
+
+/// Fails if a draft on this bundle could act outside the ledger.
+pub(super) fn check(bundle: &Bundle, has_workspace: bool, policy: &dyn Policy) -> Result<(), UserError> {
+    let rules = rules(bundle, policy)?;
     let is_unsafe = |(name, program): &(&str, &Program)| {
         (program.may.network.is_open() || !program.may.write.is_empty()) && !rules.is_safe_in_draft(name)
     };
     let bash = bundle
         .bash
         .iter()
-        .filter(|_| spec.workspace.is_some())
+        .filter(|_| has_workspace)
         .map(|program| (BASH, program));
     if let Some((name, program)) = programs(bundle).chain(bash).find(is_unsafe) {
         let reach = if program.may.network.is_open() {
@@ -57,9 +70,7 @@ pub(super) fn apply(
         );
         return Err(UserError::new(&codes::DRAFT_UNSAFE, message));
     }
-    let draft = Arc::make_mut(&mut spec);
-    (draft.draft, draft.knowledge.used) = (true, false);
-    Ok(spec)
+    Ok(())
 }
 
 /// Returns the programs that a draft may start, each with the name of its role or tool.

@@ -189,6 +189,7 @@ async fn ends_of(
             proposals: Vec::new(),
             share,
             at,
+            version: None,
         });
     Ok(ends.into_iter().chain(unknown).collect())
 }

@@ -23,13 +23,28 @@ impl Node {
         (job_id, task_id): (JobId, TaskId),
         rating: Rating,
     ) -> Result<(), UserError> {
+        let provenance = store
+            .job(job_id)
+            .await?
+            .and_then(|row| row.provenance)
+            .unwrap_or_default();
+        if provenance.fork.is_some() {
+            return Err(UserError::new(
+                &codes::VERDICT_REFUSED,
+                "a fork teaches nothing: judge the task of its parent",
+            ));
+        }
         let journaled = match self.arguments.archive {
             Some(_) => last_worker_receipt(store, job_id, task_id).await?,
             None => None,
         };
         let judged = match journaled {
-            Some(receipt) => self.knowledge.judge_run(receipt, rating).await,
-            None => self.knowledge.judge(task_id, rating).await,
+            Some(receipt) => {
+                self.knowledge
+                    .judge_run(receipt, rating, provenance.teaches_as)
+                    .await
+            }
+            None => self.knowledge.judge(task_id, rating, provenance.teaches_as).await,
         };
         judged.map_err(|error| match error {
             KnowledgeError::Refused { detail } => UserError::new(&codes::VERDICT_REFUSED, detail),

@@ -332,3 +332,24 @@ def test_a_comparison_notices_other_documents(daemon, page):
     expect(page.get_by_role("rowheader", name="inputs")).to_be_visible()
     page.goto(f"{daemon.url}/console/jobs/{again}/compare")
     expect(page.get_by_text("Equal: goal, inputs")).to_be_visible()
+
+
+def test_a_rollout_is_watched_advanced_and_aborted(daemon, page):
+    daemon.start()
+    for words in ("Be clear.", "Be brief."):
+        daemon.write("notes/bundle.toml", 'name = "notes"')
+        daemon.write(
+            "notes/roles/writer.md", f"---\nanthill: {{input: none}}\n---\n{words}"
+        )
+        daemon.run("bundle", "push", "notes").check_returncode()
+    daemon.api("bundles/notes/rollout", {"shadow_percent": 100})
+    sign_in(page, f"{daemon.url}/console/rollouts", daemon.admin)
+    expect(page.locator("[aria-current=step]")).to_have_text("shadow 100%")
+    expect(page.locator("main")).to_contain_text("Pairs: 0")
+    button(page, "Advance now").click()
+    expect(page.locator("[aria-current=step]")).to_have_text("10%")
+    page.get_by_text("Abort…").click()
+    page.get_by_label("Reason").fill("<b>too brief</b>")
+    button(page, "Abort").click()
+    expect(page.locator("main")).to_contain_text("<b>too brief</b>")
+    assert daemon.api("rollouts")["rows"][0]["state"] == "aborted"

@@ -123,6 +123,7 @@ impl Teacher {
             proposals: Vec::new(),
             share: Visibility::Tenant,
             at: Timestamp(self.now),
+            version: None,
         };
         self.base.conclude(&conclusion, self.now);
     }

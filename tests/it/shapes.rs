@@ -24,13 +24,13 @@ const RUN: [&str; 4] = ["run", "job.toml", "--config", "anthill.toml"];
 const CHECKED: &str = "checks: [{program: [grep, -qx, right], speaks: text}]";
 
 /// A bundle and the model that its roles use.
-struct Team {
-    model: ModelServer,
-    place: Workplace,
+pub(crate) struct Team {
+    pub(crate) model: ModelServer,
+    pub(crate) place: Workplace,
 }
 
 impl Team {
-    fn new(answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(answer: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Self {
         let (model, place) = (ModelServer::start(answer), crate::bundles::programs::workplace());
         model.configure(&place, Protocol::Openai, "");
         place.write("bundle.toml", "name = \"team\"\n");
@@ -38,7 +38,7 @@ impl Team {
     }
 
     /// Writes a role whose prompt is `You are NAME.`. `own` has its settings under `anthill`, as the entries of a flow mapping.
-    fn role(&self, name: &str, tools: &str, own: &str) -> &Self {
+    pub(crate) fn role(&self, name: &str, tools: &str, own: &str) -> &Self {
         let usual = [("input", "none"), ("output", "text")];
         let usual = usual.iter().filter(|(key, _)| !own.contains(&format!("{key}:")));
         let usual = usual
@@ -65,7 +65,7 @@ impl Team {
         )
     }
 
-    fn plan(&self, nodes: &str, more: &str) -> &Self {
+    pub(crate) fn plan(&self, nodes: &str, more: &str) -> &Self {
         self.job(&format!("shape = \"plan\"\nplan.nodes = [{nodes}]\n{more}"))
     }
 
@@ -75,7 +75,7 @@ impl Team {
 
     /// Runs the job, and returns its result.
     #[track_caller]
-    fn result(&self) -> String {
+    pub(crate) fn result(&self) -> String {
         self.run().ok();
         self.output()
     }
@@ -103,7 +103,7 @@ impl Team {
     }
 
     /// Returns the fields of the latest job's events of one kind.
-    fn events(&self, kind: &str) -> Vec<Value> {
+    pub(crate) fn events(&self, kind: &str) -> Vec<Value> {
         let events = self.place.run(["job", "events", "job", "--json"]).stdout();
         let events = events
             .lines()
@@ -130,7 +130,7 @@ impl Team {
         task.unwrap_or_else(|| panic!("no `{node}` in {show}")).clone()
     }
 
-    fn calls_of(&self, role: &str) -> Vec<Call> {
+    pub(crate) fn calls_of(&self, role: &str) -> Vec<Call> {
         self.model
             .calls()
             .into_iter()
@@ -153,7 +153,7 @@ impl Gate {
     }
 }
 
-fn is(call: &Call, role: &str) -> bool {
+pub(crate) fn is(call: &Call, role: &str) -> bool {
     call.system().starts_with(&format!("You are {role}."))
 }
 
@@ -169,7 +169,7 @@ fn ask(call: &Call, name: &str, args: &Value) -> Response {
 }
 
 /// Calls these tools one after the other, and then answers with their results on one line.
-fn script(call: &Call, steps: &[(&str, Value)]) -> Response {
+pub(crate) fn script(call: &Call, steps: &[(&str, Value)]) -> Response {
     let outcomes = call.tool_outcomes();
     if let Some((name, args)) = steps.get(outcomes.len()) {
         return ask(call, name, args);

@@ -59,5 +59,6 @@ pub fn job_row() -> JobRow {
         warnings: Vec::new(),
         draft: false,
         effects: anthill_contracts::job::call::CallCounts::default(),
+        provenance: None,
     }
 }

@@ -152,6 +152,7 @@ fn world(seed: u64) -> [Kind; 4] {
                 tokens_out: 0,
             }),
             refused: false,
+            version: None,
         };
         base.conclude(&report, now);
         base.tick(now);

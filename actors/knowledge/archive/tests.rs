@@ -239,10 +239,10 @@ async fn an_outcome_and_a_verdict_count_once_on_whichever_node_reports_them() {
     );
 
     two.handle
-        .judge_run(counted.clone(), Rating::Bad)
+        .judge_run(counted.clone(), Rating::Bad, None)
         .await
         .expect("it is the first");
-    let second = one.handle.judge_run(counted, Rating::Good).await;
+    let second = one.handle.judge_run(counted, Rating::Good, None).await;
     assert!(
         matches!(second, Err(KnowledgeError::Refused { .. })),
         "{second:?}"

@@ -20,32 +20,7 @@ pub(super) type Flaw = (String, &'static str);
 
 /// Returns the first problem of a node's shape.
 pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(), Flaw> {
-    if let Some(needs) = &node.needs {
-        let bytes: usize = needs
-            .tags
-            .iter()
-            .chain(&needs.tools)
-            .chain([&needs.about])
-            .map(|text| text.trim().len())
-            .sum();
-        let has_role = matches!(node.kind, NodeKind::Agent | NodeKind::Map | NodeKind::Reduce);
-        demand(has_role, "has `needs`, but its kind takes no role", "remove it")?;
-        demand(
-            (1..=NEEDS_BYTES_MAX).contains(&bytes),
-            "has empty or overlong `needs`",
-            "set `about`, `tags` or `tools`, in at most 4096 bytes",
-        )?;
-        let named = node
-            .role
-            .as_ref()
-            .and_then(|name| Some((name, roles.bundle().role(name)?)));
-        if let Some(lack) = named.and_then(|(name, role)| RoleCard::new(name, role, "").lacks(needs)) {
-            return Err((
-                format!("names a role that does not meet its `needs` ({lack})"),
-                "remove `role`, or change the card",
-            ));
-        }
-    }
+    of_needs(node, roles)?;
     if !node.is_shaped() {
         return Ok(());
     }
@@ -109,6 +84,35 @@ pub(super) fn flaw(node: &PlanNode, roles: &Roles, spec: &JobSpec) -> Result<(),
             "select first, and write in a later node",
         ))
     })
+}
+
+fn of_needs(node: &PlanNode, roles: &Roles) -> Result<(), Flaw> {
+    let Some(needs) = &node.needs else { return Ok(()) };
+    let bytes: usize = needs
+        .tags
+        .iter()
+        .chain(&needs.tools)
+        .chain([&needs.about])
+        .map(|text| text.trim().len())
+        .sum();
+    let has_role = matches!(node.kind, NodeKind::Agent | NodeKind::Map | NodeKind::Reduce);
+    demand(has_role, "has `needs`, but its kind takes no role", "remove it")?;
+    demand(
+        (1..=NEEDS_BYTES_MAX).contains(&bytes),
+        "has empty or overlong `needs`",
+        "set `about`, `tags` or `tools`, in at most 4096 bytes",
+    )?;
+    let named = node
+        .role
+        .as_ref()
+        .and_then(|name| Some((name, roles.bundle().role(name)?)));
+    if let Some(lack) = named.and_then(|(name, role)| RoleCard::new(name, role, "").lacks(needs)) {
+        return Err((
+            format!("names a role that does not meet its `needs` ({lack})"),
+            "remove `role`, or change the card",
+        ));
+    }
+    Ok(())
 }
 
 fn demand(holds: bool, problem: &str, remedy: &'static str) -> Result<(), Flaw> {

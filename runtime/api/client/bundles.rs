@@ -1,4 +1,4 @@
-//! Bundles of a daemon, as the port for them has them.
+//! Bundles of a daemon and their rollouts, as the ports for them have them.
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -6,11 +6,12 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow};
+use anthill_contracts::ports::rollouts::{Rollout, RolloutControl, RolloutRequest, ShadowReport};
 use reqwest::Method;
 use reqwest::header::CONTENT_TYPE;
 
 use super::exchange::Exchange;
-use crate::wire::{Promotion, TAR};
+use crate::wire::{Abort, Promotion, TAR};
 
 /// The bundles that a key may push and name.
 pub(super) struct Bundles(pub(super) Exchange);
@@ -59,9 +60,56 @@ impl BundleControl for Bundles {
     }
 }
 
+impl RolloutControl for Bundles {
+    fn list(&self) -> Answer<'_, Vec<Rollout>> {
+        Box::pin(self.0.all::<Rollout>("/v1/rollouts"))
+    }
+
+    fn start(&self, bundle: String, request: RolloutRequest) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            self.0
+                .answer(self.0.post(&format!("{}/rollout", path_of(&bundle)?), &request)?)
+                .await
+        })
+    }
+
+    fn advance(&self, bundle: String) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            self.0
+                .answer(
+                    self.0
+                        .request(Method::POST, &format!("{}/rollout/advance", path_of(&bundle)?)),
+                )
+                .await
+        })
+    }
+
+    fn abort(&self, bundle: String, because: String) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            self.0
+                .answer(self.0.post(
+                    &format!("{}/rollout/abort", path_of(&bundle)?),
+                    &Abort { because },
+                )?)
+                .await
+        })
+    }
+
+    fn shadow_report(&self, bundle: String) -> Answer<'_, ShadowReport> {
+        Box::pin(async move {
+            self.0
+                .answer(
+                    self.0
+                        .request(Method::GET, &format!("{}/rollout/shadow", path_of(&bundle)?)),
+                )
+                .await
+        })
+    }
+}
+
 /// Where a bundle is read and changed. Its name becomes a part of a path, where a dot or a slash would lead elsewhere.
 fn path_of(name: &str) -> Result<String, UserError> {
-    if is_name(name) {
+    if name.splitn(2, '@').all(is_name) {
         return Ok(format!("/v1/bundles/{name}"));
     }
     let message = format!("bundle `{name}` not found");

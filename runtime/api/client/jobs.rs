@@ -13,6 +13,7 @@ use anthill_contracts::job::comparison::Comparison;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
@@ -280,6 +281,13 @@ impl JobControl for Jobs {
         Box::pin(async move {
             let request = self.0.post("/v1/forecasts", &spec)?;
             self.0.answer::<Forecast>(request).await
+        })
+    }
+
+    fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId> {
+        Box::pin(async move {
+            let request = self.0.post(&format!("/v1/jobs/{parent}/fork"), &request)?;
+            Ok(self.0.answer::<Submitted>(request).await?.job_id)
         })
     }
 

@@ -85,6 +85,7 @@ pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Con
         BundleCommand::Lock { dir } => servers::lock(common, &dir, console),
         BundleCommand::List => list(common, console),
         BundleCommand::Version(command) => change(common, command, console),
+        BundleCommand::Rollout(command) => super::rollout::perform(common, command, console),
         BundleCommand::Remove { name } => remove(common, &name, console),
     }
 }
@@ -459,6 +460,10 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
     if !row.is_in_use {
         let promote = common.call().command(&format!("bundle promote {name} {address}"));
         console.line(format!("to use it for new jobs: {promote}"))?;
+        let rollout = common
+            .call()
+            .command(&format!("bundle rollout start {name} {}", version.number));
+        console.line(format!("or in stages: {rollout}"))?;
     }
     Ok(0)
 }

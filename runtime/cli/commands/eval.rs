@@ -30,21 +30,25 @@ pub(super) fn perform(common: &Common, command: EvalCommand, console: &mut Conso
     match command {
         EvalCommand::Run { bundle, only, seed } => {
             let evals = evals::ready(&bundle, &bundle, only.as_deref())?;
-            run(common, (&evals, seed), console)
+            let setting = common.begin(None)?;
+            blocking::block_on_all_cores(async {
+                Box::pin(run((&setting, common.quiet), (&evals, seed), console)).await
+            })
         }
         EvalCommand::Record { job, inputs, out } => record(common, &job, (inputs, out), console),
         EvalCommand::Compare { one, other, seeds } => compare(common, (&one, &other, seeds), console),
     }
 }
 
-fn run(common: &Common, (evals, seed): (&[ReadyEval], u64), console: &mut Console) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
-    let audience = Audience::of(console, common.quiet);
+/// Runs evals and prints how they went. Fails if one did not pass.
+pub(super) async fn run(
+    (setting, is_quiet): (&Setting, bool),
+    (evals, seed): (&[ReadyEval], u64),
+    console: &mut Console,
+) -> Result<u8, Failure> {
     announce_drafts(evals);
-    let progress = Progress::new(&setting, audience, runs_of(evals));
-    let runs = blocking::block_on_all_cores(async {
-        Box::pin(run_all(&setting.config, (evals, seed), &progress, console)).await
-    });
+    let progress = Progress::new(setting, Audience::of(console, is_quiet), runs_of(evals));
+    let runs = Box::pin(run_all(&setting.config, (evals, seed), &progress, console)).await;
     progress.close();
     tell(&runs?, console)
 }

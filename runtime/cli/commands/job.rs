@@ -31,6 +31,7 @@ const FIELDS_CHARS_MAX: usize = 160;
 pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Console) -> Result<u8, Failure> {
     match command {
         JobCommand::Resume { job, ending } => return run::resume(common, &job, None, (ending, console)),
+        JobCommand::Fork(arguments) => return run::fork(common, arguments, console),
         JobCommand::Cancel { job } => return run::cancel(common, &job, console),
         JobCommand::Compensate { job } => return run::compensate(common, &job, console),
         JobCommand::Keep { job, release } => return gc::keep(common, (&job, !release), console),
@@ -90,6 +91,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
                 transcript::print(&*jobs, (&job, &task, step), console).await
             }
             JobCommand::Resume { .. }
+            | JobCommand::Fork(_)
             | JobCommand::Cancel { .. }
             | JobCommand::Compensate { .. }
             | JobCommand::Keep { .. }
@@ -247,6 +249,16 @@ fn show_head((shown, next): (&JobView, Option<String>), console: &mut Console) -
     console.line(format!("{} `{}` {standing}{reason}", job.job_id, job.name))?;
     console.line(format!("  goal       {}", words::shortened(&job.goal, 200)))?;
     console.line(format!("  tenant     {}", job.tenant))?;
+    if let Some(version) = job
+        .provenance
+        .as_ref()
+        .and_then(|provenance| provenance.version.as_ref())
+    {
+        console.line(format!("  version    {version}"))?;
+    }
+    if let Some(fork) = job.provenance.as_ref().and_then(|provenance| provenance.fork) {
+        console.line(format!("  fork of    {}", fork.parent))?;
+    }
     console.line(format!("  submitted  {}", words::moment(job.submitted_at)))?;
     console.line(format!("  updated    {}", words::moment(job.updated_at)))?;
     console.line(format!(

@@ -1,9 +1,10 @@
-//! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel, compensate; and watching one.
+//! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel, compensate, fork; and watching one.
 
 use anthill_actors::planner;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::WorkspaceSpec;
 use anthill_contracts::knowledge::report::Rating;
@@ -12,7 +13,7 @@ use anthill_contracts::ports::model::Models as _;
 use clap::ValueEnum;
 use serde_json::json;
 
-use crate::commands::{Common, JobArguments, RunArguments, RunOptions, prefix};
+use crate::commands::{Common, ForkArguments, JobArguments, RunArguments, RunOptions, prefix, why};
 use crate::config::Config;
 use crate::connect::Workplace;
 use crate::console::{Console, Failure};
@@ -166,6 +167,49 @@ pub(super) fn resume(
         }
         let how = Continuation::Resume(Resumption { budget, invalid });
         Box::pin(session.resume(job_id, how, ending.out)).await
+    })
+}
+
+/// Forks a job, follows the fork, and prints how it differs.
+pub(super) fn fork(common: &Common, arguments: ForkArguments, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let audience = Audience::of(console, common.quiet);
+    blocking::block_on_all_cores(async {
+        let jobs = connect::jobs(&setting).await?;
+        let parent = prefix::job(&*jobs, &arguments.job).await?;
+        let at = match &arguments.at {
+            Some(task) => Some(prefix::task(&jobs.tasks(parent).await?, task)?.task_id),
+            None => None,
+        };
+        drop(jobs);
+        // As for `bundle show`, a typed `--server` decides between a directory and a name.
+        let local = |name: &String| {
+            std::fs::canonicalize(name)
+                .ok()
+                .filter(|_| !common.asks_server)
+                .map(|path| path.display().to_string())
+        };
+        let bundle = arguments.bundle.map(|name| local(&name).unwrap_or(name));
+        let request = ForkRequest {
+            at,
+            bundle,
+            model: arguments.model,
+            live: arguments.live,
+        };
+        let session =
+            Session::open(&setting, (audience, &mut *console), || setting.config_for(parent)).await?;
+        let mut comparison = None;
+        let exit = Box::pin(session.fork((parent, request), arguments.out, &mut comparison)).await;
+        match comparison {
+            Some(comparison) if console.is_json() => console.object(&json!({ "comparison": comparison }))?,
+            Some(comparison) => drop(
+                console
+                    .line("")
+                    .and_then(|()| why::tell_differences(&comparison, console))?,
+            ),
+            None => {}
+        }
+        exit
     })
 }
 

@@ -59,6 +59,10 @@ pub enum Subject {
     Verdicts,
     /// The final or current status.
     End,
+    /// The result, line by line.
+    Result,
+    /// The writes that were made or drafted, by tool.
+    Effects,
     /// The score.
     Score,
     /// The cost in US dollars.
@@ -71,7 +75,7 @@ pub enum Subject {
 
 impl Subject {
     /// Every subject, in the order in which they are told.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Goal,
         Self::Inputs,
         Self::Bundle,
@@ -81,6 +85,8 @@ impl Subject {
         Self::Lessons,
         Self::Verdicts,
         Self::End,
+        Self::Result,
+        Self::Effects,
         Self::Score,
         Self::Cost,
         Self::Tokens,
@@ -99,6 +105,8 @@ impl Subject {
             Self::Lessons => "lessons",
             Self::Verdicts => "verdicts",
             Self::End => "end",
+            Self::Result => "result",
+            Self::Effects => "effects",
             Self::Score => "score",
             Self::Cost => "cost",
             Self::Tokens => "tokens",

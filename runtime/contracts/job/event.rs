@@ -18,6 +18,7 @@ use crate::job::choice::Choice;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanPatch};
+use crate::job::provenance::Provenance;
 use crate::job::shape::Selection;
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
@@ -30,7 +31,7 @@ use crate::ports::clock::Timestamp;
 /// Version of the encoding of events. Raise it when an event, a field or an enum value is added: `tests/compat/` lists those of
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
 /// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text; format 6 adds workspaces; format 7
-/// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls and cached answers.
+/// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls, cached answers and provenance.
 pub const EVENT_FORMAT: u8 = 8;
 
 /// An event in a job's journal.
@@ -412,7 +413,7 @@ pub enum JobEvent {
         call_id: ToolCallId,
         /// Sequence number of its step within the task.
         seq: u32,
-        /// The earlier call.
+        /// The earlier call, which may be one of a fork's parent.
         of: ToolCallId,
     },
     /// A task released its agent and its reservations to wait for a person, a subtask or other tasks.
@@ -472,6 +473,11 @@ pub enum JobEvent {
         task_id: TaskId,
         /// The outcome.
         outcome: Box<WaitOutcome>,
+    },
+    /// The job runs on a version of a bundle, takes part in a rollout, or is a fork.
+    ProvenanceRecorded {
+        /// Its origin.
+        provenance: Box<Provenance>,
     },
 }
 
@@ -569,6 +575,7 @@ impl JobEvent {
             Self::ResultSelected { .. } => "result_selected",
             Self::WaitStarted { .. } => "wait_started",
             Self::WaitEnded { .. } => "wait_ended",
+            Self::ProvenanceRecorded { .. } => "provenance_recorded",
         }
     }
 

@@ -22,6 +22,7 @@ use crate::job::extracted::StoredText;
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::{Item, Plan, PlanNode};
+use crate::job::provenance::{ForkPoint, Provenance};
 use crate::job::spec::JobSpec;
 use crate::job::step::StepRecord;
 use crate::job::task::{ReasonCode, TaskStatus};
@@ -150,6 +151,9 @@ pub struct JobState {
     /// The choices made at its submission.
     #[serde(default)]
     pub choices: Vec<Choice>,
+    /// Its origin.
+    #[serde(default)]
+    pub provenance: Option<Box<Provenance>>,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -361,6 +365,7 @@ impl JobState {
             workspace: WorkspaceState::default(),
             waits: Waits::default(),
             choices: Vec::new(),
+            provenance: None,
         }
     }
 
@@ -456,6 +461,7 @@ impl JobState {
             JobEvent::WaitStarted { wait } => self.waits.start(wait, &self.tasks),
             JobEvent::WaitEnded { task_id, outcome } => self.waits.end(*task_id, outcome, &self.tasks),
             JobEvent::ChoiceMade { choice } => self.note_choice(choice),
+            JobEvent::ProvenanceRecorded { provenance } => self.provenance = Some(provenance.clone()),
             JobEvent::CallDecided { .. }
             | JobEvent::ApprovalAnswered { .. }
             | JobEvent::EffectPrepared { .. }
@@ -494,6 +500,11 @@ impl JobState {
             self.expose(receipt.task_id, &receipt);
         }
         self.choices.push(choice.clone());
+    }
+
+    /// Returns where the job branches off, if it is a fork.
+    pub fn fork(&self) -> Option<ForkPoint> {
+        self.provenance.as_ref()?.fork
     }
 
     /// Whether the job has a workspace.

@@ -78,7 +78,7 @@ pub struct CallDetails {
     /// Whether the model summarized its conversation, which then continues from that summary.
     #[serde(default)]
     pub summary: bool,
-    /// Whether the answer came from the answer cache.
+    /// Whether the answer came from the answer cache, or from the record of a fork's parent.
     #[serde(default)]
     pub cached: bool,
     /// The key under which the answer cache holds this step's answer.

@@ -147,4 +147,6 @@ pub struct RunReport {
     pub spent: Option<Spent>,
     /// Whether checks have refused its work in all rounds.
     pub refused: bool,
+    /// The key of its bundle's version, under which what it teaches can be withdrawn.
+    pub version: Option<Digest>,
 }

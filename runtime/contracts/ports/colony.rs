@@ -24,6 +24,7 @@ use crate::job::comparison::Comparison;
 use crate::job::event::Frame;
 use crate::job::forecast::Forecast;
 use crate::job::plan::Plan;
+use crate::job::provenance::ForkRequest;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
 use crate::job::why::Why;
@@ -42,6 +43,7 @@ use crate::ports::gateway::Gateway;
 use crate::ports::identity::{Caller, KeyControl};
 use crate::ports::inspection::Inspection;
 use crate::ports::operations::{HoldControl, TenantReads, Upkeep};
+use crate::ports::rollouts::RolloutControl;
 use crate::ports::store::{ALL_ROWS, ArtifactRow, AuditReport, JobFilter, JobRow, StepRow, TaskRow};
 
 /// What a method answers later.
@@ -68,6 +70,8 @@ pub struct Colony {
     pub uploads: Arc<dyn Uploads>,
     /// Bundles that jobs can name.
     pub bundles: Arc<dyn BundleControl>,
+    /// New versions of bundles on their way into use.
+    pub rollouts: Arc<dyn RolloutControl>,
     /// Keys for further callers.
     pub keys: Arc<dyn KeyControl>,
     /// Work that is held back.
@@ -228,6 +232,9 @@ pub trait JobControl: Send + Sync {
     /// Says what a job would do and what it may cost, and does none of it. What the caller may not submit is refused.
     fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast>;
 
+    /// Starts a job that is served the record of another one until its requests differ. Returns its id when it is durable.
+    fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId>;
+
     /// Goes on with a job that has paused or lost its process. Answers when its lead has begun.
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()>;
 
@@ -371,6 +378,12 @@ pub trait Admission: Send + Sync {
     /// Rejects resuming an admitted job whose tenant has since lost access to its inputs or bundle. Blocks on the disk.
     fn readmit(&self, spec: &JobSpec) -> Result<(), UserError> {
         let _ = spec;
+        Ok(())
+    }
+
+    /// Rejects a caller that could not have submitted a journaled job's inputs itself. Blocks on the disk.
+    fn check_inputs(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
+        let _ = (caller, spec);
         Ok(())
     }
 

@@ -51,11 +51,13 @@ pub enum ControlSpace {
     Webhooks,
     /// The state of each schedule, by its name.
     Schedules,
+    /// The latest rollout of each bundle and its withdrawn versions, by tenant and name.
+    Rollouts,
 }
 
 impl ControlSpace {
     /// Every space.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Keys,
         Self::Submissions,
         Self::Probes,
@@ -74,13 +76,20 @@ impl ControlSpace {
         Self::Sessions,
         Self::Webhooks,
         Self::Schedules,
+        Self::Rollouts,
     ];
 
     /// Whether nodes cache its rows. In a shared store, a write to such a space raises the control version in the same transaction.
     pub const fn is_watched(self) -> bool {
         matches!(
             self,
-            Self::Keys | Self::Holds | Self::Bundles | Self::Levels | Self::Settings | Self::Fleet
+            Self::Keys
+                | Self::Holds
+                | Self::Bundles
+                | Self::Levels
+                | Self::Settings
+                | Self::Fleet
+                | Self::Rollouts
         )
     }
 
@@ -105,6 +114,7 @@ impl ControlSpace {
             Self::Sessions => "sessions",
             Self::Webhooks => "webhooks",
             Self::Schedules => "schedules",
+            Self::Rollouts => "rollouts",
         }
     }
 }

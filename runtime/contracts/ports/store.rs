@@ -22,6 +22,7 @@ use crate::job::event::{Frame, JobEvent, Reuse};
 use crate::job::level::Level;
 use crate::job::obstacle::Obstacle;
 use crate::job::plan::Plan;
+use crate::job::provenance::Provenance;
 pub use crate::job::status::JobStatus;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
@@ -327,6 +328,9 @@ pub struct JobRow {
     /// Numbers of its writes and of its calls that wait for a person.
     #[serde(default)]
     pub effects: CallCounts,
+    /// The version of its bundle, its part in a rollout, or the job that it was forked from; absent if it has none of these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Box<Provenance>>,
 }
 
 impl JobRow {

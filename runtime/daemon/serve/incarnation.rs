@@ -12,7 +12,7 @@
 //! |- incarnation: stores, then all that follows
 //! |  |- node (one_for_one): executor, knowledge, tenants
 //! |  `- services (one_for_one): probes, integrity, collector, fleet, census, budgets, levels, reflection, gateway,
-//! |     schedules, webhooks
+//! |     schedules, webhooks, rollouts
 //! `- edge (one_for_one): socket, http
 //! ```
 
@@ -24,6 +24,7 @@ use std::time::Duration;
 use crate::services::holds::{HoldService, HoldServiceArguments};
 use crate::services::jobs::{JobService, JobServiceArguments};
 use crate::services::knowledge::{KnowledgeService, KnowledgeServiceArguments, Reflection};
+use crate::services::rollouts::{RolloutParts, Rollouts};
 use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -285,6 +286,7 @@ impl Incarnation {
             clock: Arc::clone(&own.clock),
         });
         let holds = holds.await?;
+        let rollouts = rollouts(ground, parts, cluster).await?;
         let collector = collector(ground, config, parts, cluster);
         collector.serve();
         ground.keys.follow(cluster);
@@ -320,6 +322,7 @@ impl Incarnation {
             bundles: ground.bundles.clone(),
             keys: ground.keys.clone(),
             holds,
+            rollouts: Arc::clone(&rollouts),
             tenants: tenants.clone(),
             private_paths: ground.private_paths.clone(),
             upkeep: upkeep(ground, parts, &collector, &inspector),
@@ -328,7 +331,8 @@ impl Incarnation {
         services = services
             .with("gateway", gateway.clone(), GatewayService::run)
             .with("schedules", inspector.schedules.clone(), Schedules::run)
-            .with("webhooks", inspector.webhooks.clone(), Webhooks::run);
+            .with("webhooks", inspector.webhooks.clone(), Webhooks::run)
+            .with("rollouts", rollouts, Rollouts::run);
         if let Some(hashes) = hashes {
             services = services.with("settings", (cluster.clone(), hashes), settings::watch);
         }
@@ -455,6 +459,26 @@ fn services(
         .with("levels", rule, |(serve, shares, clock)| {
             degrade::regulate(serve, shares, clock)
         })
+}
+
+/// Opens the rollouts, and has them place new jobs.
+async fn rollouts(
+    ground: &Ground,
+    parts: &RuledParts,
+    cluster: &Cluster,
+) -> Result<Arc<Rollouts>, UserError> {
+    let rollouts = Rollouts::open(RolloutParts {
+        control: Arc::clone(&ground.control) as _,
+        store: Arc::clone(&parts.own.store) as _,
+        bundles: ground.bundles.clone(),
+        serve: ground.live.clone(),
+        node: parts.own.node.clone(),
+        cluster: cluster.clone(),
+        clock: Arc::clone(&parts.own.clock),
+    })
+    .await?;
+    parts.jobs.roll_out(Arc::clone(&rollouts));
+    Ok(rollouts)
 }
 
 /// Returns the service for workers and the model endpoint.

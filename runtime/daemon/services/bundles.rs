@@ -107,6 +107,15 @@ impl Record {
     }
 }
 
+/// The versions of a pushed bundle.
+pub(crate) struct Versions {
+    /// The oldest first.
+    pub(crate) all: Vec<BundleVersion>,
+    pub(crate) in_use: BundleVersion,
+    /// Whether the name can be rolled back.
+    pub(crate) has_earlier: bool,
+}
+
 /// A record, and how often it was written.
 #[derive(Debug, Clone, Default)]
 struct Known {
@@ -155,9 +164,24 @@ impl PushedBundles {
         Ok(Self(Arc::new(shared)))
     }
 
-    /// Returns the local path of the version that a tenant's name points to.
+    /// Returns the local path of the version that a tenant's name points to, or of `NAME@NUMBER`.
     pub async fn find(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
         self.0.place(tenant, name).await
+    }
+
+    /// Returns the versions of a tenant's bundle, if it has pushed one under this name.
+    pub(crate) async fn versions(
+        &self,
+        tenant: &TenantId,
+        name: &str,
+    ) -> Result<Option<Versions>, UserError> {
+        let record = self.0.record(tenant, name).await?.record;
+        let in_use = record.used.last().and_then(|address| record.version(*address));
+        Ok(in_use.map(|in_use| Versions {
+            in_use,
+            has_earlier: record.used.len() > 1,
+            all: record.versions,
+        }))
     }
 
     /// Returns the version in use of each of a tenant's bundles that can be read.
@@ -198,10 +222,18 @@ impl PushedBundles {
 
 impl Shared {
     async fn place(&self, tenant: &TenantId, name: &str) -> Result<Option<PathBuf>, UserError> {
-        let known = self.record(tenant, name).await?;
-        let Some(&digest) = known.record.used.last() else {
-            return Ok(None);
+        let (name, number) = name
+            .split_once('@')
+            .map_or((name, None), |(name, number)| (name, Some(number)));
+        let Record { versions, used } = self.record(tenant, name).await?.record;
+        let digest = match number {
+            Some(number) => versions
+                .iter()
+                .find(|version| version.number.to_string() == number)
+                .map(|version| version.address),
+            None => used.last().copied(),
         };
+        let Some(digest) = digest else { return Ok(None) };
         let key = FileKey {
             tenant: tenant.clone(),
             kind: FileKind::Bundle,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::services::holds::{HoldService, NameCheckedHolds};
 use crate::services::jobs::JobService;
 use crate::services::knowledge::KnowledgeService;
+use crate::services::rollouts::Rollouts;
 use crate::services::tenants::TenantService;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -49,6 +50,8 @@ pub(crate) struct LocalGate {
     pub(crate) serve: LiveConfig,
     /// Bundles that callers push.
     pub(crate) bundles: PushedBundles,
+    /// Their new versions on the way into use.
+    pub(crate) rollouts: Arc<Rollouts>,
     /// By which callers are known.
     pub(crate) keys: Keys,
     /// Workers, and calls of the model endpoint.
@@ -93,13 +96,15 @@ impl LocalGate {
             serve: self.serve.clone(),
             models: Arc::clone(&self.upkeep.models),
         };
+        let rollouts = self.rollouts.of(caller, bundles);
         Colony {
             jobs,
             control: self.jobs.control(caller),
             knowledge: self.knowledge.reads(caller),
             teaching: self.knowledge.control(self.teaching.clone(), caller),
             uploads: intake::uploads(self.uploads.clone(), self.serve.clone(), caller),
-            bundles,
+            bundles: Arc::clone(&rollouts) as _,
+            rollouts,
             keys: self.keys.control(caller),
             holds: Arc::new(holds),
             tenants: self.tenants.reads(caller),

@@ -156,6 +156,29 @@ impl Admission for Intake {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
+    fn check_inputs(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
+        let (serve, tenant) = (self.serve.now(), &spec.tenant);
+        let is_open = |input: &InputSpec| match Input::of(&input.path, tenant) {
+            Input::Upload(..) | Input::Folder(..) => true,
+            Input::Local => {
+                let mut folders = serve.folders.values().filter(|folder| folder.is_for(tenant));
+                folders.any(|folder| input.path.starts_with(&folder.resolved))
+                    && !self.files.holds(&input.path)
+            }
+        };
+        let is_privileged = spec
+            .workspace
+            .as_ref()
+            .is_some_and(|workspace| workspace.hidden || workspace.apply);
+        if caller.is_owner || spec.inputs.iter().all(is_open) && !is_privileged {
+            return Ok(());
+        }
+        Err(UserError::new(
+            &codes::CALLER_REFUSED,
+            "the job has inputs that only the daemon's owner may use",
+        ))
+    }
+
     fn offers(&self) -> Resources {
         let equipment = self.equipment.as_ref();
         equipment.map_or_else(Resources::new, |equipment| equipment.offers(&self.serve.now()))

@@ -6,14 +6,15 @@
 //! because a request is dropped wherever it stands when its connection breaks, and a run must not be left half begun.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use acting::Acting;
 use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::OpenCalls;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::cluster::Assignment;
@@ -40,6 +41,7 @@ use turns::Turns;
 use wall::Wall;
 
 use crate::services::cluster::Cluster;
+use crate::services::rollouts::Rollouts;
 use anthill_supervisors::node::{JobRun, LedJob, Node};
 
 mod acting;
@@ -50,6 +52,7 @@ mod claims;
 mod commands;
 mod comparing;
 mod control;
+mod copies;
 mod draining;
 mod leads;
 mod opening;
@@ -123,6 +126,8 @@ struct Shared {
     /// How often it has gone on with held jobs.
     liftings: AtomicU64,
     bodies: Arc<Bodies>,
+    /// Only a daemon has rollouts.
+    rollouts: OnceLock<Arc<Rollouts>>,
 }
 
 /// Room for one run of a job.
@@ -142,8 +147,16 @@ impl Room {
         }
     }
 
-    /// Waits for the end of a run, and releases its job.
-    async fn follow(self, JobRun { job_id, watch }: JobRun) {
+    /// Waits for the end of a run, releases its job, and counts it for its rollout.
+    async fn follow(self, run: JobRun) {
+        let (job_id, rollouts) = (run.job_id, self.shared.rollouts.get().cloned());
+        self.release_at_end(run).await;
+        if let Some(rollouts) = rollouts {
+            Box::pin(rollouts.ended(job_id)).await;
+        }
+    }
+
+    async fn release_at_end(self, JobRun { job_id, watch }: JobRun) {
         let (shared, tenant) = (&self.shared, self.place.tenant.clone());
         shared.changed.notify_waiters();
         let end = watch.into_end().await;
@@ -157,7 +170,10 @@ impl Room {
         if shared.node.is_leading(job_id) {
             return;
         }
-        if end.status.is_terminal() {
+        // Nobody would answer a shadow or raise its budget.
+        let is_stuck =
+            job_id.is_shadow() && !matches!(end.reason, Some(ReasonCode::Held | ReasonCode::Interrupted));
+        if end.status.is_terminal() || is_stuck && shared.node.cancel(job_id).await.is_ok() {
             return shared.assign(Assignment::new(job_id, tenant)).await;
         }
         // While its last calls ended, what it had met may have been lifted: it was not paused yet, and was passed over.
@@ -191,11 +207,17 @@ impl JobService {
             is_serving: AtomicBool::default(),
             liftings: AtomicU64::default(),
             bodies: Arc::default(),
+            rollouts: OnceLock::new(),
         };
         Self {
             shared: Arc::new(shared),
             tasks: Tasks::default(),
         }
+    }
+
+    /// Lets rollouts place new jobs and count their ends.
+    pub(crate) fn roll_out(&self, rollouts: Arc<Rollouts>) {
+        self.shared.rollouts.get_or_init(|| rollouts);
     }
 
     /// Lets this many jobs run at once from now on. Where more do, they go on, and their places go when they end.

@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
     BundleClass, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome, PROPOSALS_PER_RUN_MAX,
-    Polarity, Proposal, Signal, SignalBody, Trigger, Visibility,
+    Polarity, Proposal, Receipt, Signal, SignalBody, Trigger, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,8 @@ pub struct Concluded {
     pub signals: Vec<SignalId>,
     /// Proposals that were refused, and why.
     pub refused: Vec<Refusal>,
+    /// The baseline against which it was credited.
+    pub baseline: f64,
 }
 
 /// Why a signal is not taken in.
@@ -107,31 +109,13 @@ impl Learner<'_> {
             return concluded;
         };
         let tenant = Origin::tenant_number(&receipt.tenant);
-        let shown: Vec<credit::Shown> = receipt
-            .exposures
-            .iter()
-            .map(|exposure| credit::Shown {
-                signal: exposure.signal,
-                mean: f64::from(exposure.mean_micro) / 1e6,
-                kept: exposure.kept,
-                own: self.held.is_born_in(exposure.signal, receipt.job_id),
-            })
-            .collect();
-        let run = credit::Run {
-            scope: ScopeId::of(&receipt.scope),
-            bundle: receipt.bundle,
-            y: f64::from(outcome.score_milli.min(1000)) / 1000.0,
-            class: outcome.class,
-            arm: receipt.arm,
-            shown: &shown,
-            harm: outcome.harm,
-            now,
-        };
+        let shown = shown(self.held, receipt);
+        let run = run(receipt, &outcome, &shown, now);
         self.counts.concluded += 1;
         concluded
             .facts
             .extend(self.held.name_scopes(tenant, &receipt.scope));
-        self.settle(tenant, &receipt.scope, &run, &mut concluded.facts);
+        concluded.baseline = self.settle(tenant, &receipt.scope, &run, &mut concluded.facts);
         // An agent's own word moves no weight, and no figure either.
         if let Some(spent) = conclusion
             .spent
@@ -145,8 +129,14 @@ impl Learner<'_> {
     }
 
     /// Writes a run down: what it leaves is cut to the regime that this node sees, and where a signal of it has broken,
-    /// this node votes for a new one.
-    fn settle(&mut self, tenant: u128, scope: &ScopePath, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
+    /// this node votes for a new one. Returns the baseline.
+    fn settle(
+        &mut self,
+        tenant: u128,
+        scope: &ScopePath,
+        run: &credit::Run<'_>,
+        facts: &mut Vec<Fact>,
+    ) -> f64 {
         let params = self.held.params.clone();
         self.views.refresh(self.held, tenant, run.now);
         let blank = (run.now, BeliefCache::blank(self.held.origin(tenant)));
@@ -171,8 +161,8 @@ impl Learner<'_> {
         for scope in &scopes {
             facts.extend(used().filter_map(|signal| votes::fold(replica, writer, &reader, *scope, signal)));
         }
-        let weight = |origin| view.weight(origin);
-        facts.extend(credit::settle_believing(replica, writer, &params, run, weight));
+        let baseline = credit::baseline(replica, run.scope, run.now, &params, |origin| view.weight(origin));
+        facts.extend(credit::settle_against(replica, writer, run, baseline));
         let votes: Vec<Fact> = scopes
             .iter()
             .filter_map(|scope| votes::vote(replica, writer, &reader, *scope, used()))
@@ -180,6 +170,7 @@ impl Learner<'_> {
         self.counts.votes += votes.len() as u64;
         facts.extend(votes);
         self.views.put(tenant, expiry, view);
+        baseline
     }
 
     /// Seconds what others have voted for, as far as this node's facts say the same.
@@ -372,6 +363,36 @@ impl Learner<'_> {
             }
         }
         facts
+    }
+}
+
+/// Returns the signals of a receipt as credit sees them.
+pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
+    let shown = receipt.exposures.iter().map(|exposure| credit::Shown {
+        signal: exposure.signal,
+        mean: f64::from(exposure.mean_micro) / 1e6,
+        kept: exposure.kept,
+        own: held.is_born_in(exposure.signal, receipt.job_id),
+    });
+    shown.collect()
+}
+
+/// Returns a run as credit sees it.
+pub(super) fn run<'a>(
+    receipt: &Receipt,
+    outcome: &Outcome,
+    shown: &'a [credit::Shown],
+    now: u64,
+) -> credit::Run<'a> {
+    credit::Run {
+        scope: ScopeId::of(&receipt.scope),
+        bundle: receipt.bundle,
+        y: f64::from(outcome.score_milli.min(1000)) / 1000.0,
+        class: outcome.class,
+        arm: receipt.arm,
+        shown,
+        harm: outcome.harm,
+        now,
     }
 }
 

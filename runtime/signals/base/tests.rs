@@ -105,6 +105,7 @@ fn conclusion(receipt: &Receipt, score_milli: u16, class: EvidenceClass) -> RunR
         at: Timestamp(NOW),
         spent: None,
         refused: false,
+        version: None,
     }
 }
 

@@ -170,10 +170,15 @@ pub fn settle_believing(
     run: &Run<'_>,
     weight: impl Fn(Origin) -> i64,
 ) -> Vec<Fact> {
+    let base = baseline(replica, run.scope, run.now, params, weight);
+    settle_against(replica, writer, run, base)
+}
+
+/// Credits a finished run against a given baseline.
+pub fn settle_against(replica: &mut Replica, writer: &mut Writer, run: &Run<'_>, base: f64) -> Vec<Fact> {
     if run.class == EvidenceClass::SelfReport {
         return Vec::new();
     }
-    let base = baseline(replica, run.scope, run.now, params, weight);
     let entry = Entry {
         replica,
         writer,

@@ -213,12 +213,9 @@ pub fn twin(
     if pins::is_pinned(replica, view.own().tenant, signal.id) {
         return None;
     }
-    let record = Record::of(replica, view, signal, now, params);
-    let harms = 1.0 - record.posterior(params).above(TWIN_LOSS) >= TWIN_FROM;
-    let (confirmed, _) = record.confirmed(signal, view.own());
     let has_twin = |other: &Signal| other.polarity == Polarity::Avoid && other.parents.contains(&signal.id);
     let mut tree = replica.tree(crate::facts::fact::ScopeId::tree_of(&signal.scope));
-    if !harms || !confirmed || tree.any(|other| has_twin(other)) {
+    if !is_refuted(replica, view, signal, now, params) || tree.any(|other| has_twin(other)) {
         return None;
     }
     Some(Proposal {
@@ -226,8 +223,19 @@ pub fn twin(
         body: signal.body.clone(),
         trigger: signal.trigger.clone(),
         parents: vec![signal.id],
-        source: format!("runs that followed {}", signal.id),
+        source: twin_source(signal.id),
     })
+}
+
+/// Whether the evidence against advice warrants a warning.
+pub fn is_refuted(replica: &Replica, view: &BeliefCache, signal: &Signal, now: u64, params: &Params) -> bool {
+    let record = Record::of(replica, view, signal, now, params);
+    1.0 - record.posterior(params).above(TWIN_LOSS) >= TWIN_FROM && record.confirmed(signal, view.own()).0
+}
+
+/// Returns the source of the warning against this advice.
+pub fn twin_source(advice: SignalId) -> String {
+    format!("runs that followed {advice}")
 }
 
 /// What is on record of one signal at its own scope, which contains the runs of the scopes below.

@@ -15,6 +15,7 @@ use anthill_contracts::job::event::{Escalation, JobEvent, Reuse};
 use anthill_contracts::job::extracted;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::{Condition, Item, NodeKind, Plan, PlanNode, PlanPatch};
+use anthill_contracts::job::provenance::{ForkPoint, Provenance, Trial};
 use anthill_contracts::job::shape::Selection;
 use anthill_contracts::job::spec::{
     InputSpec, JobSpec, KnowledgeSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec,
@@ -288,6 +289,20 @@ pub fn events() -> Vec<JobEvent> {
         onto: 1,
     });
     events.extend(shape_events(reader(0)));
+    let provenance = Box::new(Provenance {
+        version: Some("sample@2".to_owned()),
+        teaches_as: Some(body("version").digest()),
+        trial: Some(Trial {
+            rollout_id: body("rollout").digest(),
+            stage: 1,
+            is_candidate: true,
+        }),
+        fork: Some(ForkPoint {
+            parent: JobId::new(1, 1),
+            at: Some(reader(0)),
+        }),
+    });
+    events.push(JobEvent::ProvenanceRecorded { provenance });
     events
 }
 

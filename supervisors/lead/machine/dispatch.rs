@@ -85,7 +85,11 @@ impl<B: Bugs> Lead<B> {
             CallState::Prepared => self.recover(cx, &call),
             _ => {
                 // The agent may read the outcome's blob, so it must be durable.
-                let order = order_for(entry);
+                let inherited = self.record.inheritance.call_behind(entry);
+                let order = inherited.map_or_else(
+                    || order_for(entry),
+                    |call| call.order().unwrap_or_else(|| order_for(&call.entry)),
+                );
                 self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
             }
         }
@@ -157,6 +161,9 @@ impl<B: Bugs> Lead<B> {
             });
             return self.on_call(cx, from, intent);
         }
+        if self.inherits(call) {
+            return self.on_call(cx, from, intent);
+        }
         // An agent cannot wear approvers down by asking again.
         let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
             let was_asked = entry.state == CallState::Expired
@@ -172,6 +179,32 @@ impl<B: Bugs> Lead<B> {
             }
             None => self.decide(cx, call),
         }
+    }
+
+    /// Answers a call of a fork from its parent's record, if that has the call and the policy does not deny it now.
+    fn inherits(&mut self, call: &Pending<'_>) -> bool {
+        let (task_id, call_id) = (call.from.task_id, call.intent.call_id);
+        let is_model = self.role_of(task_id).is_some_and(|role| role.is_model());
+        let found = self
+            .record
+            .inheritance
+            .call(&self.record.job, task_id, call.intent, is_model);
+        let found = found.filter(|_| self.ruling(call).decision != Decision::Deny);
+        let Some((of, state)) = found.map(|found| (found.entry.call_id, found.entry.state)) else {
+            return false;
+        };
+        let detail = format!("answered from the record of the parent, where it is {state}");
+        self.record_decision(call, PolicyRuling::without_rule(Decision::Allow, &detail), None);
+        self.record.emit(JobEvent::EffectReplayed {
+            task_id,
+            call_id,
+            seq: self.next_seq(call.from),
+            of,
+        });
+        if matches!(state, CallState::Denied | CallState::Expired | CallState::Failed) {
+            self.settle(call_id, CallState::Failed, &detail);
+        }
+        true
     }
 
     /// Evaluates the policy for a call that is about to run, and acts on the result.

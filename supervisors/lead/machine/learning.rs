@@ -261,7 +261,8 @@ impl Record {
 
     fn run_report(&self, (receipt, state): (Receipt, &ReceiptState), outcomes: Vec<Outcome>) -> RunReport {
         let spec = self.job.spec.as_ref();
-        let is_telling = !self.had_less(state.task_id);
+        // A fork repeats runs that have been counted.
+        let is_telling = !self.had_less(state.task_id) && self.job.fork().is_none();
         RunReport {
             outcomes: outcomes.into_iter().filter(|_| is_telling).collect(),
             proposals: self.lessons_of(receipt.receipt_id, state),
@@ -270,6 +271,11 @@ impl Record {
             spent: self.spent_behind(receipt.receipt_id, state.task_id),
             refused: self.was_refused(receipt.receipt_id, state.task_id),
             receipt,
+            version: self
+                .job
+                .provenance
+                .as_ref()
+                .and_then(|provenance| provenance.teaches_as),
         }
     }
 

@@ -85,12 +85,16 @@ pub(super) fn ask(record: &mut Record, task_id: TaskId, node: &PlanNode, wording
         let attempt = task.map_or(0, |task| task.attempt) + 1;
         let now = record.now.0;
         let until = node.wait.map(|wait| Timestamp(now.saturating_add(wait.0)));
+        let inherited = record.inheritance.answer(task_id, node, wording.as_deref());
         record.emit(JobEvent::TaskStarted { task_id, attempt });
         record.emit(JobEvent::QuestionAsked {
             task_id,
             until,
             wording,
         });
+        if let Some((text, fork)) = inherited.zip(record.job.fork()) {
+            close(record, task_id, (text, Some(fork.parent.to_string())));
+        }
     }
     wait(record, task_id);
 }

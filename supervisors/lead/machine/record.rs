@@ -21,6 +21,7 @@ use anthill_policy::ledger::{Refusal, Reserved};
 
 use super::assignment::receipt_of;
 use super::bugs::LeadBugs;
+use super::inheritance::Inheritance;
 use super::{Cx, LeadStep};
 use crate::lead::budgeted_job::BudgetedJob;
 
@@ -40,6 +41,7 @@ pub(super) struct Record {
     walls_raised: u32,
     /// Whether an event since the last look at waiting calls may have ended one.
     pub(super) may_end_waits: bool,
+    pub(super) inheritance: Arc<Inheritance>,
 }
 
 /// What this lead is about with the knowledge as to one run.
@@ -82,6 +84,7 @@ impl Record {
             level: Level::Usual,
             walls_raised: 0,
             may_end_waits: false,
+            inheritance: Arc::default(),
         }
     }
 

@@ -125,7 +125,22 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 30] = [
+const UNMOVED: [(&str, &str, &str); 33] = [
+    (
+        "anthill_daemon_active_rollouts",
+        "a rollout",
+        "tests/it/rollouts/canary.rs::a_worse_candidate_is_rolled_back_by_itself",
+    ),
+    (
+        "anthill_daemon_ended_rollouts_total",
+        "a rollout",
+        "tests/it/rollouts/canary.rs::a_worse_candidate_is_rolled_back_by_itself",
+    ),
+    (
+        "anthill_daemon_rollout_jobs_total",
+        "a rollout",
+        "tests/it/rollouts/canary.rs::a_worse_candidate_is_rolled_back_by_itself",
+    ),
     (
         "anthill_daemon_trigger_events_total",
         "a trigger",

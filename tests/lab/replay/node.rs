@@ -232,6 +232,7 @@ impl Node {
             at: Timestamp(now),
             spent: spent.map(|(model, cost)| self.spent(model, cost)),
             refused: !passed,
+            version: None,
         };
         self.base.conclude(&report, now);
     }

@@ -253,5 +253,6 @@ fn report(number: usize, run: &Run, wall: u64) -> RunReport {
         at,
         spent: None,
         refused: false,
+        version: None,
     }
 }

@@ -463,6 +463,7 @@ fn success(receipt: Receipt, at: Timestamp) -> RunReport {
         at,
         spent: None,
         refused: false,
+        version: None,
     }
 }
 

@@ -359,7 +359,12 @@ impl EffectLedger {
     }
 
     fn replay(&mut self, task_id: TaskId, call_id: ToolCallId, seq: u32, of: ToolCallId) {
-        let Some(original) = self.get(of) else { return };
+        let Some(original) = self.get(of) else {
+            // It is a call of a fork's parent.
+            return self.change(call_id, |entry| {
+                (entry.state, entry.replays) = (CallState::Replayed, Some(of));
+            });
+        };
         let replayed = LedgerEntry {
             call_id,
             task_id,

@@ -17,6 +17,8 @@ use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
 use anthill_supervisors::lead::machine::JobRequest;
 use anthill_supervisors::node::JobRun;
+use futures::FutureExt as _;
+use futures::future::{OptionFuture, join};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -25,6 +27,7 @@ use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
 use super::wall::Wall;
 use super::{Room, Shared, peers};
+use crate::services::rollouts::Placement;
 use crate::services::trail::Asked;
 
 /// A change to a job that exists.
@@ -41,7 +44,7 @@ pub(super) enum Change {
 }
 
 /// A run that has started, with its room; none if no run was needed.
-type Begun = Option<(JobRun, Room)>;
+pub(super) type Begun = Option<(JobRun, Room)>;
 
 /// A caller at work. A request waits for its turn first, so a caller that goes away meanwhile is forgotten with all that it has
 /// sent. From then on it runs to its end in one of the [`Tasks`].
@@ -104,6 +107,11 @@ impl Acting {
         let (acting, spec) = (Arc::clone(self), self.own_spec(spec));
         let submitting = tasks.carry_out(async move {
             let shared = &acting.shared;
+            let shadowed = shared
+                .rollouts
+                .get()
+                .filter(|rollouts| rollouts.may_shadow(&spec));
+            let shadowed = shadowed.map(|rollouts| (Arc::clone(rollouts), Box::new(spec.clone())));
             let (job_id, begun) = match shared.submissions.as_ref().zip(name) {
                 Some((submissions, name)) => acting.submit_once(submissions, spec, name).await?,
                 None => {
@@ -113,7 +121,13 @@ impl Acting {
                 }
             };
             drop(turn);
-            Ok((job_id, to_the_end(begun)))
+            let shadow = shadowed.filter(|_| begun.is_some()).map(|(rollouts, spec)| {
+                Box::pin(async move { acting.shadow(&rollouts, job_id, *spec).await })
+            });
+            Ok((
+                job_id,
+                join(to_the_end(begun), OptionFuture::from(shadow)).map(drop),
+            ))
         });
         submitting.await
     }
@@ -165,12 +179,41 @@ impl Acting {
         let shared = &self.shared;
         let room = shared.room(&self.caller, &spec.tenant)?;
         shared.node.admit(&spec.tenant).await?;
-        let spec = self.admit(spec).await?;
+        let (stable, candidate) = match shared.rollouts.get() {
+            Some(rollouts) => rollouts.place(job_id, &spec).await?,
+            None => (Placement::default(), None),
+        };
+        let candidate = candidate.map(|candidate| (candidate.apply(spec.clone()), candidate.provenance));
+        let spec = self.admit(stable.apply(spec)).await?;
         let _turn = shared.turn_with(job_id).await;
         shared.acquire_to_run(job_id, &room.place.tenant).await?;
         let submitting = async {
             recording.await?;
-            shared.node.submit_as(job_id, spec).await.map(Some)
+            let mut rejected = None;
+            if let Some((spec, provenance)) = candidate {
+                rejected = provenance.trial;
+                let trying = async {
+                    shared
+                        .node
+                        .submit_with(job_id, self.admit(spec).await?.into(), provenance)
+                        .await
+                };
+                match Box::pin(trying).await {
+                    // The caller does not suffer from a candidate that rejects its job.
+                    Err(problem) if shared.store.job(job_id).await?.is_none() => {
+                        warn!(%job_id, %problem, "a rollout's candidate rejected a job");
+                    }
+                    started => return started.map(Some),
+                }
+            }
+            let run = shared
+                .node
+                .submit_with(job_id, spec.into(), stable.provenance)
+                .await?;
+            if let Some((rollouts, trial)) = shared.rollouts.get().zip(rejected) {
+                Box::pin(rollouts.rejected(job_id, trial)).await;
+            }
+            Ok(Some(run))
         };
         Ok((job_id, self.keep(job_id, room, submitting.await).await?))
     }
@@ -192,7 +235,7 @@ impl Acting {
     }
 
     /// Returns the job as it is submitted for this caller.
-    async fn admit(&self, spec: JobSpec) -> Result<JobSpec, UserError> {
+    pub(super) async fn admit(&self, spec: JobSpec) -> Result<JobSpec, UserError> {
         let caller = self.caller.clone();
         let admitting = self
             .shared
@@ -206,7 +249,7 @@ impl Acting {
     }
 
     /// Rejects resuming a job whose tenant may no longer use its inputs or bundle. The owner may resume any job.
-    async fn readmit(&self, job_id: JobId) -> Result<(), UserError> {
+    pub(super) async fn readmit(&self, job_id: JobId) -> Result<(), UserError> {
         if self.caller.is_owner {
             return Ok(());
         }
@@ -272,7 +315,7 @@ impl Acting {
     }
 
     /// Keeps the room and the ownership of a job if a run has started, and else gives both up.
-    async fn keep(
+    pub(super) async fn keep(
         &self,
         job_id: JobId,
         room: Room,
@@ -379,7 +422,7 @@ fn goes_on_by_itself(row: &JobRow) -> bool {
 }
 
 /// Keeps the room of a run until it ends.
-async fn to_the_end(begun: Begun) {
+pub(super) async fn to_the_end(begun: Begun) {
     if let Some((run, room)) = begun {
         room.follow(run).await;
     }

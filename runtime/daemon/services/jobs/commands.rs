@@ -37,6 +37,11 @@ pub(super) fn serve(service: &JobService) {
             acting.change(&tasks, job_id, change, Asked::none()).await
         },
     );
+    for_callers(
+        service,
+        peers::FORK,
+        |Router { acting, tasks }, (parent, request)| async move { acting.fork(&tasks, parent, request).await },
+    );
     for_callers(service, peers::WHY, |Router { acting, .. }, job_id| async move {
         why::explain_here(&acting.wall, job_id).await
     });

@@ -1,11 +1,13 @@
 //! How two jobs differ: reads the journal of each once, frame by frame, and compares what it [keeps](sheet) of them.
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
-use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::comparison::{Comparison, Subject};
 use anthill_contracts::ports::store::{JobRow, StoreError};
+use serde_json::Value;
 use sheet::{Account, Sheet};
 
 use super::wall::{VisibleJob, Wall};
@@ -14,6 +16,8 @@ mod sheet;
 
 /// Frames that are read at once.
 const FRAMES_AT_ONCE: usize = 512;
+/// Maximum size of a result that is compared line by line.
+const RESULT_BYTES_MAX: usize = 256 * 1024;
 
 /// Compares two jobs of a caller. What belongs to two tenants is not compared, also for those who see both.
 pub(super) async fn compare(wall: &Wall, [from, to]: [JobId; 2]) -> Result<Comparison, UserError> {
@@ -39,7 +43,30 @@ async fn sheet_of(wall: &Wall, job: &JobRow) -> Result<Sheet, UserError> {
         }
     }
     let bundle = bundle_of(&visible, &account).await?;
-    Ok(account.sheet(job, &bundle))
+    let mut sheet = account.sheet(job, &bundle);
+    for (tool, arguments) in visible.effects().await? {
+        sheet
+            .entry((Subject::Effects, Some(tool)))
+            .or_default()
+            .push(arguments);
+    }
+    if let Some(output) = job.output {
+        sheet.insert((Subject::Result, None), lines_of(&visible.body(output).await?));
+    }
+    Ok(sheet)
+}
+
+/// Returns the lines of a result, JSON with one value on each; only its digest if it is large.
+fn lines_of(result: &Blob) -> Vec<String> {
+    if result.bytes().len() > RESULT_BYTES_MAX {
+        return vec![result.digest().to_string()];
+    }
+    let text = match serde_json::from_slice(result.bytes()) {
+        Ok(Value::String(text)) => text,
+        Ok(value) => format!("{value:#}"),
+        Err(_) => String::from_utf8_lossy(result.bytes()).into_owned(),
+    };
+    text.lines().map(|line| line.trim().to_owned()).collect()
 }
 
 /// The bundle of a job, as it is kept with it. One that is gone has no roles to compare.

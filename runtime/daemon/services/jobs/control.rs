@@ -8,6 +8,7 @@ use anthill_contracts::id::{ApprovalId, JobId, TaskId, ToolCallId};
 use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::call::{Finding, Resolution, Verdict};
 use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::calls::{CallRow, CallView};
@@ -92,6 +93,22 @@ impl JobControl for Control {
 
     fn forecast(&self, spec: JobSpec) -> Answer<'_, Forecast> {
         Box::pin(self.0.forecast(spec))
+    }
+
+    fn fork(&self, parent: JobId, request: ForkRequest) -> Answer<'_, JobId> {
+        Box::pin(async move {
+            let asked = self
+                .record(
+                    if request.live {
+                        "job fork --live"
+                    } else {
+                        "job fork"
+                    },
+                    parent,
+                )
+                .await?;
+            asked.settled(self.0.fork(parent, request).await).await
+        })
     }
 
     fn resume(&self, job_id: JobId, how: Resumption) -> Answer<'_, ()> {

@@ -14,6 +14,8 @@ use super::Shared;
 pub(super) const SUBMIT: &str = "job submit";
 /// The topic of a forecast.
 pub(super) const FORECAST: &str = "job forecast";
+/// The topic of a fork.
+pub(super) const FORK: &str = "job fork";
 /// The topic of a change to a job.
 pub(super) const CHANGE: &str = "job change";
 /// The topic of `job why`.

@@ -10,6 +10,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::call::Finding;
 use anthill_contracts::job::forecast::Forecast;
+use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::cluster::Resources;
@@ -66,6 +67,19 @@ impl Router {
             return here.await;
         }
         self.place(&spec, here, (peers::FORECAST, &spec)).await
+    }
+
+    /// Forks a job on a node that can run the fork.
+    pub(super) async fn fork(&self, parent: JobId, request: ForkRequest) -> Result<JobId, UserError> {
+        match self.acting.fork(&self.tasks, parent, request.clone()).await {
+            Err(refusal) if is_local(&refusal) => {
+                let nodes = self.acting.shared.peers_with(&Resources::new());
+                self.ask_in_turn(nodes, (peers::FORK, &(parent, request)), refusal)
+                    .await
+                    .into_result()
+            }
+            outcome => outcome,
+        }
     }
 
     /// Handles a request for a new job here if this node can, and else on a peer.

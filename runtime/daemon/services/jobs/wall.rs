@@ -13,7 +13,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::plan::Plan;
-use anthill_contracts::ports::calls::{CallFilter, CallRow};
+use anthill_contracts::ports::calls::{CallCursor, CallFilter, CallRow};
 use anthill_contracts::ports::colony::JobView;
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::store::{
@@ -23,6 +23,7 @@ use futures::future::OptionFuture;
 
 use super::bodies::Bodies;
 use super::leads::{Following, Leads};
+use crate::services::effects;
 
 /// The jobs of a store as one caller sees them.
 pub(super) struct Wall {
@@ -75,12 +76,17 @@ impl Wall {
         &self.caller
     }
 
+    /// Whether a job exists for the caller. A shadow does only for an operator, and is in no list.
+    fn sees(&self, job_id: JobId, tenant: &TenantId) -> bool {
+        self.caller.sees(tenant) && (!job_id.is_shadow() || self.caller.role >= Role::Operator)
+    }
+
     /// Lets the caller through to a job. For an unknown job and for one of another tenant the answer is the same, to the letter.
     pub(super) async fn pass(&self, job_id: JobId) -> Result<VisibleJob, UserError> {
         let last = *self.passed.lock().unwrap_or_else(PoisonError::into_inner);
         if last != Some(job_id) {
             match self.behind.leads.tenant(job_id) {
-                Some(tenant) if self.caller.sees(&tenant) => {}
+                Some(tenant) if self.sees(job_id, &tenant) => {}
                 Some(_) => return Err(not_found(job_id)),
                 None => drop(self.row(job_id).await?),
             }
@@ -93,7 +99,7 @@ impl Wall {
     /// A job as it stands, where it is there for the caller.
     pub(super) async fn row(&self, job_id: JobId) -> Result<JobRow, UserError> {
         let row = self.behind.store.job(job_id).await?;
-        let row = row.filter(|row| self.caller.sees(&row.tenant));
+        let row = row.filter(|row| self.sees(job_id, &row.tenant));
         let row = row.ok_or_else(|| not_found(job_id))?;
         *self.passed.lock().unwrap_or_else(PoisonError::into_inner) = Some(job_id);
         Ok(row)
@@ -112,7 +118,15 @@ impl Wall {
             return Ok(Vec::new());
         }
         let Behind { store, leads, .. } = &*self.behind;
-        leads.views(&**store, store.jobs(filter).await?).await
+        let mut rows = store.jobs(filter.clone()).await?;
+        let wanted = rows.len();
+        while rows.iter().any(|row| row.job_id.is_shadow()) {
+            filter.before = rows.last().map(|row| row.job_id);
+            rows.retain(|row| !row.job_id.is_shadow());
+            filter.rows_max = wanted - rows.len();
+            rows.extend(store.jobs(filter.clone()).await?);
+        }
+        leads.views(&**store, rows).await
     }
 
     /// Returns entries of the ledgers of the caller's jobs.
@@ -124,14 +138,21 @@ impl Wall {
             row,
             behind: Arc::clone(&self.behind),
         };
-        Ok(self
-            .behind
-            .store
-            .calls(filter)
-            .await?
-            .into_iter()
-            .map(visible)
-            .collect())
+        let is_listing = filter.job_id.is_none() && filter.id_prefix.is_none();
+        let is_hidden =
+            |row: &CallRow| !self.sees(row.job_id, &row.tenant) || is_listing && row.job_id.is_shadow();
+        let mut rows = self.behind.store.calls(filter.clone()).await?;
+        let wanted = rows.len();
+        while rows.iter().any(is_hidden) {
+            filter.after = rows.last().map(|row| CallCursor {
+                job_id: row.job_id,
+                position: row.position,
+            });
+            rows.retain(|row| !is_hidden(row));
+            filter.rows_max = wanted - rows.len();
+            rows.extend(self.behind.store.calls(filter.clone()).await?);
+        }
+        Ok(rows.into_iter().map(visible).collect())
     }
 
     /// Narrows a filter to the caller's tenant. Returns false if it names another one, and so selects nothing.
@@ -206,6 +227,11 @@ impl VisibleJob {
     pub(super) async fn calls(&self, filter: CallFilter) -> Result<Vec<CallRow>, StoreError> {
         let job_id = Some(self.job_id);
         self.behind.store.calls(CallFilter { job_id, ..filter }).await
+    }
+
+    /// Returns the tool and the arguments of each of its writes.
+    pub(super) async fn effects(&self) -> Result<Vec<(String, String)>, StoreError> {
+        effects::of(&*self.behind.store, self.job_id).await
     }
 
     /// Frames of its journal from this one on.

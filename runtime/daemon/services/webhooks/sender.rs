@@ -227,6 +227,7 @@ impl Sender<'_> {
             .tenant
             .as_ref()
             .is_some_and(|tenant| *tenant != job.tenant)
+            || job_id.is_shadow()
         {
             return Ok(job.seq);
         }

@@ -83,6 +83,7 @@ fn end(base: &mut KnowledgeBase, receipt: &Receipt, score_milli: u16, now: u64) 
             at: Timestamp(now),
             spent: None,
             refused: false,
+            version: None,
         },
         now,
     );

@@ -67,6 +67,7 @@ fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<
         at,
         spent: None,
         refused: false,
+        version: None,
     };
     base.conclude(&report, at.0).facts
 }

@@ -100,6 +100,7 @@ fn share(base: &mut KnowledgeBase, first: u32, of: char, best: Option<char>) -> 
             at: Timestamp(NOW),
             spent: None,
             refused: false,
+            version: None,
         };
         base.conclude(&conclusion, NOW);
     }

@@ -212,6 +212,7 @@ impl World {
             at: Timestamp(self.now),
             spent: Some(MODELS[place].tokens),
             refused: self.refuses && !succeeds,
+            version: None,
         };
         self.base.conclude(&conclusion, self.now);
         self.number += 1;

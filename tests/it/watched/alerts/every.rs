@@ -33,7 +33,7 @@ use crate::served::tls::{TLS, install, issue};
 pub(super) type Fired = [&'static str; 3];
 
 /// The alerts that fire here.
-const FIRED: [Fired; 17] = [
+const FIRED: [Fired; 18] = [
     ["AnthillKeepsStarting", "dying", "a daemon is killed six times"],
     [
         "AnthillDiskNearlyFull",
@@ -70,6 +70,11 @@ const FIRED: [Fired; 17] = [
         "AnthillApprovalOld",
         "expiring",
         "a daemon is started on a journal with a request for approval from long ago",
+    ],
+    [
+        "AnthillRolloutRolledBack",
+        "misled",
+        "a rollout's candidate rejects every job",
     ],
     [
         "AnthillBreakerOpen",
@@ -277,6 +282,24 @@ fn burden(busy: &Served) {
     hand_in(busy, &busy.admin_key, ("failing", "teller", 16));
 }
 
+/// Rolls out a version that lacks the role of the jobs, until it is rolled back.
+fn roll_out(served: &Served) {
+    served
+        .place
+        .run(["bundle", "rollout", "start", "work", "next", "--steps", "50"])
+        .ok();
+    let nodes = json!([{ "id": "each", "kind": "map", "role": "digger", "items": ["Dig."] }]);
+    let job = json!({ "name": "canary", "goal": "Dig.", "bundle": "work", "shape": "plan", "plan": { "nodes": nodes }, "knowledge": { "use": false } });
+    wait_for("the rollback", || {
+        served.wait_until(&served.submit(&served.admin_key, &job), "succeeded");
+        served
+            .admin(("GET", "/v1/rollouts"), None)
+            .text()
+            .contains("rolled_back")
+            .then_some(())
+    });
+}
+
 /// Gives a daemon certificates that end soon. That of its fleet nothing renews.
 fn expire(place: &Workplace) {
     install(place, &issue(&Authority::generate(), 10));
@@ -335,7 +358,17 @@ impl Scene {
             format!("[telemetry]\nmetrics_addr = \"127.{first}.{second}.{number}:7701\"\n")
         };
 
-        let misled = daemon(workplace(), &provider, "[knowledge]\ncontrol_share = 0.3\n");
+        let place = workplace();
+        place.write("next/bundle.toml", WORK[0].1);
+        place.write(
+            "next/roles/other.md",
+            "---\nanthill: {input: none}\n---\nSay it.\n",
+        );
+        let misled = daemon(
+            place,
+            &provider,
+            "next = \"next\"\n[knowledge]\ncontrol_share = 0.3\n",
+        );
         let contribute = ["knowledge", "contribute", "read", "--do", "Ask the mole."];
         misled
             .place
@@ -373,6 +406,7 @@ impl Scene {
         damage(&self.daemons["dying"]);
         let revoke = ["knowledge", "revoke", "--source", "rumour"];
         self.daemons["misled"].place.run(revoke).ok();
+        roll_out(&self.daemons["misled"]);
         if let Some(disk) = &self.disk {
             disk.resize("1g");
         }

@@ -574,6 +574,14 @@ fn work() -> Vec<Panel> {
         Panel::lines("Triggers", PerMinute)
             .about("Scheduled times and incoming webhooks. Rejected ones had an unknown name or a wrong signature.")
             .rate(&["outcome"], "anthill_daemon_trigger_events_total{instance}"),
+        Panel::lines("Rollouts", Count)
+            .about("Active rollouts, and those that ended in the last hour. See `anthill explain AnthillRolloutRolledBack`.")
+            .max(&[], "anthill_daemon_active_rollouts{instance}")
+            .named("active")
+            .hourly(&["outcome"], "anthill_daemon_ended_rollouts_total{instance}"),
+        Panel::lines("Jobs of rollouts", PerMinute)
+            .about("Jobs that the tests of rollouts have counted. The console's Rollouts page has the figures of each.")
+            .rate(&["arm", "outcome"], "anthill_daemon_rollout_jobs_total{instance}"),
         Panel::lines("Jobs not resumed", Count)
             .about("Open jobs that the daemon could not resume. See `anthill explain AnthillJobsLeft`.")
             .bad_from(1.0)

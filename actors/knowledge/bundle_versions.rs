@@ -1,0 +1,96 @@
+//! The versions of bundles that were withdrawn, and the lessons that only one version has shipped.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::SignalId;
+use anthill_signals::facts::codec::VERSION_END;
+
+use crate::ledger::Ledger;
+
+/// Key prefix of a withdrawn version; its key follows. The value says whether it has been unlearned.
+const WITHDRAWN_KEY: &[u8] = &[0xff, b'w'];
+/// Key prefix of a shipped lesson; its id follows. The value is the version and the tenant.
+const SHIPPED_KEY: &[u8] = &[0xff, b'p'];
+
+#[derive(Debug, Default)]
+pub(super) struct BundleVersions {
+    withdrawn: BTreeMap<Digest, bool>,
+    shipped: BTreeMap<SignalId, (Digest, u128)>,
+}
+
+impl BundleVersions {
+    /// Reads a stored row, and returns whether it belongs here.
+    pub(super) fn read(&mut self, key: &[u8], value: &[u8]) -> Result<bool, String> {
+        let value = value.get(1..).unwrap_or_default();
+        if let Some(version) = key.strip_prefix(WITHDRAWN_KEY) {
+            self.withdrawn.insert(decode(version)?, decode(value)?);
+        } else if let Some(lesson) = key.strip_prefix(SHIPPED_KEY) {
+            self.shipped.insert(decode(lesson)?, decode(value)?);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    pub(super) fn is_withdrawn(&self, version: Option<Digest>) -> bool {
+        version.is_some_and(|version| self.withdrawn.contains_key(&version))
+    }
+
+    pub(super) fn is_unlearned(&self, version: Digest) -> bool {
+        self.withdrawn.get(&version) == Some(&true)
+    }
+
+    pub(super) fn withdraw(&mut self, version: Digest, is_unlearned: bool, ledger: &mut Ledger) {
+        if self.withdrawn.insert(version, is_unlearned) != Some(is_unlearned) {
+            ledger.put(
+                encode(WITHDRAWN_KEY, &version),
+                Some(encode(&[VERSION_END], &is_unlearned)),
+            );
+        }
+    }
+
+    /// Notes who has contributed a lesson. It belongs to a version only if that was the first, and nobody else follows.
+    pub(super) fn note(
+        &mut self,
+        lesson: SignalId,
+        by: Option<(Digest, u128)>,
+        is_new: bool,
+        ledger: &mut Ledger,
+    ) {
+        match (self.shipped.get(&lesson), by) {
+            (None, Some(by)) if is_new => {
+                self.shipped.insert(lesson, by);
+                ledger.put(encode(SHIPPED_KEY, &lesson), Some(encode(&[VERSION_END], &by)));
+            }
+            (Some(first), by) if Some(*first) != by => {
+                self.shipped.remove(&lesson);
+                ledger.put(encode(SHIPPED_KEY, &lesson), None);
+            }
+            _ => {}
+        }
+    }
+
+    /// Removes and returns the lessons that only this version has shipped, with their tenants.
+    pub(super) fn take_shipped(&mut self, version: Digest, ledger: &mut Ledger) -> Vec<(SignalId, u128)> {
+        let taken = self.shipped.extract_if(.., |_, (of, _)| *of == version);
+        let taken: Vec<_> = taken.map(|(lesson, (_, tenant))| (lesson, tenant)).collect();
+        for (lesson, _) in &taken {
+            ledger.put(encode(SHIPPED_KEY, lesson), None);
+        }
+        taken
+    }
+}
+
+/// A value starts with [`VERSION_END`], so that an older program takes the row for a newer one's and not for damage.
+fn encode(prefix: &[u8], value: &impl serde::Serialize) -> Vec<u8> {
+    [
+        prefix,
+        &rmp_serde::to_vec(value).expect("writing plain data to memory cannot fail"),
+    ]
+    .concat()
+}
+
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    rmp_serde::from_slice(bytes).map_err(|error| error.to_string())
+}

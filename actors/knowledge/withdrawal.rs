@@ -1,0 +1,91 @@
+//! Withdraws what a version of a bundle has taught this node, once the version is rolled back.
+//!
+//! The version is first marked, so that its runs teach nothing more. Then its stored conclusions are read beside the actor, and
+//! taken back in the batch that marks it as done. A node that dies in between starts over.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::SignalId;
+use anthill_contracts::ports::knowledge::KnowledgeError;
+use anthill_otp::mailbox::MailPermit;
+use anthill_signals::base::Retraction;
+
+use super::pages::Pages;
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept};
+
+pub(super) enum WithdrawalMessage {
+    /// Marks a version. The reply is empty if it has been unlearned already.
+    Begin {
+        version: Digest,
+        reply: Reply<Option<Box<Retraction>>>,
+    },
+    Finish {
+        version: Digest,
+        retraction: Box<Retraction>,
+        reply: Reply<()>,
+    },
+}
+
+impl KnowledgeHandle {
+    /// Withdraws what was taught under a key, as far back as receipts are kept. Repeating it changes nothing.
+    pub async fn withdraw(&self, version: Digest) -> Result<(), KnowledgeError> {
+        let beginning =
+            self.call(|reply| KnowledgeMessage::Withdrawal(WithdrawalMessage::Begin { version, reply }));
+        let Some(mut retraction) = beginning.await? else {
+            return Ok(());
+        };
+        let mut pages = Pages::of(&*self.store);
+        while let Some(rows) = pages.next().await? {
+            for row in &rows {
+                let Some(conclusion) = kept::conclusion_of(row) else {
+                    continue;
+                };
+                let taught = conclusion.taught.clone();
+                if taught.version != Some(version) {
+                    retraction.spare(&taught.lessons);
+                } else if let Ok(receipt) = kept::receipt_of(row) {
+                    retraction.add(&conclusion.into_report(receipt), taught.baseline, &taught.lessons);
+                }
+            }
+        }
+        self.call(|reply| {
+            KnowledgeMessage::Withdrawal(WithdrawalMessage::Finish {
+                version,
+                retraction,
+                reply,
+            })
+        })
+        .await
+    }
+}
+
+impl KnowledgeState {
+    pub(super) fn on_withdrawal(&mut self, message: WithdrawalMessage, permit: MailPermit) {
+        match message {
+            WithdrawalMessage::Begin { version, reply } => {
+                let is_done = self.versions.is_unlearned(version);
+                self.versions.withdraw(version, is_done, &mut self.ledger);
+                self.answer_when_durable(
+                    (!is_done).then(|| Box::new(self.base.retraction())),
+                    reply,
+                    permit,
+                );
+            }
+            WithdrawalMessage::Finish {
+                version,
+                retraction,
+                reply,
+            } => {
+                if !self.versions.is_unlearned(version) {
+                    let shipped: Vec<(SignalId, u128)> =
+                        self.versions.take_shipped(version, &mut self.ledger);
+                    let facts = self.base.unlearn(&retraction, &shipped, self.now());
+                    tracing::info!(%version, facts = facts.len(), "withdrew what a rolled-back version taught");
+                    self.keep(&facts);
+                    self.publish_guards();
+                    self.versions.withdraw(version, true, &mut self.ledger);
+                }
+                self.answer_when_durable((), reply, permit);
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The recorded steps of a fork's parent. Each task is served its own until it makes a request that is not among them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::step::{StepKind, StepRecord};
+use anthill_contracts::ports::model::{ModelReply, ModelRequest, StopReason};
+use anthill_contracts::ports::store::Store;
+use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use serde::de::DeserializeOwned;
+use tokio::sync::OnceCell;
+
+use super::cache::served;
+use super::mismatch::without_state;
+
+/// The steps of a parent, by the ids that its tasks have in the fork.
+pub struct Recording {
+    store: Arc<dyn Store>,
+    tasks: BTreeMap<TaskId, RecordedTask>,
+    /// The bundle's tools that are defined as they were in the parent.
+    same_tools: BTreeSet<String>,
+}
+
+struct RecordedTask {
+    steps: Vec<StepRecord>,
+    /// The hash of each step's whole request.
+    requests: OnceCell<Vec<Option<Digest>>>,
+    /// The positions of the steps that may still be served; none after a request has differed.
+    open: Mutex<BTreeSet<usize>>,
+}
+
+impl Recording {
+    /// Returns a recording without tasks.
+    pub fn new(store: Arc<dyn Store>, same_tools: BTreeSet<String>) -> Self {
+        Self {
+            store,
+            tasks: BTreeMap::new(),
+            same_tools,
+        }
+    }
+
+    /// Adds a task's recorded steps. `taken` are those that it has already taken in the fork.
+    pub fn add(&mut self, task_id: TaskId, steps: &[StepRecord], taken: &[StepRecord]) {
+        let is_live = |step: &StepRecord| {
+            is_model(step) && !step.details.as_ref().is_some_and(|details| details.cached)
+        };
+        if !taken.iter().any(is_live) {
+            let open = Mutex::new((taken.len()..steps.len()).collect());
+            self.tasks.insert(
+                task_id,
+                RecordedTask {
+                    steps: steps.to_vec(),
+                    requests: OnceCell::new(),
+                    open,
+                },
+            );
+        }
+    }
+
+    /// Returns the recorded answer to a request, which costs only a step.
+    pub(super) async fn reply(&self, task_id: TaskId, request: &Arc<ModelRequest>) -> Option<ModelReply> {
+        let asked = hash(request)?;
+        loop {
+            let reply: ModelReply = self.take(task_id, asked).await?;
+            if reply.stop != StopReason::Failed {
+                return Some(served(reply));
+            }
+        }
+    }
+
+    /// Returns the recorded outcome of a read. Built-in tools and changed ones run again, because they read the fork's own state.
+    pub(super) async fn output(
+        &self,
+        task_id: TaskId,
+        call: &ToolCall,
+        is_own_step: bool,
+    ) -> Option<ToolOutput> {
+        if !is_own_step && !self.same_tools.contains(&call.tool) {
+            return None;
+        }
+        self.take(task_id, Digest::of(&serde_json::to_vec(call).ok()?))
+            .await
+    }
+
+    /// Uses up the first open step with this request, or all if there is none.
+    async fn take<T: DeserializeOwned>(&self, task_id: TaskId, asked: Digest) -> Option<T> {
+        let task = self.tasks.get(&task_id).filter(|task| !task.open().is_empty())?;
+        let requests = task.requests.get_or_init(|| self.requests(&task.steps)).await;
+        let position = {
+            let mut open = task.open();
+            let found = open
+                .iter()
+                .copied()
+                .find(|position| requests[*position] == Some(asked));
+            open.retain(|position| found.is_some_and(|found| found != *position));
+            found?
+        };
+        self.body(task.steps[position].answer).await
+    }
+
+    async fn requests(&self, steps: &[StepRecord]) -> Vec<Option<Digest>> {
+        let (mut hashes, mut last) = (Vec::new(), None::<Arc<ModelRequest>>);
+        for step in steps {
+            if !is_model(step) {
+                hashes.push(Some(step.request));
+                continue;
+            }
+            last = match self.body(step.request).await {
+                Some(KeptRequest::Whole(request)) => Some(request.into()),
+                Some(KeptRequest::Added { kept, messages, .. }) => last
+                    .and_then(|last| KeptRequest::added_to(Arc::unwrap_or_clone(last), (kept, messages)))
+                    .map(Arc::new),
+                None => None,
+            };
+            hashes.push(last.as_ref().and_then(hash));
+        }
+        hashes
+    }
+
+    /// Reads a body. One that is gone counts as not recorded.
+    async fn body<T: DeserializeOwned>(&self, digest: Digest) -> Option<T> {
+        serde_json::from_slice(self.store.blob(digest).await.ok()?.bytes()).ok()
+    }
+}
+
+impl RecordedTask {
+    fn open(&self) -> MutexGuard<'_, BTreeSet<usize>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+const fn is_model(step: &StepRecord) -> bool {
+    matches!(step.kind, StepKind::Model { .. })
+}
+
+fn hash(request: &Arc<ModelRequest>) -> Option<Digest> {
+    Some(Digest::of(
+        &KeptRequest::body(&without_state(request), None).ok()?,
+    ))
+}

@@ -1,0 +1,314 @@
+//! `anthill bundle rollout`: start, watch and steer the rollout of a new version.
+
+use std::path::{Path, PathBuf};
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::TenantId;
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::ports::colony::Colony;
+use anthill_contracts::ports::rollouts::{Evidence, Rollout, RolloutRequest, ShadowReport, Stage, Tally};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::commands::{Common, eval};
+use crate::console::{Console, Failure};
+use crate::{blocking, bundles, connect, evals, tables, words};
+
+/// Maximum number of differing pairs that are printed.
+const PAIRS_MAX: usize = 10;
+
+/// `anthill bundle rollout`.
+#[derive(Debug, Subcommand)]
+pub enum RolloutCommand {
+    /// Start moving new jobs to a new version; jobs that have started keep theirs
+    Start(StartArguments),
+    /// List the latest rollout of each bundle, or show one with its figures and shadow report
+    Status {
+        /// Bundle name
+        name: Option<String>,
+        #[command(flatten)]
+        of: Owner,
+    },
+    /// Start the next stage now
+    Advance {
+        /// Bundle name
+        name: String,
+        #[command(flatten)]
+        of: Owner,
+    },
+    /// Roll the candidate back, and withdraw what it taught
+    Abort {
+        /// Bundle name
+        name: String,
+        /// Reason, shown with the rollout
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        because: String,
+        #[command(flatten)]
+        of: Owner,
+    },
+}
+
+/// The tenant of a pushed bundle.
+#[derive(Debug, Args)]
+pub struct Owner {
+    /// The tenant that pushed the bundle, if the API key is for all tenants
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<TenantId>,
+}
+
+/// The arguments of `anthill bundle rollout start`.
+#[derive(Debug, Args)]
+pub struct StartArguments {
+    /// Bundle name
+    name: String,
+    /// Version number of a pushed bundle [default: the newest], or the name under which a new directory is listed
+    candidate: Option<String>,
+    /// First shadow this percentage of new jobs, until you advance
+    #[arg(long, value_name = "PERCENT")]
+    shadow: Option<u8>,
+    /// Budget of all shadows, in US dollars
+    #[arg(long, value_name = "USD", default_value_t = 5.0, requires = "shadow")]
+    shadow_usd: f64,
+    /// Tenants that get the candidate of a listed bundle first, for all their jobs
+    #[arg(long, value_name = "TENANTS", value_delimiter = ',')]
+    first: Vec<TenantId>,
+    /// Rising percentages of new jobs; all jobs follow the last one
+    #[arg(long, value_name = "PERCENTS", value_delimiter = ',', default_value = "10,50")]
+    steps: Vec<u8>,
+    /// Jobs of the candidate that must end in each stage
+    #[arg(long, value_name = "N", default_value_t = RolloutRequest::default().jobs)]
+    jobs: u32,
+    /// Percentage by which the cost per success may rise
+    #[arg(long, value_name = "PERCENT", default_value_t = RolloutRequest::default().cost_tolerance_percent)]
+    cost_tolerance: u32,
+    /// Directory of the candidate; its evals run here first, and must pass
+    #[arg(long, value_name = "DIR")]
+    evals: Option<PathBuf>,
+    #[command(flatten)]
+    of: Owner,
+}
+
+/// Carries out one of the commands.
+pub(super) fn perform(
+    common: &Common,
+    command: RolloutCommand,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    use RolloutCommand::{Abort, Advance, Start, Status};
+    let setting = common.begin(None)?;
+    let (Start(StartArguments { of, .. }) | Status { of, .. } | Advance { of, .. } | Abort { of, .. }) =
+        &command;
+    let tenant = of.tenant.clone();
+    blocking::block_on_all_cores(async {
+        let colony = connect::daemon(&setting, tenant).await?;
+        let rollout = match command {
+            Start(mut arguments) => {
+                if let Some(dir) = &arguments.evals {
+                    arguments.candidate = Some(version_in(&colony, dir, &arguments).await?);
+                    let exit = Box::pin(eval::run(
+                        (&setting, common.quiet),
+                        (&evals::ready(dir, dir, None)?, 1),
+                        console,
+                    ))
+                    .await?;
+                    if exit != 0 {
+                        return Ok(exit);
+                    }
+                }
+                colony
+                    .rollouts
+                    .start(arguments.name.clone(), request(arguments)?)
+                    .await?
+            }
+            Status { name: None, .. } => return list(&colony.rollouts.list().await?, console),
+            Status { name: Some(name), .. } => return status(&setting, &colony, &name, console).await,
+            Advance { name, .. } => colony.rollouts.advance(name).await?,
+            Abort { name, because, .. } => colony.rollouts.abort(name, because).await?,
+        };
+        show(&rollout, None, console)
+    })
+}
+
+fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
+    let invalid = || {
+        UserError::new(
+            &codes::USAGE,
+            "invalid `--shadow-usd`: expected a dollar amount such as `0.50`",
+        )
+    };
+    Ok(RolloutRequest {
+        candidate: arguments.candidate,
+        shadow_percent: arguments.shadow,
+        shadow_usd: Usd::from_dollars(arguments.shadow_usd).ok_or_else(invalid)?,
+        tenants: arguments.first.into_iter().collect(),
+        steps: arguments.steps,
+        jobs: arguments.jobs,
+        cost_tolerance_percent: arguments.cost_tolerance,
+    })
+}
+
+/// Returns the candidate, and fails unless a directory holds exactly that version.
+async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> Result<String, UserError> {
+    let (name, rows) = (&arguments.name, colony.bundles.list().await?);
+    let is_meant = |number: u64, address: String| {
+        arguments
+            .candidate
+            .as_ref()
+            .is_none_or(|asked| *asked == number.to_string() || *asked == address)
+    };
+    let mut pushed = rows
+        .iter()
+        .filter(|row| row.name == *name)
+        .filter_map(|row| row.version);
+    let pushed = pushed
+        .find(|version| is_meant(version.number, version.address.to_string()))
+        .map(|version| format!("{name}@{}", version.number));
+    let candidate = pushed
+        .or_else(|| arguments.candidate.clone())
+        .unwrap_or_else(|| name.clone());
+    if colony.bundles.show(candidate.clone()).await? == **bundles::open(dir)?.bundle() {
+        return Ok(candidate);
+    }
+    let message = format!(
+        "`{}` differs from `{candidate}`, so its evals say nothing about that: push it first",
+        dir.display()
+    );
+    Err(UserError::new(&codes::BUNDLE_INVALID, message))
+}
+
+fn list(rollouts: &[Rollout], console: &mut Console) -> Result<u8, Failure> {
+    if console.is_json() {
+        return console.document(&json!({ "rollouts": rollouts })).map(|()| 0);
+    }
+    if rollouts.is_empty() {
+        return console.line("no bundle has had a rollout").map(|()| 0);
+    }
+    let mut table = tables::table(["BUNDLE", "TENANT", "CANDIDATE", "STATE", "STAGE", "DETAIL"]);
+    for rollout in rollouts {
+        table.add_row([
+            rollout.bundle.clone(),
+            rollout
+                .tenant
+                .as_ref()
+                .map_or_else(|| "all".to_owned(), ToString::to_string),
+            rollout.candidate.clone(),
+            rollout.state.as_str().to_owned(),
+            rollout
+                .stages
+                .get(rollout.stage)
+                .map_or_else(String::new, ToString::to_string),
+            words::name(&rollout.standing()).into_owned(),
+        ]);
+    }
+    console.line(tables::rows(&table)).map(|()| 0)
+}
+
+async fn status(
+    setting: &crate::setting::Setting,
+    colony: &Colony,
+    name: &str,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let mut rollouts = colony.rollouts.list().await?;
+    rollouts.retain(|rollout| rollout.bundle == name);
+    let rollout = match rollouts.as_slice() {
+        [rollout] => rollout,
+        [] => {
+            return Err(UserError::new(
+                &codes::ROLLOUT_STATE,
+                format!("the bundle `{name}` has had no rollout"),
+            )
+            .into());
+        }
+        several => return list(several, console),
+    };
+    let mut report = None;
+    if matches!(rollout.stages.first(), Some(Stage::Shadow(_))) {
+        report = match connect::daemon(setting, rollout.tenant.clone())
+            .await?
+            .rollouts
+            .shadow_report(name.to_owned())
+            .await
+        {
+            Err(problem) if problem.code == &codes::CALLER_REFUSED => None,
+            report => Some(report?),
+        };
+    }
+    show(rollout, report.as_ref(), console)
+}
+
+fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console) -> Result<u8, Failure> {
+    if console.is_json() {
+        return console
+            .object(&json!({ "rollout": rollout, "shadow": report }))
+            .map(|()| 0);
+    }
+    let stages = rollout.stages.iter().enumerate();
+    let stages: Vec<String> = stages
+        .map(|(position, stage)| {
+            if position == rollout.stage {
+                format!("[{stage}]")
+            } else {
+                stage.to_string()
+            }
+        })
+        .collect();
+    console.line(format!(
+        "{} -> {}: {}",
+        rollout.stable,
+        rollout.candidate,
+        rollout.state.as_str()
+    ))?;
+    console.line(format!("  stages    {}", stages.join(" > ")))?;
+    console.line(format!("  detail    {}", words::name(&rollout.standing())))?;
+    if !rollout.evidence.is_empty() {
+        let evidence: Vec<String> = rollout
+            .evidence
+            .iter()
+            .map(|one| format!("{} {:.1}", one.trigger.words(), one.value))
+            .collect();
+        console.line(format!(
+            "  evidence  {}; rolled back at {}",
+            evidence.join(", "),
+            Evidence::THRESHOLD
+        ))?;
+        figures(
+            ["STABLE", "CANDIDATE"],
+            [rollout.of_stable, rollout.of_candidate],
+            console,
+        )?;
+    }
+    let Some(report) = report else { return Ok(0) };
+    figures(["LIVE", "SHADOW"], [report.live, report.shadow], console)?;
+    console.line(format!("\n{}", report.summary()))?;
+    let differing = report
+        .pairs
+        .iter()
+        .rev()
+        .filter(|pair| !pair.is_same_effects || pair.live.status != pair.shadow.status);
+    for pair in differing.take(PAIRS_MAX) {
+        console.line("")?;
+        for (name, side) in [("live", &pair.live), ("shadow", &pair.shadow)] {
+            console.line(format!("{name:<6}  {} {}", side.job_id, side.status))?;
+            side.effects
+                .iter()
+                .try_for_each(|effect| console.line(format!("        {}", words::name(effect))))?;
+        }
+        pair.problem
+            .iter()
+            .try_for_each(|problem| console.line(format!("        {}", words::name(problem))))?;
+    }
+    Ok(0)
+}
+
+fn figures(heads: [&str; 2], tallies: [Tally; 2], console: &mut Console) -> Result<(), Failure> {
+    let ([one, other], mut table) = (
+        tallies.map(|tally| tally.figures()),
+        tables::table(["FIGURE", heads[0], heads[1]]),
+    );
+    for (name, (one, other)) in Tally::FIGURES.iter().zip(one.into_iter().zip(other)) {
+        table.add_row([name.to_lowercase(), one, other]);
+    }
+    console.line(format!("\n{}", tables::rows(&table)))
+}

@@ -1,0 +1,109 @@
+//! Rollouts: the stage of each, both versions side by side, and the shadow report.
+
+use anthill_contracts::id::TenantId;
+use anthill_contracts::ports::identity::Role;
+use anthill_contracts::ports::rollouts::{Evidence, Rollout, ShadowReport, Stage, Tally};
+use maud::{Markup, html};
+
+use crate::layout::View;
+use crate::site::url;
+use crate::visit::Visit;
+use crate::widgets::{badge, empty, job_link, loaded, problem, sentence, table, time};
+
+/// Maximum number of differing pairs that are listed.
+const PAIRS_MAX: usize = 20;
+
+pub(super) async fn page(visit: &Visit) -> View {
+    let content = match visit.api.rows::<Rollout>("rollouts").await {
+        Err(error) => problem(&error),
+        Ok(rollouts) if rollouts.is_empty() => empty(
+            "No bundle has had a rollout. Push a new version, and run `anthill bundle rollout start NAME`.",
+        ),
+        Ok(mut rollouts) => {
+            rollouts.sort_by_key(|rollout| (!rollout.is_active(), std::cmp::Reverse(rollout.started_at)));
+            html! { @for rollout in &rollouts { (card(visit, rollout).await) } }
+        }
+    };
+    View::live("Rollouts", html! { h1 { "Rollouts" } (content) })
+}
+
+async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
+    let (tenant, path) = (
+        rollout.tenant.as_ref().map_or("", TenantId::as_str),
+        format!("bundles/{}/rollout", rollout.bundle),
+    );
+    let may_steer = visit.is(if tenant.is_empty() {
+        Role::Operator
+    } else {
+        Role::Developer
+    });
+    let is_in_shadow = matches!(rollout.stages.get(rollout.stage), Some(Stage::Shadow(_)));
+    let action = |verb: &str| url(&format!("{path}/{verb}"), &[("tenant", tenant)]);
+    html! {
+        section.card id={ "rollout-" (tenant) "-" (rollout.bundle) } {
+            h2 { (rollout.stable) " → " (rollout.candidate) " " (badge(rollout.state.as_str())) }
+            p.muted { @if !tenant.is_empty() { "Tenant " (tenant) " · " } "started by " (rollout.by) ", " (time(rollout.started_at)) }
+            p { "Stages: " @for (position, stage) in rollout.stages.iter().enumerate() {
+                @if position > 0 { " → " }
+                @if position == rollout.stage { strong aria-current="step" { (stage) } } @else { span.muted { (stage) } }
+            } }
+            p { (sentence(&rollout.standing())) "." }
+            @if !is_in_shadow {
+                (versions(rollout, [rollout.of_stable, rollout.of_candidate]))
+                p.muted { "Evidence against the candidate, which is rolled back at " (Evidence::THRESHOLD) ":"
+                    @for evidence in &rollout.evidence { " · " (evidence.trigger.words()) " " (format!("{:.1}", evidence.value)) }
+                }
+            } @else if may_steer {
+                (loaded(&visit.api.of_tenant(tenant).get(&format!("{path}/shadow"), &[]).await, |report| shadows(rollout, report)))
+            }
+            @if may_steer && rollout.is_active() {
+                div.answers {
+                    (visit.form(&action("advance"), html! { button { "Advance now" } }))
+                    details { summary { "Abort…" } (visit.form(&action("abort"), html! {
+                        p { "New jobs run on the stable version, and what the candidate taught is withdrawn." }
+                        label { "Reason" input name="because" maxlength="500"; }
+                        button.danger { "Abort" }
+                    })) }
+                }
+            }
+        }
+    }
+}
+
+fn versions(rollout: &Rollout, tallies: [Tally; 2]) -> Markup {
+    let [stable, candidate] = tallies.map(|tally| tally.figures());
+    let rows = html! { @for (position, name) in Tally::FIGURES.iter().enumerate() {
+        tr { td { (name) } td.number { (stable[position]) } td.number { (candidate[position]) } }
+    } };
+    table(
+        &[
+            "Figure",
+            &format!("#{}", rollout.stable),
+            &format!("#{}", rollout.candidate),
+        ],
+        rows,
+        "",
+    )
+}
+
+fn shadows(rollout: &Rollout, report: &ShadowReport) -> Markup {
+    let differing = report
+        .pairs
+        .iter()
+        .rev()
+        .filter(|pair| !pair.is_same_effects || pair.live.status != pair.shadow.status);
+    let rows = html! { @for pair in differing.take(PAIRS_MAX) {
+        tr {
+            td { (job_link(pair.live.job_id)) }
+            @for side in [&pair.live, &pair.shadow] {
+                td.text { (badge(side.status.as_str())) @for effect in &side.effects { div { code { (effect) } } } }
+            }
+            td.text { (pair.problem.as_deref().unwrap_or_default()) }
+        }
+    } };
+    html! {
+        (versions(rollout, [report.live, report.shadow]))
+        p { (sentence(&report.summary())) "." }
+        (table(&["Job", "Live", "Shadow", "Rejection"], rows, "No shadow differs from its live job in status or effects."))
+    }
+}

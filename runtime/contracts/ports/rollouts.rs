@@ -1,0 +1,374 @@
+//! Rollouts: a new version of a bundle takes over in stages, and is rolled back if it does worse than the one in use.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use futures::future::BoxFuture;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::digest::Digest;
+use crate::fault::UserError;
+use crate::id::{JobId, TenantId};
+use crate::job::budget::Usd;
+use crate::job::status::JobStatus;
+use crate::ports::clock::Timestamp;
+
+/// How a rollout is to go.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RolloutRequest {
+    /// The new version. For a pushed bundle, its number, by default the newest. For a listed one, the name under which the new
+    /// directory is listed.
+    pub candidate: Option<String>,
+    /// Percentage of new jobs to shadow before any runs on the candidate; null for no such stage.
+    pub shadow_percent: Option<u8>,
+    /// The budget of all shadows, in US dollars.
+    pub shadow_usd: Usd,
+    /// Tenants that get the candidate of a listed bundle first, for all their jobs.
+    pub tenants: BTreeSet<TenantId>,
+    /// Rising percentages of new jobs, each from 1 to 99. All jobs follow the last one.
+    pub steps: Vec<u8>,
+    /// Number of the candidate's jobs that must end in a stage before the next one starts.
+    pub jobs: u32,
+    /// Percentage by which the candidate's cost per success may exceed the stable version's.
+    pub cost_tolerance_percent: u32,
+}
+
+impl Default for RolloutRequest {
+    fn default() -> Self {
+        Self {
+            candidate: None,
+            shadow_percent: None,
+            shadow_usd: Usd(5_000_000),
+            tenants: BTreeSet::new(),
+            steps: vec![10, 50],
+            jobs: 150,
+            cost_tolerance_percent: 20,
+        }
+    }
+}
+
+/// The jobs that a candidate gets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// Hidden drafts of this percentage of new jobs.
+    Shadow(u8),
+    /// All new jobs of these tenants.
+    Tenants(BTreeSet<TenantId>),
+    /// This percentage of new jobs, and all those of an earlier stage's tenants.
+    Share(u8),
+}
+
+impl fmt::Display for Stage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Shadow(percent) => write!(f, "shadow {percent}%"),
+            Self::Tenants(tenants) => write!(
+                f,
+                "tenants {}",
+                tenants
+                    .iter()
+                    .map(TenantId::as_str)
+                    .collect::<Vec<_>>()
+                    .join(", ")
+            ),
+            Self::Share(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+/// The state of a rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RolloutState {
+    /// The candidate gets the jobs of the current stage.
+    Active,
+    /// The candidate is the version in use.
+    Completed,
+    /// A test found the candidate worse. What it taught is withdrawn.
+    RolledBack,
+    /// A person rolled the candidate back. What it taught is withdrawn.
+    Aborted,
+    /// Another version was put in use, or the candidate was removed.
+    Superseded,
+}
+
+impl RolloutState {
+    /// The word used in tables and metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Completed => "completed",
+            Self::RolledBack => "rolled_back",
+            Self::Aborted => "aborted",
+            Self::Superseded => "superseded",
+        }
+    }
+}
+
+/// Sums over the jobs of one version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Tally {
+    /// Jobs that have ended.
+    pub jobs: u64,
+    /// Those that did not succeed.
+    pub failures: u64,
+    /// Those with a call that was denied without an approver.
+    pub denials: u64,
+    /// Those with a call that an approver denied.
+    pub rejections: u64,
+    /// Their cost, in millionths of a US dollar.
+    pub usd_micro: u64,
+    /// Their tokens, sent and received.
+    pub tokens: u64,
+    /// Their run time in milliseconds.
+    pub wall_ms: u64,
+}
+
+impl Tally {
+    /// Returns the sum of two tallies.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            jobs: self.jobs + other.jobs,
+            failures: self.failures + other.failures,
+            denials: self.denials + other.denials,
+            rejections: self.rejections + other.rejections,
+            usd_micro: self.usd_micro.saturating_add(other.usd_micro),
+            tokens: self.tokens.saturating_add(other.tokens),
+            wall_ms: self.wall_ms.saturating_add(other.wall_ms),
+        }
+    }
+
+    /// The names of [`Self::figures`].
+    pub const FIGURES: [&str; 7] = [
+        "Jobs",
+        "Succeeded",
+        "Cost per success",
+        "Tokens per success",
+        "Mean time",
+        "With denials",
+        "With rejections",
+    ];
+
+    /// Returns its figures for a table.
+    pub fn figures(&self) -> [String; 7] {
+        let successes = self.jobs - self.failures;
+        let each = |sum: u64, count: u64, shown: fn(u64) -> String| {
+            sum.checked_div(count).map_or_else(|| "-".to_owned(), shown)
+        };
+        [
+            self.jobs.to_string(),
+            each(100 * successes + self.jobs / 2, self.jobs, |percent| {
+                format!("{percent}%")
+            }),
+            each(self.usd_micro, successes, |micro| Usd(micro).to_string()),
+            each(self.tokens, successes, |tokens| tokens.to_string()),
+            each(self.wall_ms, self.jobs, |ms| {
+                format!("{:.2} s", ms as f64 / 1000.0)
+            }),
+            self.denials.to_string(),
+            self.rejections.to_string(),
+        ]
+    }
+}
+
+/// A reason for an automatic rollback.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Trigger {
+    /// More jobs fail.
+    Failures,
+    /// A success costs more than is tolerated.
+    Cost,
+    /// More jobs have denied calls.
+    Denials,
+    /// More jobs have calls that approvers deny.
+    Rejections,
+}
+
+impl Trigger {
+    /// Every trigger.
+    pub const ALL: [Self; 4] = [Self::Failures, Self::Cost, Self::Denials, Self::Rejections];
+
+    /// Its name for people.
+    pub const fn words(self) -> &'static str {
+        match self {
+            Self::Failures => "failures",
+            Self::Cost => "cost per success",
+            Self::Denials => "policy denials",
+            Self::Rejections => "rejected approvals",
+        }
+    }
+}
+
+/// The evidence that a candidate is worse in one respect.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Evidence {
+    /// The respect.
+    pub trigger: Trigger,
+    /// Starts at 1. At 100 the candidate is rolled back, which happens to an equal one with a probability of at most 1%.
+    pub value: f64,
+}
+
+impl Evidence {
+    /// The value at which a candidate is rolled back.
+    pub const THRESHOLD: f64 = 100.0;
+}
+
+/// The latest rollout of a bundle.
+// Add fields only with a default: this is stored.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Rollout {
+    /// Identifies it in the provenance of its jobs.
+    pub rollout_id: Digest,
+    /// The name by which jobs refer to the bundle.
+    pub bundle: String,
+    /// The tenant that pushed the bundle; null for one that the operator has listed.
+    pub tenant: Option<TenantId>,
+    /// The version that was in use at the start.
+    pub stable: String,
+    /// The new version.
+    pub candidate: String,
+    /// Its state.
+    pub state: RolloutState,
+    /// Why it ended; empty while it is active.
+    pub why: String,
+    /// Its stages. The last one is always a share of 100%.
+    pub stages: Vec<Stage>,
+    /// Position of the current stage, starting at 0.
+    pub stage: usize,
+    /// Number of the candidate's jobs that have ended in this stage.
+    pub stage_jobs: u32,
+    /// The number at which the next stage starts.
+    pub stage_jobs_needed: u32,
+    /// Percentage by which the candidate's cost per success may exceed the stable version's.
+    pub cost_tolerance_percent: u32,
+    /// The budget of all shadows, in US dollars.
+    pub shadow_usd: Usd,
+    /// The stable version's jobs, over all stages after the shadow.
+    pub of_stable: Tally,
+    /// The candidate's jobs, likewise.
+    pub of_candidate: Tally,
+    /// The evidence against the candidate, by trigger.
+    pub evidence: Vec<Evidence>,
+    /// The caller who started it.
+    pub by: String,
+    /// Time of the start.
+    pub started_at: Timestamp,
+}
+
+impl Rollout {
+    /// Whether its candidate is being tried.
+    pub fn is_active(&self) -> bool {
+        self.state == RolloutState::Active
+    }
+
+    /// Whether all new jobs run on its candidate.
+    pub const fn is_at_end(&self) -> bool {
+        self.stage + 1 >= self.stages.len()
+    }
+
+    /// Whether it is in its shadow stage.
+    pub fn is_shadowing(&self) -> bool {
+        self.is_active() && matches!(self.stages.get(self.stage), Some(Stage::Shadow(_)))
+    }
+
+    /// Says why it ended, or what it waits for.
+    pub fn standing(&self) -> String {
+        if !self.is_active() {
+            self.why.clone()
+        } else if self.is_shadowing() {
+            "waits for a person to read the shadow report and advance it".to_owned()
+        } else if self.is_at_end() {
+            format!(
+                "all new jobs run on the candidate; to finish, point `serve.bundles.{}` at its directory, reload, and advance",
+                self.bundle
+            )
+        } else {
+            format!(
+                "{} of {} jobs of the candidate have ended in this stage",
+                self.stage_jobs, self.stage_jobs_needed
+            )
+        }
+    }
+}
+
+/// A live job or its shadow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ShadowSide {
+    /// The job.
+    pub job_id: JobId,
+    /// Its status. A shadow that would pause for a person, its budget or its model is cancelled.
+    pub status: JobStatus,
+    /// Its figures, as a tally of one job.
+    pub tally: Tally,
+    /// Its first writes, each as the tool and its arguments, shortened.
+    pub effects: Vec<String>,
+}
+
+/// A live job beside its shadow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ShadowPair {
+    /// The live job.
+    pub live: ShadowSide,
+    /// Its shadow.
+    pub shadow: ShadowSide,
+    /// Why the candidate rejected the job, if it did. The shadow then counts as failed.
+    pub problem: Option<String>,
+    /// Whether both have the same result, byte for byte.
+    pub is_same_result: bool,
+    /// Whether the shadow would have made the same writes, in any order.
+    pub is_same_effects: bool,
+}
+
+/// What the shadows of a rollout have done.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ShadowReport {
+    /// The pairs in which both jobs have ended, oldest first.
+    pub pairs: Vec<ShadowPair>,
+    /// Number of pairs in which one has not.
+    pub open: u64,
+    /// The live jobs of the pairs.
+    pub live: Tally,
+    /// Their shadows.
+    pub shadow: Tally,
+}
+
+impl ShadowReport {
+    /// Sums the pairs up in a sentence.
+    pub fn summary(&self) -> String {
+        let count = |is: fn(&&ShadowPair) -> bool| self.pairs.iter().filter(is).count();
+        let (results, effects) = (
+            count(|pair| pair.is_same_result),
+            count(|pair| pair.is_same_effects),
+        );
+        format!(
+            "pairs: {}; same result: {results}; same effects: {effects}; still running: {}",
+            self.pairs.len(),
+            self.open
+        )
+    }
+}
+
+type Reply<'a, T> = BoxFuture<'a, Result<T, UserError>>;
+
+/// Starts and steers rollouts. A change returns when every node has applied it.
+pub trait RolloutControl: Send + Sync {
+    /// Returns the latest rollout of each bundle that the caller may see.
+    fn list(&self) -> Reply<'_, Vec<Rollout>>;
+
+    /// Starts a rollout.
+    fn start(&self, bundle: String, request: RolloutRequest) -> Reply<'_, Rollout>;
+
+    /// Starts the next stage now.
+    fn advance(&self, bundle: String) -> Reply<'_, Rollout>;
+
+    /// Rolls the candidate back, and withdraws what it taught.
+    fn abort(&self, bundle: String, because: String) -> Reply<'_, Rollout>;
+
+    /// Pairs the shadows of the latest rollout with their live jobs.
+    fn shadow_report(&self, bundle: String) -> Reply<'_, ShadowReport>;
+}

@@ -1,0 +1,194 @@
+//! Jobs that repeat another one: a fork that a caller asks for, and the shadow that a rollout takes of a new job.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::job::provenance::{ForkPoint, ForkRequest, Provenance, name_of_copy};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
+use anthill_contracts::ports::store::{ALL_ROWS, JobRow};
+use tracing::warn;
+
+use super::acting::{Acting, Begun, to_the_end};
+use super::places::Pool;
+use super::tasks::Tasks;
+use crate::services::rollouts::Rollouts;
+
+impl Acting {
+    /// Starts a fork on this node.
+    pub(super) async fn fork(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        parent: JobId,
+        request: ForkRequest,
+    ) -> Result<JobId, UserError> {
+        let row = self.wall.row(parent).await?;
+        self.check_fork(&row, &request).await?;
+        if request.bundle.is_none() && request.model.is_none() {
+            self.check_met(&self.shared.needs_of(parent).await?).await?;
+        }
+        let acting = Arc::clone(self);
+        tasks
+            .carry_out(async move {
+                let fork = Some(ForkPoint {
+                    parent,
+                    at: request.at,
+                });
+                let (job_id, spec) = (
+                    acting.shared.node.new_job_id(),
+                    acting.forked(parent, request).await?,
+                );
+                let begun = acting
+                    .start(
+                        job_id,
+                        spec,
+                        Provenance {
+                            fork,
+                            ..Provenance::default()
+                        },
+                    )
+                    .await?;
+                Ok((job_id, to_the_end(begun)))
+            })
+            .await
+    }
+
+    async fn check_fork(&self, parent: &JobRow, request: &ForkRequest) -> Result<(), UserError> {
+        let (job_id, refused) = (parent.job_id, |message: String| {
+            Err(UserError::new(&codes::REQUEST_INVALID, message))
+        });
+        if parent.bundle.as_deref() == Some(CALL_BUNDLE) {
+            return refused(format!(
+                "{job_id} is a call of the model endpoint, which only its client can repeat"
+            ));
+        }
+        if request.live && (!parent.status.is_terminal() || parent.effects.in_doubt > 0) {
+            return refused(format!(
+                "a live fork could repeat a write of {job_id}: let it end or cancel it, and resolve its writes in doubt"
+            ));
+        }
+        if let Some(at) = request.at
+            && self
+                .wall
+                .pass(job_id)
+                .await?
+                .tasks_at(ALL_ROWS)
+                .await?
+                .iter()
+                .all(|task| task.task_id != at)
+        {
+            return Err(UserError::new(
+                &codes::TASK_NOT_FOUND,
+                format!("no such task {at} in {job_id}"),
+            ));
+        }
+        self.readmit(job_id).await
+    }
+
+    /// Returns the parent's specification with the caller's changes, as admitted for the caller.
+    async fn forked(&self, parent: JobId, request: ForkRequest) -> Result<JobSpec, UserError> {
+        let first = self.wall.pass(parent).await?.frames(1, 1).await?;
+        let spec = first
+            .first()
+            .and_then(Frame::spec)
+            .ok_or_else(|| UserError::new(&codes::DEFECT, "the journal does not start with a spec"))?;
+        let (mut spec, caller) = (JobSpec::clone(spec), self.caller.clone());
+        if let Some(model) = request.model {
+            (spec.model, spec.routing.models, spec.routing.job_model_only) = (model, Vec::new(), true);
+        }
+        (spec.name, spec.draft) = (name_of_copy("fork", &spec.name), !request.live);
+        (spec.trace, spec.work.cache) = (None, None);
+        self.shared
+            .ask_admission(move |admission| {
+                admission.check_inputs(&caller, &spec)?;
+                // The inputs and the parent's bundle are journaled in a form that no caller may submit.
+                let (inputs, kept) = (std::mem::take(&mut spec.inputs), spec.bundle.take());
+                let admitted = admission.admit(
+                    &caller,
+                    JobSpec {
+                        bundle: request.bundle.map(BundleRef::from),
+                        ..spec
+                    },
+                )?;
+                Ok(JobSpec {
+                    inputs,
+                    bundle: admitted.bundle.clone().or(kept),
+                    ..admitted
+                })
+            })
+            .await?
+    }
+
+    /// Starts a job that is admitted.
+    async fn start(&self, job_id: JobId, spec: JobSpec, provenance: Provenance) -> Result<Begun, UserError> {
+        let shared = &self.shared;
+        let room = shared.room(&self.caller, &spec.tenant)?;
+        shared.node.admit(&spec.tenant).await?;
+        let _turn = shared.turn_with(job_id).await;
+        shared.acquire_to_run(job_id, &spec.tenant).await?;
+        let started = Box::pin(shared.node.submit_with(job_id, spec.into(), provenance)).await;
+        self.keep(job_id, room, started.map(Some)).await
+    }
+
+    /// Runs the shadow of a job that has just started, if its rollout wants one. Live jobs keep half of the slots to themselves.
+    pub(super) async fn shadow(&self, rollouts: &Rollouts, live: JobId, spec: JobSpec) {
+        let (places, most) = (&self.shared.places, self.shared.admission.jobs_max(&spec.tenant));
+        let running = places.counts().get(&spec.tenant).copied().unwrap_or_default();
+        if 2 * places.free(Pool::All) <= places.jobs_max() || most.is_some_and(|most| 2 * running >= most) {
+            return;
+        }
+        let shadowing = async {
+            let Some((mut shadow, placement)) = rollouts.shadow(live, spec.clone()).await? else {
+                return Ok(None);
+            };
+            let start = async |shadow: JobSpec| {
+                self.start(
+                    live.shadow(),
+                    self.admit(placement.apply(shadow)).await?,
+                    placement.provenance.clone(),
+                )
+                .await
+            };
+            let mut started = start(shadow.clone()).await;
+            if spec.budget.usd.is_none()
+                && started
+                    .as_ref()
+                    .is_err_and(|problem| problem.code == &codes::PRICE_UNKNOWN)
+            {
+                shadow.budget.usd = None;
+                started = start(shadow).await;
+            }
+            match started {
+                Err(problem) => rollouts
+                    .unstarted(
+                        live,
+                        &spec,
+                        Some(&problem).filter(|problem| is_of_bundle(problem)),
+                    )
+                    .await
+                    .map(|()| None),
+                begun => begun,
+            }
+        };
+        match Box::pin(shadowing).await {
+            Ok(begun) => to_the_end(begun).await,
+            Err(problem) => warn!(job_id = %live, %problem, "cannot shadow a job"),
+        }
+    }
+}
+
+/// Whether a rejection may be due to a version of a bundle, and not to the state of the node.
+fn is_of_bundle(problem: &UserError) -> bool {
+    ![
+        &codes::SERVER_BUSY,
+        &codes::TENANT_LIMIT,
+        &codes::TENANT_FULL,
+        &codes::DISK_FULL,
+        &codes::DATABASE_UNAVAILABLE,
+    ]
+    .contains(&problem.code)
+}

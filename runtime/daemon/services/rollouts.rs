@@ -1,0 +1,420 @@
+//! Rollouts of bundles: which version a new job gets, and what follows when one ends.
+//!
+//! Each bundle has one control row, which any node changes by compare-and-swap, so there is no leader to lose. Nodes assign jobs
+//! from a copy in memory, which follows the store like that of the holds. Each node withdraws its own share of what a rolled-back
+//! version taught.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::bundle::BundleRef;
+use anthill_contracts::job::provenance::{Provenance, Trial};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::{ControlChange, ControlRow, ControlSpace, ControlStore};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::operations::AuditEntry;
+use anthill_contracts::ports::rollouts::{RolloutState, Tally};
+use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::stored;
+use anthill_supervisors::node::Node;
+use record::{Record, Subject};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::bundles::PushedBundles;
+use super::cluster::Cluster;
+use super::rows;
+use crate::config::LiveConfig;
+use crate::metrics;
+
+mod control;
+mod outcomes;
+mod record;
+mod rollback;
+mod shadows;
+
+/// Maximum number of attempts to change a row that other nodes are changing too.
+const ATTEMPTS_MAX: usize = 64;
+/// The wait before a withdrawal that failed is tried again.
+const RETRY_WAIT: Duration = Duration::from_secs(5);
+
+type Ended = (JobId, Trial, Tally);
+
+/// What the service stands on.
+pub(crate) struct RolloutParts {
+    pub(crate) control: Arc<dyn ControlStore>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) bundles: PushedBundles,
+    pub(crate) serve: LiveConfig,
+    pub(crate) node: Node,
+    pub(crate) cluster: Cluster,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// The rollouts of a daemon or its cluster.
+pub(crate) struct Rollouts {
+    parts: RolloutParts,
+    /// The rows with their versions.
+    records: Mutex<BTreeMap<Subject, (u64, Arc<Record>)>>,
+    /// Held by the one task of this node that changes a row.
+    changing: tokio::sync::Mutex<()>,
+    /// Ends of jobs that wait to be counted. Those that gather during one write share the next.
+    ends: Mutex<BTreeMap<Subject, Vec<Ended>>>,
+    changed: Notify,
+}
+
+/// The version that a new job runs on.
+#[derive(Default)]
+pub(super) struct Placement {
+    /// Replaces the job's bundle.
+    bundle: Option<String>,
+    pub(super) provenance: Provenance,
+}
+
+impl Placement {
+    pub(super) fn apply(&self, mut spec: JobSpec) -> JobSpec {
+        if let Some(name) = &self.bundle {
+            spec.bundle = Some(BundleRef::Folder(name.into()));
+        }
+        spec
+    }
+}
+
+impl Rollouts {
+    /// Reads the rows, and follows them from now on.
+    pub(crate) async fn open(parts: RolloutParts) -> Result<Arc<Self>, UserError> {
+        let rollouts = Arc::new(Self {
+            parts,
+            records: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+            ends: Mutex::default(),
+            changed: Notify::new(),
+        });
+        rollouts.sync().await?;
+        let follower = Arc::clone(&rollouts);
+        rollouts
+            .parts
+            .cluster
+            .on_change(&[ControlSpace::Rollouts], move || {
+                let rollouts = Arc::clone(&follower);
+                Box::pin(async move { rollouts.sync().await })
+            });
+        Ok(rollouts)
+    }
+
+    /// Withdraws what rolled-back versions have taught this node, for as long as it runs.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut done = BTreeSet::new();
+        loop {
+            let due: Vec<Digest> = lock(&self.records)
+                .iter()
+                .flat_map(|(subject, (_, record))| record.withdrawn_keys(subject))
+                .collect();
+            let mut has_failed = false;
+            for key in due {
+                if !done.contains(&key) {
+                    match self.parts.node.knowledge().withdraw(key).await {
+                        Ok(()) => drop(done.insert(key)),
+                        Err(error) => {
+                            warn!(%error, "cannot withdraw what a rolled-back version taught; retrying");
+                            has_failed = true;
+                        }
+                    }
+                }
+            }
+            if has_failed {
+                tokio::time::sleep(RETRY_WAIT).await;
+            } else {
+                self.changed.notified().await;
+            }
+        }
+    }
+
+    /// Returns the bundle that a name means for a tenant, or for a caller of all tenants.
+    fn subject(&self, tenant: &TenantId, name: &str, sees_all: bool) -> Subject {
+        let is_listed = self
+            .parts
+            .serve
+            .now()
+            .bundles
+            .get(name)
+            .is_some_and(|entry| sees_all || entry.is_for(tenant));
+        Subject {
+            tenant: (!is_listed).then(|| tenant.clone()),
+            name: name.to_owned(),
+        }
+    }
+
+    fn subject_of(&self, spec: &JobSpec) -> Option<Subject> {
+        let Some(BundleRef::Folder(name)) = &spec.bundle else {
+            return None;
+        };
+        let name = name.to_str().filter(|name| {
+            anthill_contracts::id::is_name(name) && crate::bundles::built_in(name).is_none()
+        })?;
+        Some(self.subject(&spec.tenant, name, false))
+    }
+
+    fn record(&self, subject: &Subject) -> Arc<Record> {
+        lock(&self.records)
+            .get(subject)
+            .map(|(_, record)| Arc::clone(record))
+            .unwrap_or_default()
+    }
+
+    /// Returns the stable version for a new job, and the candidate if the job is to run on that.
+    pub(super) async fn place(
+        &self,
+        job_id: JobId,
+        spec: &JobSpec,
+    ) -> Result<(Placement, Option<Placement>), UserError> {
+        let Some(subject) = self.subject_of(spec) else {
+            return Ok(Default::default());
+        };
+        let mut record = self.record(&subject);
+        let mut stable = Placement::default();
+        if let Some(tenant) = &subject.tenant {
+            let Some(versions) = self.parts.bundles.versions(tenant, &subject.name).await? else {
+                return Ok(Default::default());
+            };
+            if record.verdict(&versions).is_some() || record.is_due() {
+                record = self.reconcile(&subject).await?;
+                // A promotion changes the version in use.
+                if record.active().is_none()
+                    && self
+                        .parts
+                        .bundles
+                        .versions(tenant, &subject.name)
+                        .await?
+                        .is_some_and(|now| now.in_use != versions.in_use)
+                {
+                    return Box::pin(self.place(job_id, spec)).await;
+                }
+            }
+            stable = record.placement(
+                &subject,
+                subject.label(versions.in_use.number),
+                versions.in_use.address,
+            );
+        }
+        let Some(course) = record
+            .active()
+            .filter(|course| self.offers(&subject, &course.rollout.candidate, &spec.tenant))
+        else {
+            return Ok((stable, None));
+        };
+        let (is_candidate, trial) = course.assign(job_id, &spec.tenant);
+        if !is_candidate {
+            stable.provenance.trial = trial;
+            return Ok((stable, None));
+        }
+        let mut candidate = record.placement(&subject, course.rollout.candidate.clone(), record.candidate());
+        candidate.provenance.trial = trial;
+        Ok((stable, Some(candidate)))
+    }
+
+    /// Whether this node has a candidate for a tenant.
+    fn offers(&self, subject: &Subject, candidate: &str, tenant: &TenantId) -> bool {
+        subject.tenant.is_some()
+            || self
+                .parts
+                .serve
+                .now()
+                .bundles
+                .get(candidate)
+                .is_some_and(|entry| entry.is_for(tenant))
+    }
+
+    /// Promotes a pushed candidate that has passed every stage, and ends a rollout whose versions have changed under it.
+    async fn reconcile(&self, subject: &Subject) -> Result<Arc<Record>, UserError> {
+        let record = self.record(subject);
+        let Some((tenant, course)) = subject.tenant.as_ref().zip(record.active()) else {
+            return Ok(record);
+        };
+        let versions = || self.parts.bundles.versions(tenant, &subject.name);
+        if record.is_due()
+            && versions()
+                .await?
+                .is_some_and(|versions| record.verdict(&versions).is_none())
+        {
+            let caller = Caller {
+                name: "rollout".to_owned(),
+                tenant: Some(tenant.clone()),
+                ..Caller::owner()
+            };
+            let bundles = self
+                .parts
+                .bundles
+                .control(&caller, Arc::new(|_, _| Box::pin(async { Ok(true) })));
+            bundles.promote(subject.name.clone(), record.candidate()).await?;
+        }
+        let removed = (RolloutState::Superseded, "the bundle was removed");
+        let Some((state, why)) = versions()
+            .await?
+            .map_or(Some(removed), |versions| record.verdict(&versions))
+        else {
+            return Ok(record);
+        };
+        let rollout_id = course.rollout.rollout_id;
+        self.change(subject, None, |record| {
+            if let Some(course) = record
+                .course
+                .as_mut()
+                .filter(|course| course.rollout.is_active() && course.rollout.rollout_id == rollout_id)
+            {
+                course.end(state, why.to_owned());
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Changes a row durably, with an audit entry if a caller asked for it or a rollout ends.
+    async fn change(
+        &self,
+        subject: &Subject,
+        asked: Option<(&Caller, &str)>,
+        mut change: impl FnMut(&mut Record) -> Result<(), UserError> + Send,
+    ) -> Result<Arc<Record>, UserError> {
+        let (_alone, control, name) = (self.changing.lock().await, &self.parts.control, subject.row());
+        for _ in 0..ATTEMPTS_MAX {
+            let (version, old) = self.load(&name).await?;
+            let mut record = old.clone();
+            change(&mut record)?;
+            let ended = old
+                .active()
+                .and(record.course.as_ref())
+                .map(|course| course.rollout.clone())
+                .filter(|rollout| !rollout.is_active());
+            if ended.as_ref().is_some_and(|rollout| {
+                matches!(rollout.state, RolloutState::RolledBack | RolloutState::Aborted)
+            }) {
+                record.withdraw(record.candidate());
+            }
+            if record == old {
+                return Ok(self.remember(subject.clone(), version, record));
+            }
+            let value = serde_json::to_vec(&record).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+            let row = ControlRow {
+                name: name.clone(),
+                version,
+                value,
+            };
+            let system = Caller {
+                name: "rollout".to_owned(),
+                ..Caller::owner()
+            };
+            let is_written = match asked.or_else(|| ended.as_ref().map(|_| (&system, "bundle rollout end"))) {
+                None => control.swap(ControlSpace::Rollouts, row).await?,
+                Some((caller, command)) => {
+                    let outcome = ended
+                        .as_ref()
+                        .map_or(AuditEntry::DONE, |rollout| rollout.state.as_str());
+                    let entry =
+                        AuditEntry::new((caller, self.parts.clock.now()), command, &subject.name, outcome);
+                    let entry = AuditEntry {
+                        tenant: subject.tenant.clone(),
+                        ..entry
+                    };
+                    control
+                        .record(entry, Some(ControlChange::Swap(ControlSpace::Rollouts, row)))
+                        .await?
+                }
+            };
+            if is_written {
+                if let Some(rollout) = ended {
+                    info!(
+                        candidate = rollout.candidate,
+                        state = rollout.state.as_str(),
+                        why = rollout.why,
+                        "a rollout ended"
+                    );
+                    metrics::rollout_ended(rollout.state);
+                }
+                return Ok(self.remember(subject.clone(), version + 1, record));
+            }
+        }
+        Err(UserError::new(
+            &codes::SERVER_BUSY,
+            "other nodes keep changing this rollout",
+        ))
+    }
+
+    /// Returns a row with its version. A damaged one counts as empty, so that it can be replaced.
+    async fn load(&self, name: &str) -> Result<(u64, Record), StoreError> {
+        match rows::load(&*self.parts.control, ControlSpace::Rollouts, name).await {
+            Err(StoreError::Corrupt { .. }) => {
+                let all = rows::all(&*self.parts.control, ControlSpace::Rollouts).await?;
+                Ok((
+                    all.iter()
+                        .find(|row| row.name == name)
+                        .map_or(0, |row| row.version),
+                    Record::default(),
+                ))
+            }
+            loaded => loaded.map(|(version, record)| (version, record.unwrap_or_default())),
+        }
+    }
+
+    async fn sync(&self) -> Result<(), UserError> {
+        for row in rows::all(&*self.parts.control, ControlSpace::Rollouts).await? {
+            let known = |subject: &Subject| lock(&self.records).get(subject).map(|(version, _)| *version);
+            let Some(subject) =
+                Subject::of_row(&row.name).filter(|subject| known(subject) < Some(row.version))
+            else {
+                continue;
+            };
+            let record = match stored::decode_json("the record of a rollout", &row.value) {
+                Err(error @ StoreError::TooNew { .. }) => return Err(error.into()),
+                read => read
+                    .inspect_err(|error| warn!(rollout = row.name, %error, "ignoring a damaged rollout"))
+                    .unwrap_or_default(),
+            };
+            self.remember(subject, row.version, record);
+        }
+        Ok(())
+    }
+
+    /// Keeps a row unless a newer one is known, and returns it.
+    fn remember(&self, subject: Subject, version: u64, record: Record) -> Arc<Record> {
+        let (mut records, record) = (lock(&self.records), Arc::new(record));
+        let known = records.entry(subject).or_default();
+        if known.0 < version {
+            if known.1.withdrawn != record.withdrawn {
+                self.changed.notify_one();
+            }
+            *known = (version, Arc::clone(&record));
+            metrics::rollouts_active(
+                records
+                    .values()
+                    .filter(|(_, record)| record.active().is_some())
+                    .count(),
+            );
+        }
+        record
+    }
+}
+
+impl Record {
+    fn placement(&self, subject: &Subject, label: String, version: Digest) -> Placement {
+        let provenance = Provenance {
+            version: Some(label.clone()),
+            teaches_as: Some(self.key(subject, version)),
+            ..Provenance::default()
+        };
+        Placement {
+            bundle: Some(label),
+            provenance,
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,282 @@
+//! Rollouts as one caller may start, steer and read them.
+
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::is_name;
+use anthill_contracts::ports::colony::{Answer, BundleControl};
+use anthill_contracts::ports::identity::{Caller, Role};
+use anthill_contracts::ports::rollouts::{
+    Rollout, RolloutControl, RolloutRequest, RolloutState, ShadowReport, Tally,
+};
+use anthill_policy::rollout::{Course, stages};
+use anthill_text::line::shortened;
+
+use super::record::{Record, Subject};
+use super::{Rollouts, lock};
+
+/// Maximum characters of the reason for an abort.
+const REASON_CHARS_MAX: usize = 500;
+
+/// The rollouts of one caller.
+pub(crate) struct RolloutDesk {
+    pub(super) rollouts: Arc<Rollouts>,
+    pub(super) caller: Caller,
+    /// The caller's bundles.
+    pub(super) bundles: Arc<dyn BundleControl>,
+}
+
+impl Rollouts {
+    /// Returns a caller's rollouts, which are also its bundles with a rollback that withdraws what was taught.
+    pub(crate) fn of(self: &Arc<Self>, caller: &Caller, bundles: Arc<dyn BundleControl>) -> Arc<RolloutDesk> {
+        Arc::new(RolloutDesk {
+            rollouts: Arc::clone(self),
+            caller: caller.clone(),
+            bundles,
+        })
+    }
+}
+
+fn refused(message: impl std::fmt::Display) -> UserError {
+    UserError::new(&codes::ROLLOUT_STATE, message)
+}
+
+fn invalid(message: impl std::fmt::Display) -> UserError {
+    UserError::new(&codes::REQUEST_INVALID, message)
+}
+
+fn active<'a>(record: &'a mut Record, name: &str) -> Result<&'a mut Course, UserError> {
+    let course = record.course.as_mut().filter(|course| course.rollout.is_active());
+    course.ok_or_else(|| refused(format!("the bundle `{name}` has no active rollout")))
+}
+
+impl RolloutDesk {
+    /// Returns the bundle that the caller means, if it may steer its rollouts.
+    fn subject(&self, name: &str) -> Result<Subject, UserError> {
+        if !is_name(name) {
+            return Err(UserError::new(
+                &codes::BUNDLE_NOT_FOUND,
+                format!("no such bundle `{}`", shortened(name, 80)),
+            ));
+        }
+        let subject = self
+            .rollouts
+            .subject(&self.caller.acting_tenant(), name, self.caller.tenant.is_none());
+        if subject.tenant.is_none() && (self.caller.tenant.is_some() || self.caller.role < Role::Operator) {
+            let message = format!(
+                "`{name}` is listed in the configuration, so its rollouts require an operator of all tenants"
+            );
+            return Err(UserError::new(&codes::CALLER_REFUSED, message));
+        }
+        Ok(subject)
+    }
+
+    /// Carries a command out, and returns the rollout once every node knows it.
+    pub(super) async fn command(
+        &self,
+        subject: &Subject,
+        command: &str,
+        change: impl FnMut(&mut Record) -> Result<(), UserError> + Send,
+    ) -> Result<Rollout, UserError> {
+        let rollouts = &self.rollouts;
+        rollouts.sync().await?;
+        rollouts.reconcile(subject).await?;
+        rollouts
+            .change(subject, Some((&self.caller, command)), change)
+            .await?;
+        let record = rollouts.reconcile(subject).await?;
+        rollouts.parts.cluster.applied_everywhere().await?;
+        record
+            .course
+            .as_ref()
+            .map(|course| course.rollout.clone())
+            .ok_or_else(|| refused("the rollout is gone"))
+    }
+
+    /// Returns the names of the stable version and the candidate, and their addresses if they were pushed.
+    async fn versions(
+        &self,
+        subject: &Subject,
+        request: &RolloutRequest,
+    ) -> Result<([String; 2], Option<[Digest; 2]>), UserError> {
+        let (name, asked) = (&subject.name, request.candidate.as_deref());
+        let Some(tenant) = &subject.tenant else {
+            let serve = self.rollouts.parts.serve.now();
+            let candidate =
+                asked.filter(|candidate| candidate != name && serve.bundles.contains_key(*candidate));
+            let remedy = || {
+                invalid(format!(
+                    "list the new version of `{name}` in `serve.bundles` under another name, and give that name as the candidate"
+                ))
+            };
+            return Ok(([name.clone(), candidate.ok_or_else(remedy)?.to_owned()], None));
+        };
+        if !request.tenants.is_empty() {
+            return Err(invalid(
+                "a pushed bundle belongs to one tenant, so no tenants can come first: use steps",
+            ));
+        }
+        let missing = |what: String| UserError::new(&codes::BUNDLE_NOT_FOUND, what);
+        let versions = self.rollouts.parts.bundles.versions(tenant, name).await?;
+        let versions =
+            versions.ok_or_else(|| missing(format!("tenant `{tenant}` has no bundle `{name}`")))?;
+        let is_meant = |number: u64, address: Digest| {
+            asked.is_none_or(|asked| {
+                [number.to_string(), subject.label(number), address.to_string()]
+                    .iter()
+                    .any(|known| known == asked)
+            })
+        };
+        let candidate = versions
+            .all
+            .iter()
+            .rev()
+            .find(|version| is_meant(version.number, version.address));
+        let candidate =
+            candidate.ok_or_else(|| missing(format!("no such version of the bundle `{name}`")))?;
+        if *candidate == versions.in_use {
+            return Err(refused(format!(
+                "version {} of `{name}` is already in use: push a new one first",
+                candidate.number
+            )));
+        }
+        let both = [versions.in_use, *candidate];
+        Ok((
+            both.map(|version| subject.label(version.number)),
+            Some(both.map(|version| version.address)),
+        ))
+    }
+
+    /// Whether the name of a listed bundle now leads to the directory of its candidate, or the candidate is no longer listed.
+    fn is_repointed(&self, rollout: &Rollout) -> bool {
+        let serve = self.rollouts.parts.serve.now();
+        let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);
+        path(&rollout.candidate).is_none_or(|candidate| path(&rollout.bundle) == Some(candidate))
+    }
+}
+
+impl RolloutControl for RolloutDesk {
+    fn list(&self) -> Answer<'_, Vec<Rollout>> {
+        Box::pin(async move {
+            self.rollouts.sync().await?;
+            let is_visible = |subject: &&Subject| {
+                subject
+                    .tenant
+                    .as_ref()
+                    .map_or(self.caller.tenant.is_none(), |tenant| self.caller.sees(tenant))
+            };
+            let subjects: Vec<Subject> = lock(&self.rollouts.records)
+                .keys()
+                .filter(is_visible)
+                .cloned()
+                .collect();
+            let mut rollouts = Vec::new();
+            for subject in subjects {
+                rollouts.extend(
+                    self.rollouts
+                        .reconcile(&subject)
+                        .await?
+                        .course
+                        .as_ref()
+                        .map(|course| course.rollout.clone()),
+                );
+            }
+            Ok(rollouts)
+        })
+    }
+
+    fn start(&self, bundle: String, request: RolloutRequest) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            let (subject, stages) = (self.subject(&bundle)?, stages(&request).map_err(invalid)?);
+            let ([stable, candidate], addresses) = self.versions(&subject, &request).await?;
+            let (shown, parts) = (self.bundles.show(candidate.clone()).await?, &self.rollouts.parts);
+            if request.shadow_percent.is_some() {
+                parts.node.check_draft(&shown)?;
+            }
+            let course = Course::new(Rollout {
+                rollout_id: Digest::of(parts.node.new_job_id().as_bytes()),
+                bundle: bundle.clone(),
+                tenant: subject.tenant.clone(),
+                stable,
+                candidate,
+                state: RolloutState::Active,
+                why: String::new(),
+                stages,
+                stage: 0,
+                stage_jobs: 0,
+                stage_jobs_needed: request.jobs,
+                cost_tolerance_percent: request.cost_tolerance_percent,
+                shadow_usd: request.shadow_usd,
+                of_stable: Tally::default(),
+                of_candidate: Tally::default(),
+                evidence: Vec::new(),
+                by: self.caller.name.clone(),
+                started_at: parts.clock.now(),
+            });
+            self.command(&subject, "bundle rollout start", |record| {
+                if let Some(other) = record.active() {
+                    return Err(refused(format!(
+                        "the rollout of `{}` is still active: abort it first",
+                        other.rollout.candidate
+                    )));
+                }
+                (record.course, record.addresses, record.samples) =
+                    (Some(course.clone()), addresses, Vec::new());
+                Ok(())
+            })
+            .await
+        })
+    }
+
+    fn advance(&self, bundle: String) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            self.command(&self.subject(&bundle)?, "bundle rollout advance", |record| {
+                let course = active(record, &bundle)?;
+                if !course.rollout.is_at_end() {
+                    course.advance();
+                } else if course.rollout.tenant.is_none() && self.is_repointed(&course.rollout) {
+                    course.end(RolloutState::Completed, "the candidate is in use".to_owned());
+                } else {
+                    return Err(refused(course.rollout.standing()));
+                }
+                Ok(())
+            })
+            .await
+        })
+    }
+
+    fn abort(&self, bundle: String, because: String) -> Answer<'_, Rollout> {
+        Box::pin(async move {
+            let reason = if because.is_empty() {
+                because
+            } else {
+                format!(": {}", shortened(&because, REASON_CHARS_MAX))
+            };
+            self.command(&self.subject(&bundle)?, "bundle rollout abort", |record| {
+                if record.is_due() {
+                    return Err(refused(
+                        "the candidate is being promoted: use `anthill bundle rollback`",
+                    ));
+                }
+                active(record, &bundle)?.end(
+                    RolloutState::Aborted,
+                    format!("aborted by {}{reason}", self.caller.name),
+                );
+                Ok(())
+            })
+            .await
+        })
+    }
+
+    fn shadow_report(&self, bundle: String) -> Answer<'_, ShadowReport> {
+        Box::pin(async move {
+            let (_, record) = self.rollouts.load(&self.subject(&bundle)?.row()).await?;
+            if record.course.is_none() {
+                return Err(refused(format!("the bundle `{bundle}` has had no rollout")));
+            }
+            Ok(self.rollouts.report(&record).await?)
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! Counts the jobs of a rollout as they end.
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::provenance::Trial;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::calls::CallFilter;
+use anthill_contracts::ports::rollouts::Tally;
+use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
+use tracing::warn;
+
+use super::{Rollouts, lock};
+use crate::metrics;
+
+/// Maximum number of a job's denied calls that are read.
+const DENIED_MAX: usize = 100;
+
+/// Whether a job has come as far as its version gets it: it has ended, or paused for its budget, its model or its programs.
+pub(super) fn has_outcome(job: &JobRow) -> bool {
+    use ReasonCode::{AwaitingApproval, EffectInDoubt, Held, Interrupted, Unanswered};
+    let waits = matches!(
+        job.reason,
+        Some(AwaitingApproval | EffectInDoubt | Held | Interrupted | Unanswered)
+    );
+    job.status.is_terminal() || job.status == JobStatus::Paused && !waits
+}
+
+impl Rollouts {
+    /// Returns a job as a tally of one.
+    pub(super) async fn tally(&self, job: &JobRow) -> Result<Tally, StoreError> {
+        let filter = CallFilter {
+            job_id: Some(job.job_id),
+            state: Some(CallState::Denied),
+            rows_max: DENIED_MAX,
+            ..CallFilter::default()
+        };
+        let denied = self.parts.store.calls(filter).await?;
+        Ok(Tally {
+            jobs: 1,
+            failures: u64::from(job.status != JobStatus::Succeeded),
+            denials: u64::from(denied.iter().any(|call| call.settled_by.is_none())),
+            rejections: u64::from(denied.iter().any(|call| call.settled_by.is_some())),
+            usd_micro: job.spent.plus(job.saved).usd_micro,
+            tokens: job.spent.tokens_in + job.spent.tokens_out + job.saved.tokens_in + job.saved.tokens_out,
+            wall_ms: job.spent.wall_ms,
+        })
+    }
+
+    /// Counts a job whose run has ended, if it takes part in a rollout.
+    pub(in crate::services) async fn ended(&self, job_id: JobId) {
+        if lock(&self.records)
+            .values()
+            .all(|(_, record)| record.active().is_none())
+        {
+            return;
+        }
+        let counting = async {
+            let Some(job) = self.parts.store.job(job_id).await?.filter(has_outcome) else {
+                return Ok(());
+            };
+            match job.provenance.as_ref().and_then(|provenance| provenance.trial) {
+                Some(trial) => self.count(job_id, trial, self.tally(&job).await?).await,
+                None => Ok(()),
+            }
+        };
+        if let Err(problem) = counting.await {
+            warn!(%job_id, %problem, "cannot count a job for its rollout");
+        }
+    }
+
+    /// Counts a job as a failure of the candidate, which has rejected it.
+    pub(in crate::services) async fn rejected(&self, job_id: JobId, trial: Trial) {
+        if let Err(problem) = self
+            .count(
+                job_id,
+                trial,
+                Tally {
+                    jobs: 1,
+                    failures: 1,
+                    ..Tally::default()
+                },
+            )
+            .await
+        {
+            warn!(%job_id, %problem, "cannot count a job for its rollout");
+        }
+    }
+
+    async fn count(&self, job_id: JobId, trial: Trial, job: Tally) -> Result<(), UserError> {
+        let subject = lock(&self.records).iter().find_map(|(subject, (_, record))| {
+            (record.active()?.rollout.rollout_id == trial.rollout_id).then(|| subject.clone())
+        });
+        let Some(subject) = subject else { return Ok(()) };
+        metrics::rollout_jobs(trial.is_candidate, job.failures == 0).increment(1);
+        {
+            let mut ends = lock(&self.ends);
+            let waiting = ends.entry(subject.clone()).or_default();
+            waiting.push((job_id, trial, job));
+            if waiting.len() > 1 {
+                // The task of the first one writes this one too.
+                return Ok(());
+            }
+        }
+        let mut taken = None;
+        let changed = self
+            .change(&subject, None, |record| {
+                let ends = taken.get_or_insert_with(|| lock(&self.ends).remove(&subject).unwrap_or_default());
+                if let Some(course) = &mut record.course {
+                    for (job_id, trial, job) in &*ends {
+                        course.observe(*job_id, *trial, *job);
+                    }
+                }
+                Ok(())
+            })
+            .await;
+        if taken.is_none() {
+            lock(&self.ends).remove(&subject);
+        }
+        if changed?.is_due() {
+            self.reconcile(&subject).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! What is stored of a bundle: its latest rollout, that rollout's shadows, and the versions that were withdrawn.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::ports::rollouts::RolloutState;
+use anthill_policy::rollout::Course;
+use serde::{Deserialize, Serialize};
+
+use crate::services::bundles::Versions;
+
+/// Maximum number of withdrawn versions that are remembered for nodes that are away.
+const WITHDRAWN_MAX: usize = 100;
+
+/// A bundle that a tenant has pushed, or one that the operator has listed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Subject {
+    pub(super) tenant: Option<TenantId>,
+    pub(super) name: String,
+}
+
+impl Subject {
+    pub(super) fn row(&self) -> String {
+        format!(
+            "{}/{}",
+            self.tenant.as_ref().map_or("", TenantId::as_str),
+            self.name
+        )
+    }
+
+    pub(super) fn of_row(row: &str) -> Option<Self> {
+        let (tenant, name) = row.split_once('/')?;
+        Some(Self {
+            tenant: tenant.parse().ok(),
+            name: name.to_owned(),
+        })
+    }
+
+    pub(super) fn label(&self, number: u64) -> String {
+        format!("{}@{number}", self.name)
+    }
+}
+
+/// The value of a row, as JSON.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    pub(super) course: Option<Course>,
+    /// The addresses of the stable version and the candidate, if they were pushed.
+    pub(super) addresses: Option<[Digest; 2]>,
+    pub(super) samples: Vec<Sample>,
+    /// Versions, with how often each was withdrawn. One that is put in use again teaches under a new key.
+    pub(super) withdrawn: Vec<(Digest, u32)>,
+}
+
+/// A live job that is shadowed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sample {
+    pub(super) live: JobId,
+    /// The most that the shadow may cost, or what it did cost once it has ended.
+    pub(super) usd_micro: u64,
+    pub(super) has_ended: bool,
+    /// Why the candidate rejected the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) problem: Option<String>,
+}
+
+impl Record {
+    pub(super) fn active(&self) -> Option<&Course> {
+        self.course.as_ref().filter(|course| course.rollout.is_active())
+    }
+
+    /// Identifies the candidate: a pushed one by its address, and a listed one, which has none that lasts, by its rollout.
+    pub(super) fn candidate(&self) -> Digest {
+        let of_rollout = || {
+            self.course
+                .as_ref()
+                .map_or_else(|| Digest::of(&[]), |course| course.rollout.rollout_id)
+        };
+        self.addresses.map_or_else(of_rollout, |[_, candidate]| candidate)
+    }
+
+    /// Whether a pushed candidate has passed every stage.
+    pub(super) fn is_due(&self) -> bool {
+        self.addresses.is_some() && self.active().is_some_and(|course| course.rollout.is_at_end())
+    }
+
+    /// Returns how an active rollout ends, given the versions that its bundle has now.
+    pub(super) fn verdict(&self, versions: &Versions) -> Option<(RolloutState, &'static str)> {
+        let [stable, candidate] = self.active().and(self.addresses)?;
+        if versions.in_use.address == candidate {
+            Some((RolloutState::Completed, "the candidate is in use"))
+        } else if versions.in_use.address != stable {
+            Some((RolloutState::Superseded, "another version was put in use"))
+        } else {
+            versions
+                .all
+                .iter()
+                .all(|version| version.address != candidate)
+                .then_some((RolloutState::Superseded, "the candidate was removed"))
+        }
+    }
+
+    /// Returns the key under which a version teaches now.
+    pub(super) fn key(&self, subject: &Subject, version: Digest) -> Digest {
+        key(
+            subject,
+            version,
+            self.withdrawn
+                .iter()
+                .find(|(known, _)| *known == version)
+                .map_or(0, |(_, times)| *times),
+        )
+    }
+
+    pub(super) fn withdrawn_keys(&self, subject: &Subject) -> Vec<Digest> {
+        self.withdrawn
+            .iter()
+            .flat_map(|(version, times)| (0..*times).map(|time| key(subject, *version, time)))
+            .collect()
+    }
+
+    pub(super) fn withdraw(&mut self, version: Digest) {
+        let earlier = self
+            .withdrawn
+            .extract_if(.., |(known, _)| *known == version)
+            .next();
+        self.withdrawn
+            .push((version, earlier.map_or(0, |(_, times)| times) + 1));
+        self.withdrawn
+            .drain(..self.withdrawn.len().saturating_sub(WITHDRAWN_MAX));
+    }
+}
+
+fn key(subject: &Subject, version: Digest, time: u32) -> Digest {
+    Digest::of_parts([subject.row().as_bytes(), version.as_bytes(), &time.to_le_bytes()])
+}

@@ -1,0 +1,86 @@
+//! A caller's bundles, with a rollback that aborts an active rollout or withdraws what the version in use has taught.
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::ports::colony::{Answer, BundleControl, BundleRow};
+use anthill_contracts::ports::rollouts::{RolloutControl as _, RolloutState};
+
+use super::control::RolloutDesk;
+use super::record::Subject;
+
+impl RolloutDesk {
+    async fn withdraw(&self, subject: &Subject, version: Digest) -> Result<(), UserError> {
+        self.rollouts
+            .change(subject, None, |record| {
+                let is_candidate = record.candidate() == version;
+                if let Some(course) = record
+                    .course
+                    .as_mut()
+                    .filter(|course| is_candidate && course.rollout.state == RolloutState::Completed)
+                {
+                    course.end(
+                        RolloutState::Aborted,
+                        format!("rolled back by {}", self.caller.name),
+                    );
+                }
+                record.withdraw(version);
+                Ok(())
+            })
+            .await?;
+        self.rollouts.parts.cluster.applied_everywhere().await
+    }
+}
+
+impl BundleControl for RolloutDesk {
+    fn list(&self) -> Answer<'_, Vec<BundleRow>> {
+        self.bundles.list()
+    }
+
+    fn show(&self, name: String) -> Answer<'_, Bundle> {
+        self.bundles.show(name)
+    }
+
+    fn push(&self, archive: Vec<u8>) -> Answer<'_, BundleRow> {
+        self.bundles.push(archive)
+    }
+
+    fn promote(&self, name: String, address: Digest) -> Answer<'_, BundleRow> {
+        self.bundles.promote(name, address)
+    }
+
+    fn rollback(&self, name: String) -> Answer<'_, BundleRow> {
+        Box::pin(async move {
+            let (tenant, rollouts) = (self.caller.acting_tenant(), &self.rollouts);
+            let subject = rollouts.subject(&tenant, &name, self.caller.tenant.is_none());
+            rollouts.sync().await?;
+            let is_active = rollouts.reconcile(&subject).await?.active().is_some();
+            let versions = rollouts
+                .parts
+                .bundles
+                .versions(&tenant, &name)
+                .await?
+                .filter(|_| subject.tenant.is_some());
+            if is_active {
+                self.abort(name.clone(), String::new()).await?;
+                return Ok(BundleRow {
+                    name,
+                    version: versions.map(|versions| versions.in_use),
+                    is_in_use: true,
+                });
+            }
+            let Some(versions) = versions.filter(|versions| versions.has_earlier) else {
+                return self.bundles.rollback(name).await;
+            };
+            // Before, so that no crash leaves the lessons in place; after, for the jobs that were submitted in between.
+            self.withdraw(&subject, versions.in_use.address).await?;
+            let row = self.bundles.rollback(name).await?;
+            self.withdraw(&subject, versions.in_use.address).await?;
+            Ok(row)
+        })
+    }
+
+    fn remove(&self, name: String) -> Answer<'_, ()> {
+        self.bundles.remove(name)
+    }
+}

@@ -1,0 +1,216 @@
+//! The shadows of a rollout: their budget, and the report that pairs them with their live jobs.
+//!
+//! A shadow's most is reserved in the row before it starts, and replaced by its cost when the next one needs the room. So the
+//! budget holds across nodes and crashes.
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::job::provenance::name_of_copy;
+use anthill_contracts::job::spec::{JobSpec, WorkSpec};
+use anthill_contracts::ports::rollouts::{ShadowPair, ShadowReport, ShadowSide, Tally};
+use anthill_contracts::ports::store::{JobRow, JobStatus, StoreError};
+use anthill_text::line::shortened;
+
+use super::outcomes::has_outcome;
+use super::record::{Record, Sample};
+use super::{Placement, Rollouts};
+use crate::services::effects;
+
+/// Maximum number of shadows of one rollout.
+const SAMPLES_MAX: usize = 200;
+/// Maximum number that run at once. Each may spend this fraction of the budget.
+const AT_ONCE: u64 = 4;
+/// Age in milliseconds after which a shadow without a journal is taken to have been lost with its node.
+const LOST_MS: u64 = 600_000;
+/// Maximum number of a job's writes in a report.
+const EFFECTS_MAX: usize = 20;
+/// Maximum characters of one of them.
+const EFFECT_CHARS_MAX: usize = 300;
+/// Maximum bytes of the reason for a rejection; all samples must fit in a row.
+const PROBLEM_BYTES_MAX: usize = 80;
+
+impl Rollouts {
+    /// Whether a job's bundle is being shadowed.
+    pub(in crate::services) fn may_shadow(&self, spec: &JobSpec) -> bool {
+        let is_open = |record: &Record| {
+            record.samples.len() < SAMPLES_MAX
+                && record
+                    .active()
+                    .is_some_and(|course| course.rollout.is_shadowing())
+        };
+        self.subject_of(spec)
+            .is_some_and(|subject| is_open(&self.record(&subject)))
+    }
+
+    /// Reserves a shadow of a live job, and returns it; `None` if the job is not drawn or there is no room.
+    pub(in crate::services) async fn shadow(
+        &self,
+        live: JobId,
+        mut spec: JobSpec,
+    ) -> Result<Option<(JobSpec, Placement)>, UserError> {
+        let Some(subject) = self.subject_of(&spec) else {
+            return Ok(None);
+        };
+        let known = self.record(&subject);
+        let is_drawn = |record: &Record| {
+            record.active().is_some_and(|course| {
+                course.shadows(live) && self.offers(&subject, &course.rollout.candidate, &spec.tenant)
+            })
+        };
+        if !is_drawn(&known) {
+            return Ok(None);
+        }
+        let (mut costs, lost_before) = (
+            Vec::new(),
+            JobId::new(self.parts.clock.now().0.saturating_sub(LOST_MS), 0),
+        );
+        for sample in known.samples.iter().filter(|sample| !sample.has_ended) {
+            match self.parts.store.job(sample.live.shadow()).await? {
+                Some(job) if job.status.is_terminal() => costs.push((sample.live, job.spent.usd_micro)),
+                None if sample.live < lost_before => costs.push((sample.live, 0)),
+                _ => {}
+            }
+        }
+        let mut reserved = None;
+        let record = self
+            .change(&subject, None, |record| {
+                for sample in &mut record.samples {
+                    if let Some((_, cost)) = costs.iter().find(|(live, _)| *live == sample.live) {
+                        (sample.usd_micro, sample.has_ended) = (*cost, true);
+                    }
+                }
+                reserved = allowance(record, spec.budget.usd).filter(|_| is_drawn(record));
+                record.samples.extend(reserved.map(|usd_micro| Sample {
+                    live,
+                    usd_micro,
+                    has_ended: false,
+                    problem: None,
+                }));
+                Ok(())
+            })
+            .await?;
+        let Some((usd_micro, course)) = reserved.zip(record.active()) else {
+            return Ok(None);
+        };
+        (spec.name, spec.draft, spec.trace) = (name_of_copy("shadow", &spec.name), true, None);
+        (spec.budget.usd, spec.work.cache, spec.work.priority) =
+            (Some(Usd(usd_micro)), None, WorkSpec::PRIORITY_MAX);
+        Ok(Some((
+            spec,
+            record.placement(&subject, course.rollout.candidate.clone(), record.candidate()),
+        )))
+    }
+
+    /// Frees the reservation of a shadow that did not start. With a problem, the candidate has rejected the job.
+    pub(in crate::services) async fn unstarted(
+        &self,
+        live: JobId,
+        spec: &JobSpec,
+        problem: Option<&UserError>,
+    ) -> Result<(), UserError> {
+        let Some(subject) = self.subject_of(spec) else {
+            return Ok(());
+        };
+        let problem = problem.map(|problem| {
+            let text = format!("{}: {}", problem.code.id, problem.message);
+            shortened(
+                &text[..text.floor_char_boundary(PROBLEM_BYTES_MAX)],
+                PROBLEM_BYTES_MAX,
+            )
+        });
+        self.change(&subject, None, |record| {
+            record.samples.retain(|sample| sample.live != live);
+            record.samples.extend(problem.iter().map(|problem| Sample {
+                live,
+                usd_micro: 0,
+                has_ended: true,
+                problem: Some(problem.clone()),
+            }));
+            Ok(())
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Pairs the shadows of a record with their live jobs. Pairs of which a job was removed are left out.
+    pub(super) async fn report(&self, record: &Record) -> Result<ShadowReport, StoreError> {
+        let (mut report, store) = (ShadowReport::default(), &self.parts.store);
+        for sample in &record.samples {
+            let Some(live) = store.job(sample.live).await? else {
+                continue;
+            };
+            let shadow = store.job(sample.live.shadow()).await?;
+            if shadow.is_none() && sample.problem.is_none() {
+                continue;
+            }
+            if !has_outcome(&live) || shadow.as_ref().is_some_and(|shadow| !shadow.status.is_terminal()) {
+                report.open += 1;
+                continue;
+            }
+            let (of_live, made) = self.side(&live).await?;
+            let (of_shadow, drafted) = if let Some(shadow) = &shadow {
+                self.side(shadow).await?
+            } else {
+                let tally = Tally {
+                    jobs: 1,
+                    failures: 1,
+                    ..Tally::default()
+                };
+                (
+                    ShadowSide {
+                        job_id: sample.live.shadow(),
+                        status: JobStatus::Failed,
+                        tally,
+                        effects: Vec::new(),
+                    },
+                    Vec::new(),
+                )
+            };
+            (report.live, report.shadow) = (
+                report.live.plus(of_live.tally),
+                report.shadow.plus(of_shadow.tally),
+            );
+            report.pairs.push(ShadowPair {
+                live: of_live,
+                shadow: of_shadow,
+                problem: sample.problem.clone(),
+                is_same_result: live.output == shadow.and_then(|shadow| shadow.output),
+                is_same_effects: made == drafted,
+            });
+        }
+        Ok(report)
+    }
+
+    /// Returns a job as a report shows it, and all its writes.
+    async fn side(&self, job: &JobRow) -> Result<(ShadowSide, Vec<(String, String)>), StoreError> {
+        let all = effects::of(&*self.parts.store, job.job_id).await?;
+        let effects = all
+            .iter()
+            .take(EFFECTS_MAX)
+            .map(|(tool, arguments)| shortened(&format!("{tool} {arguments}"), EFFECT_CHARS_MAX))
+            .collect();
+        Ok((
+            ShadowSide {
+                job_id: job.job_id,
+                status: job.status,
+                tally: self.tally(job).await?,
+                effects,
+            },
+            all,
+        ))
+    }
+}
+
+/// Returns the most that the next shadow may cost, if there is room for one. It is never less for lack of budget, because the
+/// shadow would then fail where the live job does not.
+fn allowance(record: &Record, limit: Option<Usd>) -> Option<u64> {
+    let budget = record.active()?.rollout.shadow_usd.0;
+    let allowance = limit
+        .map_or(u64::MAX, |limit| limit.0)
+        .min(budget.div_ceil(AT_ONCE));
+    let running = record.samples.iter().filter(|sample| !sample.has_ended).count() as u64;
+    let spent: u64 = record.samples.iter().map(|sample| sample.usd_micro).sum();
+    (record.samples.len() < SAMPLES_MAX && running < AT_ONCE && spent + allowance <= budget)
+        .then_some(allowance)
+}

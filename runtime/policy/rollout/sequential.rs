@@ -1,0 +1,37 @@
+//! A sequential test of whether the candidate's jobs do more harm, valid at every moment without a fixed sample size.
+//!
+//! A bettor stakes on each job that harm above the mean comes from the candidate. If the versions are equal, the harm of a job is
+//! independent of its draw, so the bet is fair whatever the traffic does. By Ville's inequality, its wealth then ever reaches
+//! `k` times the start with a probability of at most `1/k`. The best stake is unknown, so the wealth is split among several.
+
+use serde::{Deserialize, Serialize};
+
+const STAKES: [f64; 4] = [1.0, 2.0, 4.0, 8.0];
+/// The share of its wealth that a bettor risks on one job, at most.
+const RISK_MAX: f64 = 0.75;
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub(super) struct Test {
+    log_wealth: [f64; STAKES.len()],
+    jobs: u64,
+    harm: f64,
+}
+
+impl Test {
+    /// Adds a job with a harm from 0 to 1. `share` was its chance of running on the candidate.
+    pub(super) fn observe(&mut self, harm: f64, is_candidate: bool, share: f64) {
+        let mean = (self.harm + 0.1) / (self.jobs + 1) as f64;
+        let gain = (f64::from(u8::from(is_candidate)) - share) * (harm - mean);
+        let loss_max = ((1.0 - share) * mean).max(share * (1.0 - mean));
+        for (wealth, stake) in self.log_wealth.iter_mut().zip(STAKES) {
+            *wealth += (stake.min(RISK_MAX / loss_max) * gain).ln_1p();
+        }
+        self.jobs += 1;
+        self.harm += harm;
+    }
+
+    /// Returns the wealth, as a multiple of the start.
+    pub(super) fn evidence(&self) -> f64 {
+        self.log_wealth.iter().map(|wealth| wealth.exp()).sum::<f64>() / STAKES.len() as f64
+    }
+}

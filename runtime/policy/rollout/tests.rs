@@ -1,0 +1,229 @@
+//! Seeded rollouts against concurrent jobs.
+
+use anthill_contracts::job::budget::Usd;
+use anthill_contracts::ports::clock::Timestamp;
+
+use super::*;
+
+fn course(seed: u64, request: &RolloutRequest) -> Course {
+    Course::new(Rollout {
+        rollout_id: Digest::of(&seed.to_le_bytes()),
+        bundle: "b".to_owned(),
+        tenant: None,
+        stable: "b@1".to_owned(),
+        candidate: "b@2".to_owned(),
+        state: RolloutState::Active,
+        why: String::new(),
+        stages: stages(request).expect("it is valid"),
+        stage: 0,
+        stage_jobs: 0,
+        stage_jobs_needed: request.jobs,
+        cost_tolerance_percent: request.cost_tolerance_percent,
+        shadow_usd: Usd(1),
+        of_stable: Tally::default(),
+        of_candidate: Tally::default(),
+        evidence: Vec::new(),
+        by: String::new(),
+        started_at: Timestamp(0),
+    })
+}
+
+/// The rates of a version, and its mean cost.
+#[derive(Clone, Copy)]
+struct Version {
+    failures: f64,
+    denials: f64,
+    rejections: f64,
+    cost: u64,
+}
+
+const STABLE: Version = Version {
+    failures: 0.1,
+    denials: 0.05,
+    rejections: 0.03,
+    cost: 1000,
+};
+
+/// Runs a 10% canary with 30 jobs in flight that end in random order, until `is_over`. In `outage`, half of all jobs fail.
+fn canary(
+    seed: u64,
+    candidate: Version,
+    outage: std::ops::Range<u64>,
+    is_over: impl Fn(&Rollout) -> bool,
+) -> Rollout {
+    let mut random = fastrand::Rng::with_seed(seed);
+    let mut course = course(
+        seed,
+        &RolloutRequest {
+            jobs: u32::MAX,
+            ..RolloutRequest::default()
+        },
+    );
+    let (mut running, mut number) = (Vec::new(), 0);
+    while course.rollout.is_active() && !is_over(&course.rollout) {
+        while running.len() < 30 {
+            number += 1;
+            let job_id = JobId::new(number, random.u128(..));
+            running.push((
+                job_id,
+                course.assign(job_id, &TenantId::default()).1.expect("a trial"),
+            ));
+        }
+        let (job_id, trial) = running.swap_remove(random.usize(..running.len()));
+        let version = if trial.is_candidate { candidate } else { STABLE };
+        // One job in twenty costs ten times as much.
+        let usd_micro =
+            random.u64(version.cost / 2..version.cost * 3 / 2) * if random.u8(..20) == 0 { 10 } else { 1 };
+        let mut happens = |rate: f64| u64::from(random.f64() < rate);
+        let job = Tally {
+            jobs: 1,
+            failures: happens(if outage.contains(&number) {
+                0.5
+            } else {
+                version.failures
+            }),
+            denials: happens(version.denials),
+            rejections: happens(version.rejections),
+            usd_micro,
+            ..Tally::default()
+        };
+        course.observe(job_id, trial, job);
+    }
+    course.rollout
+}
+
+/// Returns the runs among 1 000 that rolled back, and prints their share and median length.
+#[expect(clippy::print_stdout, reason = "the benchmarks quote these figures")]
+fn rolled_back(what: &str, run: impl Fn(u64) -> Rollout) -> Vec<Rollout> {
+    let mut runs: Vec<Rollout> = (0..1000)
+        .map(run)
+        .filter(|run| run.state == RolloutState::RolledBack)
+        .collect();
+    runs.sort_by_key(|run| run.of_candidate.jobs);
+    println!(
+        "{what}: {} of 1000, median {:?}",
+        runs.len(),
+        runs.get(runs.len() / 2).map(|run| run.of_candidate.jobs)
+    );
+    runs
+}
+
+fn within_150(what: &str, candidate: Version) -> Vec<Rollout> {
+    rolled_back(what, |seed| {
+        canary(seed, candidate, 0..0, |rollout| rollout.of_candidate.jobs >= 150)
+    })
+}
+
+#[test]
+fn a_fall_from_90_to_70_percent_is_rolled_back_within_150_jobs() {
+    assert!(
+        within_150(
+            "failures",
+            Version {
+                failures: 0.3,
+                ..STABLE
+            }
+        )
+        .len()
+            >= 950
+    );
+}
+
+#[test]
+fn an_equal_version_is_rarely_rolled_back_even_during_an_outage() {
+    for outage in [0..0, 500..900] {
+        let is_over = |rollout: &Rollout| rollout.of_stable.jobs + rollout.of_candidate.jobs >= 2000;
+        assert!(rolled_back("equal", |seed| canary(seed, STABLE, outage.clone(), is_over)).len() <= 40);
+    }
+}
+
+#[test]
+fn each_other_trigger_names_itself() {
+    for (trigger, candidate) in [
+        (Trigger::Cost, Version { cost: 2500, ..STABLE }),
+        (
+            Trigger::Denials,
+            Version {
+                denials: 0.25,
+                ..STABLE
+            },
+        ),
+        (
+            Trigger::Rejections,
+            Version {
+                rejections: 0.2,
+                ..STABLE
+            },
+        ),
+    ] {
+        let runs = within_150(trigger.words(), candidate);
+        assert!(
+            runs.iter()
+                .filter(|run| run.why.contains(trigger.words()))
+                .count()
+                >= 900,
+            "{trigger:?}"
+        );
+    }
+    assert!(within_150("tolerated cost", Version { cost: 1150, ..STABLE }).len() <= 40);
+}
+
+#[test]
+fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
+    let (first, other): (TenantId, _) = ("first".parse().expect("a name"), TenantId::default());
+    let request = RolloutRequest {
+        shadow_percent: Some(100),
+        tenants: [first.clone()].into(),
+        jobs: 2,
+        ..RolloutRequest::default()
+    };
+    let (mut course, job) = (
+        course(1, &request),
+        Tally {
+            jobs: 1,
+            ..Tally::default()
+        },
+    );
+    let id = |number| JobId::new(number, 0);
+    assert!(course.shadows(id(0)));
+    assert_eq!(course.assign(id(0), &first), (false, None));
+    course.advance();
+    assert!(!course.shadows(id(0)) && !course.assign(id(0), &other).0);
+    let trial = course.assign(id(1), &first).1.expect("a trial");
+    course.observe(id(1), trial, job);
+    course.observe(id(1), trial, job);
+    assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (1, 1));
+    course.observe(id(2), trial, job);
+    assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (2, 0));
+    assert_eq!(course.assign(id(3), &first), (true, None));
+    let drawn = (0..10_000)
+        .filter(|number| course.assign(id(*number), &other).0)
+        .count();
+    assert!((900..1100).contains(&drawn), "{drawn}");
+}
+
+#[test]
+fn invalid_requests_are_refused() {
+    let usual = RolloutRequest::default;
+    for request in [
+        RolloutRequest {
+            steps: vec![50, 10],
+            ..usual()
+        },
+        RolloutRequest {
+            steps: vec![0],
+            ..usual()
+        },
+        RolloutRequest {
+            steps: vec![100],
+            ..usual()
+        },
+        RolloutRequest {
+            shadow_percent: Some(101),
+            ..usual()
+        },
+        RolloutRequest { jobs: 0, ..usual() },
+    ] {
+        assert!(stages(&request).is_err(), "{request:?}");
+    }
+}

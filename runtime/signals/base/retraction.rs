@@ -1,0 +1,190 @@
+//! Takes back what a set of runs has taught this node.
+//!
+//! Evidence is a sum of decayed terms that only its origin writes. The runs are therefore credited once more, to empty holdings and
+//! against their original baselines, and the result is subtracted. The smaller sums reach other nodes like any newer value.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::{JobId, SignalId};
+use anthill_contracts::job::choice::option_of;
+use anthill_contracts::knowledge::recall::RunReport;
+use anthill_contracts::knowledge::signal::{EvidenceClass, Origin};
+
+use super::holdings::{Holdings, Opening};
+use super::{KnowledgeBase, choices, learn, route};
+use crate::beliefs::{credit, lifecycle};
+use crate::facts::fact::{Fact, Why};
+use crate::facts::lineage::Revocation;
+
+/// What is to be taken back. It is gathered apart from the knowledge, because there may be millions of runs.
+pub struct Retraction {
+    evidence: Holdings,
+    jobs: BTreeSet<JobId>,
+    /// The lessons that the runs proposed or their bundle shipped, with their tenants.
+    lessons: BTreeMap<SignalId, u128>,
+    /// The lessons that other runs proposed.
+    spared: BTreeSet<SignalId>,
+}
+
+impl Retraction {
+    /// Adds a run that was credited against `baseline` and proposed `lessons`.
+    pub fn add(&mut self, report: &RunReport, baseline: f64, lessons: &[SignalId]) {
+        let (held, receipt, at) = (&mut self.evidence, &report.receipt, report.at.0);
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        if let Some(option) = option_of(receipt) {
+            choices::measure(held, option, report, at);
+        } else if let Some(outcome) = credit::surest(&report.outcomes) {
+            held.name_scopes(tenant, &receipt.scope);
+            let shown = learn::shown(held, receipt);
+            let (writer, replica) = held.writer_for(tenant);
+            credit::settle_against(
+                replica,
+                writer,
+                &learn::run(receipt, &outcome, &shown, at),
+                baseline,
+            );
+            if let Some(spent) = report
+                .spent
+                .filter(|_| outcome.class != EvidenceClass::SelfReport)
+            {
+                route::measure(held, report, spent, at);
+            }
+        }
+        if !lessons.is_empty() {
+            self.jobs.insert(receipt.job_id);
+            self.lessons
+                .extend(lessons.iter().map(|lesson| (*lesson, tenant)));
+        }
+    }
+
+    /// Keeps lessons that another run proposed as well.
+    pub fn spare(&mut self, lessons: &[SignalId]) {
+        self.spared.extend(lessons);
+    }
+}
+
+impl KnowledgeBase {
+    /// Returns an empty retraction.
+    pub fn retraction(&self) -> Retraction {
+        let opening = Opening {
+            node: self.held.node,
+            params: self.held.params.clone(),
+            ..Opening::default()
+        };
+        Retraction {
+            evidence: Holdings::open(opening),
+            jobs: BTreeSet::new(),
+            lessons: BTreeMap::new(),
+            spared: BTreeSet::new(),
+        }
+    }
+
+    /// Subtracts the evidence, and quarantines the lessons that came from these runs or from `shipped` alone, with what was
+    /// derived from them. Returns the facts to store.
+    pub fn unlearn(&mut self, retraction: &Retraction, shipped: &[(SignalId, u128)], now: u64) -> Vec<Fact> {
+        let mut facts = Vec::new();
+        let mut credited = BTreeSet::new();
+        for fact in retraction.evidence.facts() {
+            if let Fact::Cell { origin, key, .. } = &fact {
+                credited.insert((origin.tenant, key.signal));
+            }
+            facts.extend(subtract(&mut self.held, fact, now));
+        }
+        let is_theirs = |(lesson, tenant): &(SignalId, u128)| {
+            let own = self.held.origin(*tenant);
+            let mut claims = self.held.replica.claims(*lesson);
+            claims.any(|claim| {
+                claim.author == own
+                    && claim
+                        .born_in
+                        .is_some_and(|job_id| retraction.jobs.contains(&job_id))
+            })
+        };
+        let proposed = retraction
+            .lessons
+            .iter()
+            .map(|(lesson, tenant)| (*lesson, *tenant))
+            .filter(is_theirs);
+        let mut by_tenant: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
+        for (lesson, tenant) in proposed
+            .chain(shipped.iter().copied())
+            .chain(unfounded_warnings(&self.held, &credited, now))
+        {
+            // A tombstone would take the lesson from every tenant.
+            let is_shared = self
+                .held
+                .replica
+                .claims(lesson)
+                .any(|claim| claim.author.tenant != tenant);
+            if !is_shared && !retraction.spared.contains(&lesson) {
+                by_tenant.entry(tenant).or_default().push(lesson);
+            }
+        }
+        for (tenant, lessons) in by_tenant {
+            facts.extend(
+                self.held
+                    .revoke(&Revocation::Signals(lessons), Why::Quarantine, tenant, now)
+                    .facts,
+            );
+        }
+        self.views.clear();
+        self.proven.clear();
+        facts
+    }
+}
+
+/// Subtracts a sum from this node's own, if that still exists.
+fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
+    let (writer, replica) = held.writer_for(fact.origin().tenant);
+    let less = |(runs, sum): (u32, u32), (fewer, part): (u32, u32)| {
+        let left = runs.saturating_sub(fewer);
+        (left, sum.saturating_sub(part).min(left))
+    };
+    match fact {
+        Fact::Cell { origin, key, cell } => {
+            replica.cell(&key, origin)?;
+            let part = cell.brought_to(now, replica.params());
+            Some(writer.cell(replica, key, now, |cell| {
+                (cell.slow, cell.fast) = (cell.slow.without(part.slow), cell.fast.without(part.fast));
+                (cell.held_n, cell.held_y) = less((cell.held_n, cell.held_y), (part.held_n, part.held_y));
+                (cell.total, cell.harm) = (
+                    cell.total.saturating_sub(part.total),
+                    cell.harm.saturating_sub(part.harm),
+                );
+            }))
+        }
+        Fact::ScopeCell { origin, scope, cell } => {
+            replica.scope_cell(scope, origin)?;
+            let part = cell.brought_to(now, replica.params());
+            Some(writer.scope_cell(replica, scope, now, |cell| {
+                (cell.slow, cell.fast) = (cell.slow.without(part.slow), cell.fast.without(part.fast));
+                (cell.control_n, cell.control_y) =
+                    less((cell.control_n, cell.control_y), (part.control_n, part.control_y));
+            }))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the warnings against advice that lost evidence and is no longer refuted, with their tenants.
+fn unfounded_warnings(
+    held: &Holdings,
+    credited: &BTreeSet<(u128, SignalId)>,
+    now: u64,
+) -> Vec<(SignalId, u128)> {
+    let mut views = BTreeMap::new();
+    let warnings = held.replica.signals().filter_map(|warning| {
+        let (tenant, advice) = (
+            warning.author.tenant,
+            held.replica.signal(*warning.parents.first()?)?,
+        );
+        let is_twin =
+            credited.contains(&(tenant, advice.id)) && warning.source == lifecycle::twin_source(advice.id);
+        let view = is_twin
+            .then(|| views.entry(tenant))
+            .map(|entry| entry.or_insert_with(|| held.view(tenant, now)))?;
+        (!lifecycle::is_refuted(&held.replica, view, advice, now, &held.params))
+            .then_some((warning.id, tenant))
+    });
+    warnings.collect()
+}

@@ -1,0 +1,225 @@
+//! Reads the journal of a fork's parent, and turns it into what the fork's lead, agents and recalls are served.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anthill_actors::agent::AgentKind;
+use anthill_actors::step_agent::Recording;
+use anthill_bundle::roles::Roles;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{JobId, ModelName, ReceiptId, TaskId};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::plan::Plan;
+use anthill_contracts::job::spec::RoutingSpec;
+use anthill_contracts::job::state::JobState;
+use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
+use anthill_contracts::knowledge::signal::{Receipt, SignalBody, worker_receipt};
+use anthill_contracts::ports::clock::Timestamp;
+use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
+use anthill_contracts::ports::store::{Store, StoreError};
+use futures::future::BoxFuture;
+
+use super::machine::Inheritance;
+
+/// Frames that are read at once.
+const PAGE_FRAMES: usize = 512;
+
+/// A job with all its steps and receipts.
+pub(crate) struct Parent {
+    pub(crate) job: JobState,
+    receipts: BTreeMap<ReceiptId, Receipt>,
+    /// The ids of its tasks in the fork.
+    tasks: BTreeMap<TaskId, TaskId>,
+    /// Its tasks that run live in any case.
+    live: BTreeSet<TaskId>,
+}
+
+impl Parent {
+    /// Reads a job for a fork that runs live from `at`. A job that is gone has no specification.
+    pub(crate) async fn read(
+        store: &dyn Store,
+        job_id: JobId,
+        fork: JobId,
+        at: Option<TaskId>,
+    ) -> Result<Self, StoreError> {
+        let (mut job, mut receipts, mut seq) = (JobState::new(job_id), BTreeMap::new(), 0);
+        while store.job(job_id).await?.is_some() {
+            let frames = store.frames(job_id, seq + 1, PAGE_FRAMES).await?;
+            let Some(last) = frames.last() else { break };
+            seq = last.seq;
+            for event in frames.iter().flat_map(|frame| &frame.events) {
+                job.apply(event);
+                if let JobEvent::SignalExposed { receipt, .. } = event {
+                    receipts
+                        .entry(receipt.receipt_id)
+                        .or_insert_with(|| Receipt::clone(receipt));
+                }
+            }
+        }
+        let mut tasks = BTreeMap::from([(TaskId::planning(job_id), TaskId::planning(fork))]);
+        for (node, state) in job.plan.iter().flat_map(Plan::iter).zip(&job.nodes) {
+            let places = (0..).take(state.tasks.len()).map(Some).chain([None]);
+            tasks.extend(places.map(|place| {
+                (
+                    TaskId::derive(job_id, &node.id, place),
+                    TaskId::derive(fork, &node.id, place),
+                )
+            }));
+        }
+        let live = at.map(|at| dependents(&job, at)).unwrap_or_default();
+        Ok(Self {
+            job,
+            receipts,
+            tasks,
+            live,
+        })
+    }
+
+    /// Returns the tasks that are served, each with its id in the parent and in the fork.
+    fn served(&self) -> impl Iterator<Item = (TaskId, TaskId)> {
+        let pairs = self.tasks.iter().map(|(theirs, own)| (*theirs, *own));
+        pairs.filter(|(theirs, _)| !self.live.contains(theirs))
+    }
+
+    pub(crate) fn inheritance(&self, is_draft: bool) -> Inheritance {
+        Inheritance::new(&self.job, &self.tasks, &self.live, is_draft)
+    }
+
+    /// `roles` are the parent's and the fork's.
+    pub(crate) fn recording(&self, store: Arc<dyn Store>, fork: &JobState, roles: [&Roles; 2]) -> Recording {
+        let address =
+            |roles: &Roles, name: &str| Some(roles.bundle().tools.get(name)?.address(name, roles.files()));
+        let names = roles[1].bundle().tools.keys();
+        let same_tools = names.filter(|name| address(roles[0], name) == address(roles[1], name));
+        let mut recording = Recording::new(store, same_tools.cloned().collect());
+        for (theirs, own) in self.served() {
+            if let Some(task) = self.job.tasks.get(&theirs) {
+                recording.add(
+                    own,
+                    &task.steps,
+                    fork.tasks.get(&own).map_or(&[], |task| &task.steps),
+                );
+            }
+        }
+        recording
+    }
+
+    pub(crate) fn knowledge(mut self, live: Arc<dyn Knowledge>) -> RecordedKnowledge {
+        let served: Vec<_> = self
+            .served()
+            .filter(|(theirs, _)| self.job.tasks.get(theirs).is_some())
+            .collect();
+        let mut receipts = BTreeMap::new();
+        for (theirs, own) in served
+            .iter()
+            .filter(|_| !self.receipts.is_empty())
+            .copied()
+            .collect::<Vec<_>>()
+        {
+            let pairs = receipts_of(theirs).zip(receipts_of(own));
+            receipts.extend(pairs.filter_map(|(theirs, own)| Some((own, self.receipts.remove(&theirs)?))));
+        }
+        let none = Cut {
+            digest: Digest::of(&[]),
+            at: Timestamp::default(),
+        };
+        RecordedKnowledge {
+            cut: self.job.beginning.map_or(none, |beginning| beginning.cut),
+            tasks: served.into_iter().map(|(_, own)| own).collect(),
+            receipts,
+            live,
+        }
+    }
+}
+
+fn receipts_of(task_id: TaskId) -> impl Iterator<Item = ReceiptId> {
+    let others =
+        [AgentKind::Critic, AgentKind::Planner].map(|kind| ReceiptId::derive(task_id, kind.as_str()));
+    (0..RoutingSpec::MODELS_MAX)
+        .map(move |tier| worker_receipt(task_id, tier))
+        .chain(others)
+}
+
+/// Returns a task with its subtasks, its attempts, and the tasks of every node that depends on it.
+fn dependents(job: &JobState, at: TaskId) -> BTreeSet<TaskId> {
+    let Some((plan, (_, own))) = job.plan.as_ref().zip(job.node_of(at)) else {
+        return job.tasks.iter().map(|(task_id, _)| *task_id).collect();
+    };
+    let (mut tasks, mut nodes) = (BTreeSet::from([at]), BTreeSet::from([own.id.as_str()]));
+    loop {
+        let before = nodes.len();
+        for (node, state) in plan.iter().zip(&job.nodes) {
+            let follows = match node.parent() {
+                Some(parent) => tasks.contains(&parent),
+                None => node
+                    .deps
+                    .iter()
+                    .chain(&node.within)
+                    .any(|name| nodes.contains(name.as_str())),
+            };
+            if follows && nodes.insert(&node.id) {
+                tasks.extend(&state.tasks);
+            }
+        }
+        if nodes.len() == before {
+            return tasks;
+        }
+    }
+}
+
+/// Shows the agents of a fork what the parent's were shown. Other tasks are shown what is known now.
+pub(crate) struct RecordedKnowledge {
+    cut: Cut,
+    tasks: BTreeSet<TaskId>,
+    receipts: BTreeMap<ReceiptId, Receipt>,
+    live: Arc<dyn Knowledge>,
+}
+
+impl Knowledge for RecordedKnowledge {
+    fn cut(&self, _: JobId) -> BoxFuture<'_, Result<Cut, KnowledgeError>> {
+        Box::pin(std::future::ready(Ok(self.cut)))
+    }
+
+    fn release(&self, _: JobId) {}
+
+    fn recall(&self, ask: RecallRequest) -> BoxFuture<'_, Result<Receipt, KnowledgeError>> {
+        if !self.tasks.contains(&ask.task_id) {
+            return self.live.recall(RecallRequest { cut: None, ..ask });
+        }
+        let recorded = self
+            .receipts
+            .get(&ask.receipt_id)
+            .map(|receipt| adapted(receipt.clone(), &ask));
+        let detail = "the parent's agent was shown nothing".to_owned();
+        Box::pin(std::future::ready(
+            recorded.ok_or(KnowledgeError::Refused { detail }),
+        ))
+    }
+
+    fn conclude(&self, conclusion: RunReport) -> BoxFuture<'_, Result<(), KnowledgeError>> {
+        if self.tasks.contains(&conclusion.receipt.task_id) {
+            return Box::pin(std::future::ready(Ok(())));
+        }
+        self.live.conclude(conclusion)
+    }
+}
+
+/// Returns a receipt for the fork, without the model or the strategies that it does not have.
+fn adapted(mut receipt: Receipt, ask: &RecallRequest) -> Receipt {
+    (receipt.receipt_id, receipt.job_id, receipt.task_id) = (ask.receipt_id, ask.job_id, ask.task_id);
+    let is_listed = |model: &ModelName| {
+        ask.models
+            .iter()
+            .any(|option| option.model == *model && !option.refused)
+    };
+    if receipt.model.as_ref().is_some_and(|model| !is_listed(model)) {
+        (receipt.model, receipt.weighed) = (None, Vec::new());
+        // The choice of the model comes first.
+        receipt.exposures.drain(..receipt.exposures.len().min(1));
+    }
+    receipt.exposures.retain(|exposure| match &exposure.body {
+        SignalBody::Action { schema, args } => ask.ways.get(schema).is_none_or(|ways| ways.contains(args)),
+        SignalBody::Text { .. } => true,
+    });
+    receipt
+}

@@ -1,0 +1,226 @@
+//! `anthill job fork`: what is served from the record, what runs live, and what is never sent twice.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anthill_kit::finished::Finished;
+use anthill_kit::model_server::{ModelServer, Response};
+use serde_json::{Value, json};
+
+use crate::shapes::{Team, is, script};
+
+const CHAIN: &str = r#"{ id = "look", kind = "agent", role = "buyer" }, { id = "tell", kind = "reduce", role = "teller", deps = ["look"] }"#;
+
+/// A buyer that reads a price and pays, a teller that reports it, and the shop that they call.
+struct Purchase {
+    team: Team,
+    shop: ModelServer,
+    amount: Arc<AtomicU64>,
+}
+
+impl Purchase {
+    /// Runs the job once.
+    fn made() -> Self {
+        let amount = Arc::new(AtomicU64::new(5));
+        let paid = Arc::clone(&amount);
+        let team = Team::new(move |call| {
+            if is(call, "buyer") {
+                script(
+                    call,
+                    &[
+                        ("price", json!({})),
+                        ("pay", json!({ "amount": paid.load(Ordering::SeqCst) })),
+                    ],
+                )
+            } else {
+                call.says(format!("report {}", call.number()))
+            }
+        });
+        let shop = ModelServer::start(|call| Response::json(200, &json!({ "number": call.number() })));
+        let host = shop.url().replace("http://", "");
+        let tool = |name: &str, more: &str| {
+            let text = format!(
+                "description = \"A call.\"\nmethod = \"POST\"\nurl = \"http://{host}/{name}\"\nhosts = [\"{host}\"]\n{more}\n"
+            );
+            team.place.write(format!("tools/{name}.toml"), text);
+        };
+        tool("price", "effect = \"read\"");
+        tool(
+            "pay",
+            "effect = \"idempotent_write\"\nkey = { header = \"Idempotency-Key\", lifetime = \"1h\" }",
+        );
+        team.role("buyer", "price, pay", "")
+            .role("teller", "", "input: outputs");
+        team.place.write(
+            "knowledge/prior.jsonl",
+            r#"{"scope": "work", "polarity": "do", "text": "Solve it by reading the price first."}"#,
+        );
+        team.plan(CHAIN, "").result();
+        Self { team, shop, amount }
+    }
+
+    fn calls(&self, tool: &str) -> usize {
+        self.shop
+            .calls()
+            .iter()
+            .filter(|call| call.target().contains(tool))
+            .count()
+    }
+
+    /// Returns the model calls of the buyer and the teller, and the shop's reads and writes.
+    fn counts(&self) -> [usize; 4] {
+        [
+            self.team.calls_of("buyer").len(),
+            self.team.calls_of("teller").len(),
+            self.calls("price"),
+            self.calls("pay"),
+        ]
+    }
+}
+
+fn run(team: &Team, job: &str, more: &[&str]) -> Finished {
+    team.place
+        .run([&["job", "fork", job, "--config", "anthill.toml", "--json"], more].concat())
+}
+
+/// Forks a job, and returns how the fork differs.
+#[track_caller]
+fn fork(team: &Team, job: &str, more: &[&str]) -> Value {
+    let forked = run(team, job, more);
+    let last = forked.ok().lines().last().map(serde_json::from_str::<Value>);
+    last.expect("a line").expect("JSON")["comparison"].take()
+}
+
+fn is_equal(comparison: &Value, subject: &str) -> bool {
+    comparison["equal"]
+        .as_array()
+        .expect("a list")
+        .contains(&json!(subject))
+}
+
+#[test]
+fn a_fork_without_changes_calls_nobody_and_gives_the_same_result() {
+    let purchase = Purchase::made();
+    let team = &purchase.team;
+    let signals = || {
+        team.place.run(["knowledge", "list", "--json"]).json()["signals"]
+            .as_array()
+            .map(Vec::len)
+    };
+    let known = signals();
+    team.place
+        .run(["knowledge", "contribute", "work", "--do", "Solve it and haggle."])
+        .ok();
+    for (job, more) in [("job", &[][..]), ("job", &["--live"]), ("fork-job", &["--live"])] {
+        let comparison = fork(team, job, more);
+        assert_eq!(purchase.counts(), [3, 1, 1, 1], "{job} {more:?}");
+        assert!(
+            ["result", "effects", "lessons"]
+                .iter()
+                .all(|subject| is_equal(&comparison, subject)),
+            "{comparison}"
+        );
+        assert_eq!(comparison["jobs"][1]["spent"]["tokens_in"], 0);
+        assert_eq!(comparison["jobs"][1]["draft"], more.is_empty());
+    }
+    assert_eq!(signals(), known.map(|known| known + 1));
+    let effects = team.place.run(["effect", "list", "--state", "replayed"]).ok();
+    assert_eq!(effects.matches("call_").count(), 3, "{effects}");
+    let told = team.place.run(["job", "verdict", "fork-job", "tell", "bad"]);
+    assert!(
+        told.stderr().contains("a fork teaches nothing"),
+        "{}",
+        told.stderr()
+    );
+}
+
+#[test]
+fn a_changed_last_role_pays_for_that_role_alone() {
+    let purchase = Purchase::made();
+    let role = purchase.team.place.read("roles/teller.md");
+    purchase
+        .team
+        .place
+        .write("roles/teller.md", format!("{role}Be brief.\n"));
+    let comparison = fork(&purchase.team, "job", &["--bundle", "."]);
+    assert_eq!(purchase.counts(), [3, 2, 1, 1]);
+    assert!(
+        !is_equal(&comparison, "result") && is_equal(&comparison, "effects"),
+        "{comparison}"
+    );
+    assert!(
+        comparison["different"].to_string().contains("report "),
+        "{comparison}"
+    );
+}
+
+#[test]
+fn live_tasks_never_repeat_a_write_and_send_a_new_one_only_when_told() {
+    let purchase = Purchase::made();
+    let team = &purchase.team;
+    fork(team, "job", &["--at", "tell"]);
+    assert_eq!(purchase.counts(), [3, 2, 1, 1]);
+    fork(team, "job", &["--at", "look", "--live"]);
+    assert_eq!(purchase.counts(), [6, 3, 2, 1]);
+
+    purchase.amount.store(7, Ordering::SeqCst);
+    let comparison = fork(team, "job", &["--model", "fake/other"]);
+    assert_eq!(purchase.calls("pay"), 1);
+    assert_eq!(team.model.calls().pop().expect("a call").body()["model"], "other");
+    let different = comparison["different"].as_array().expect("a list");
+    let effects = different
+        .iter()
+        .find(|difference| difference["subject"] == "effects")
+        .expect("they differ");
+    assert_eq!(effects["values"], json!([r#"{"amount":5}"#, r#"{"amount":7}"#]));
+    fork(team, "job", &["--model", "fake/other", "--live"]);
+    assert_eq!(purchase.calls("pay"), 2);
+}
+
+#[test]
+fn attempts_subtasks_and_the_answers_of_people_are_served_too() {
+    let team = Team::new(|call| {
+        if is(call, "boss") {
+            script(
+                call,
+                &[("delegate", json!({ "task": "Count.", "role": "solver" }))],
+            )
+        } else {
+            call.says(format!("answer {}", call.number()))
+        }
+    });
+    team.role("solver", "", "")
+        .role("boss", "delegate", "delegates: [solver], input: outputs");
+    team.plan(
+        r#"{ id = "wide", kind = "agent", role = "solver", width = { n = 3, select = "all" } },
+           { id = "sure", kind = "ask", instructions = "Go on?", deps = ["wide"] },
+           { id = "lead", kind = "reduce", role = "boss", deps = ["sure"] }"#,
+        "",
+    );
+    team.place.run(["run", "job.toml", "--config", "anthill.toml"]);
+    assert!(
+        run(&team, "job", &["--live"])
+            .stderr()
+            .contains("could repeat a write")
+    );
+    team.place
+        .run(["job", "answer", "job", "sure", "yes", "--config", "anthill.toml"])
+        .ok();
+    let calls = team.model.calls().len();
+    assert!(is_equal(&fork(&team, "job", &[]), "result"));
+    assert_eq!((calls, team.model.calls().len()), (6, 6));
+}
+
+#[test]
+fn a_draft_fork_refuses_a_role_that_could_act_outside_the_ledger() {
+    let team = Team::new(|call| call.says("unused"));
+    team.role(
+        "solver",
+        "",
+        "run: {program: [echo, done], speaks: text, may: {network: true}}",
+    );
+    team.plan(r#"{ id = "work", kind = "agent", role = "solver" }"#, "")
+        .result();
+    assert!(run(&team, "job", &[]).stderr().contains("an open network"));
+    assert!(is_equal(&fork(&team, "job", &["--live"]), "result"));
+}

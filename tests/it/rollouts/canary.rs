@@ -1,0 +1,201 @@
+//! Canaries of a pushed bundle: stages, promotion, rollback, restarts and who may steer them.
+
+use anthill_kit::wait::wait_for;
+use serde_json::json;
+
+use super::{Notes, ended, version};
+
+#[test]
+fn a_good_candidate_ramps_up_across_a_restart_and_is_promoted() {
+    let mut notes = Notes::start("");
+    notes.push("Be brief.");
+    let asks = json!({
+        "name": "asks", "goal": "Wait.", "bundle": "notes", "model": "fake/m", "shape": "plan",
+        "plan": { "nodes": [{ "id": "sure", "kind": "ask", "instructions": "Go on?" }, { "id": "write", "kind": "agent", "role": "writer", "deps": ["sure"] }] },
+    });
+    let waiting = notes.served.submit(&notes.key, &asks);
+    notes.rollout(&["start", "notes", "--steps", "30,60", "--jobs", "3"]);
+    let mut versions = Vec::new();
+    let mut run_until = |notes: &Notes, is_there: fn(&serde_json::Value) -> bool| {
+        wait_for("the next stage", || {
+            versions.push(version(&notes.run()).to_owned());
+            Some(notes.status()).filter(is_there)
+        })
+    };
+    let before = run_until(&notes, |rollout| rollout["stage"] == 1);
+    notes.served = notes.served.after_kill();
+    assert_eq!(notes.status()["rollout_id"], before["rollout_id"]);
+    let end = run_until(&notes, |rollout| rollout["state"] == "completed");
+    assert!(end["of_candidate"]["jobs"].as_u64() >= Some(6), "{end}");
+    assert!(
+        versions
+            .iter()
+            .all(|version| ["notes@1", "notes@2"].contains(&version.as_str())),
+        "{versions:?}"
+    );
+    assert!(
+        notes
+            .served
+            .place
+            .run(["bundle", "list"])
+            .ok()
+            .contains("2, in use")
+    );
+    assert_eq!(version(&notes.run()), "notes@2");
+
+    notes
+        .served
+        .place
+        .run(["job", "answer", &waiting, "sure", "yes"])
+        .ok();
+    notes.served.wait_until(&waiting, "succeeded");
+    assert!(
+        notes
+            .model
+            .calls()
+            .pop()
+            .expect("a call")
+            .system()
+            .contains("Be clear.")
+    );
+
+    notes.served.place.run(["bundle", "rollback", "notes"]).ok();
+    assert_eq!(
+        (version(&notes.run()), &notes.status()["state"]),
+        ("notes@1", &json!("aborted"))
+    );
+}
+
+#[test]
+fn a_worse_candidate_is_rolled_back_by_itself() {
+    let notes = Notes::start("");
+    notes.push("Ramble.");
+    notes.rollout(&["start", "notes", "--steps", "50"]);
+    assert_eq!(notes.served.metric("anthill_daemon_active_rollouts"), Some(1.0));
+    let end = wait_for("the rollback", || {
+        notes.run();
+        Some(notes.status()).filter(|rollout| rollout["state"] == "rolled_back")
+    });
+    assert_eq!(end["of_candidate"]["failures"], end["of_candidate"]["jobs"]);
+    assert_eq!(end["of_stable"]["failures"], 0);
+    assert!((0..8).all(|_| version(&notes.run()) == "notes@1"));
+    assert_eq!(notes.served.metric("anthill_daemon_active_rollouts"), Some(0.0));
+    assert_eq!(
+        notes
+            .served
+            .metric("anthill_daemon_ended_rollouts_total{outcome=\"rolled_back\"}"),
+        Some(1.0)
+    );
+    assert!(notes.served.metric("anthill_daemon_rollout_jobs_total") >= Some(5.0));
+    assert!(
+        notes
+            .served
+            .admin(("GET", "/v1/audit"), None)
+            .text()
+            .contains("bundle rollout end")
+    );
+}
+
+#[test]
+fn a_job_that_the_candidate_rejects_runs_on_the_stable_version_and_counts_against_it() {
+    let notes = Notes::start("");
+    let place = &notes.served.place;
+    std::fs::rename(
+        place.path("notes/roles/writer.md"),
+        place.path("notes/roles/author.md"),
+    )
+    .expect("it is there");
+    place.run(["bundle", "push", "notes"]).ok();
+    notes.rollout(&["start", "notes", "--steps", "99"]);
+    let job = json!({ "name": "note", "goal": "Note.", "bundle": "notes", "model": "fake/m", "shape": "plan",
+        "plan": { "nodes": [{ "id": "write", "kind": "agent", "role": "writer" }] } });
+    wait_for("a rejection", || {
+        let row = ended(&notes.served, &notes.served.submit(&notes.key, &job));
+        assert_eq!((version(&row), &row["status"]), ("notes@1", &json!("succeeded")));
+        (notes.status()["of_candidate"]["failures"] != 0).then_some(())
+    });
+}
+
+#[test]
+fn requests_that_cannot_work_are_refused_and_other_tenants_see_nothing() {
+    let notes = Notes::start("");
+    let run = |arguments: &[&str]| {
+        notes
+            .served
+            .place
+            .run([&["bundle", "rollout"], arguments].concat())
+    };
+    assert!(
+        run(&["start", "notes"])
+            .refused(6, "AH0723")
+            .contains("already in use")
+    );
+    run(&["advance", "notes"]).refused(6, "AH0723");
+    run(&["start", "other"]).refused(6, "AH0713");
+    notes.push("Be brief.");
+    run(&["start", "notes", "7"]).refused(6, "AH0713");
+    assert!(
+        run(&["start", "notes", "--steps", "50,10"])
+            .stderr()
+            .contains("rising percentages")
+    );
+    assert!(
+        run(&["start", "notes", "--first", "web"])
+            .stderr()
+            .contains("belongs to one tenant")
+    );
+    run(&["start", "notes"]).ok();
+    assert!(
+        run(&["start", "notes"])
+            .refused(6, "AH0723")
+            .contains("still active")
+    );
+
+    let (other, viewer) = (
+        notes.served.key("other", "operator", "shop"),
+        notes.served.key("viewer", "viewer", "default"),
+    );
+    let abort = |key: &str| {
+        notes
+            .served
+            .call(
+                ("POST", "/v1/bundles/notes/rollout/abort"),
+                Some(key),
+                Some(&json!({})),
+            )
+            .status
+    };
+    assert_eq!(
+        notes
+            .served
+            .call(("GET", "/v1/rollouts"), Some(&other), None)
+            .json()["rows"],
+        json!([])
+    );
+    assert_eq!((abort(&other), abort(&viewer)), (409, 403));
+    let fork = format!("/v1/jobs/{}/fork", notes.run()["job_id"].as_str().expect("an id"));
+    assert_eq!(
+        notes
+            .served
+            .call(("POST", &fork), Some(&other), Some(&json!({})))
+            .status,
+        404
+    );
+
+    notes.push("Be kind.");
+    let rows = notes.served.admin(("GET", "/v1/bundles"), None).json();
+    notes
+        .served
+        .place
+        .run([
+            "bundle",
+            "promote",
+            "notes",
+            rows["rows"][0]["version"]["address"]
+                .as_str()
+                .expect("an address"),
+        ])
+        .ok();
+    assert!((0..20).all(|_| version(&notes.run()) == "notes@3"));
+    assert_eq!(notes.status()["state"], "superseded");
+}
