@@ -23,37 +23,44 @@ const SECONDS_MAX: f64 = 86_400.0;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "`specs` describes each tool and argument")]
 pub enum LeadCall {
+    /// Starts a subtask, and waits for its conclusion.
     Delegate {
         task: String,
         role: Option<String>,
         wait_seconds: Option<Seconds>,
     },
+    /// Shows steps that are no longer in the conversation.
     Expand {
         subtask: Option<String>,
         step: Option<u32>,
         find: Option<String>,
     },
+    /// Takes or releases a lock.
     Lock {
         name: Name,
         release: Option<bool>,
         wait_seconds: Option<Seconds>,
         hold_seconds: Option<Seconds>,
     },
+    /// Asks who leads, and takes the lead if nobody does.
     Leader {
         name: Name,
         hold_seconds: Option<Seconds>,
     },
+    /// Waits until enough tasks have arrived.
     Barrier {
         name: Name,
         parties: u32,
         wait_seconds: Option<Seconds>,
     },
+    /// Casts a ballot, and waits for the result.
     Vote {
         name: Name,
         choice: Name,
         voters: u32,
         wait_seconds: Option<Seconds>,
     },
+    /// Waits for a new version of an artifact.
     Subscribe {
         node: String,
         item: Option<String>,

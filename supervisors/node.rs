@@ -343,9 +343,9 @@ impl Node {
         }
     }
 
-    /// Fails if the roles of a bundle could act outside the ledger in a draft.
+    /// Fails if the roles of a bundle could act outside the ledger in a shadow.
     pub fn check_draft(&self, bundle: &Bundle) -> Result<(), UserError> {
-        draft::check(bundle, false, &*self.arguments.policy)
+        draft::check(bundle, "shadow", false, &*self.arguments.policy)
     }
 
     /// Says what a job would do here and what it may cost, and does none of it.

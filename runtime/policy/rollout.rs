@@ -113,6 +113,10 @@ impl Course {
         if !rollout.is_active() || trial.rollout_id != rollout.rollout_id || self.counted.contains(&job_id) {
             return;
         }
+        // A node may be promoting a pushed candidate already.
+        if rollout.is_at_end() && rollout.tenant.is_some() {
+            return;
+        }
         self.counted.push_back(job_id);
         self.counted
             .drain(..self.counted.len().saturating_sub(REMEMBERED));

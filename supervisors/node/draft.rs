@@ -11,7 +11,7 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::policy::{Policy, Rules};
 use anthill_contracts::ports::program::Program;
 
-/// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft could act
+/// Returns the job as it runs under the operator's policy. Fails if the bundle's rules are invalid, or if a draft or a fork could act
 /// outside the ledger. A draft uses no knowledge, unless it is a fork, which is shown what its parent was.
 pub(super) fn apply(
     mut spec: Arc<JobSpec>,
@@ -19,8 +19,16 @@ pub(super) fn apply(
     policy: &dyn Policy,
     is_fork: bool,
 ) -> Result<Arc<JobSpec>, UserError> {
-    if rules(bundle, policy)?.is_draft(&spec.tenant) || spec.draft {
-        check(bundle, spec.workspace.is_some(), policy)?;
+    let is_draft = rules(bundle, policy)?.is_draft(&spec.tenant) || spec.draft;
+    if is_draft || is_fork {
+        check(
+            bundle,
+            if is_fork { "fork" } else { "draft" },
+            spec.workspace.is_some(),
+            policy,
+        )?;
+    }
+    if is_draft {
         let draft = Arc::make_mut(&mut spec);
         draft.draft = true;
         draft.knowledge.used &= is_fork;
@@ -34,8 +42,13 @@ fn rules(bundle: &Bundle, policy: &dyn Policy) -> Result<Arc<dyn Rules>, UserErr
         .map_err(|problem| UserError::new(&codes::POLICY_INVALID, problem))
 }
 
-/// Fails if a draft on this bundle could act outside the ledger.
-pub(super) fn check(bundle: &Bundle, has_workspace: bool, policy: &dyn Policy) -> Result<(), UserError> {
+/// Fails if a draft, a shadow or a fork on this bundle could act outside the ledger.
+pub(super) fn check(
+    bundle: &Bundle,
+    kind: &str,
+    has_workspace: bool,
+    policy: &dyn Policy,
+) -> Result<(), UserError> {
     let rules = rules(bundle, policy)?;
     let is_unsafe = |(name, program): &(&str, &Program)| {
         (program.may.network.is_open() || !program.may.write.is_empty()) && !rules.is_safe_in_draft(name)
@@ -52,7 +65,7 @@ pub(super) fn check(bundle: &Bundle, has_workspace: bool, policy: &dyn Policy) -
             "`may.write`"
         };
         let message = format!(
-            "the job is a draft, but `{}/{name}` runs a program with {reach}",
+            "the job is a {kind}, but `{}/{name}` runs a program with {reach}",
             bundle.name
         );
         return Err(UserError::new(&codes::DRAFT_UNSAFE, message));
@@ -65,7 +78,7 @@ pub(super) fn check(bundle: &Bundle, has_workspace: bool, policy: &dyn Policy) -
         workers.find(|(name, _)| bundle.name != CALL_BUNDLE && !rules.is_safe_in_draft(name))
     {
         let message = format!(
-            "the job is a draft, but `{}/{name}` runs in a worker, outside the sandbox",
+            "the job is a {kind}, but `{}/{name}` runs in a worker, outside the sandbox",
             bundle.name
         );
         return Err(UserError::new(&codes::DRAFT_UNSAFE, message));

@@ -21,6 +21,12 @@ struct Purchase {
 impl Purchase {
     /// Runs the job once.
     fn made() -> Self {
+        let purchase = Self::prepared();
+        purchase.team.result();
+        purchase
+    }
+
+    fn prepared() -> Self {
         let amount = Arc::new(AtomicU64::new(5));
         let paid = Arc::clone(&amount);
         let team = Team::new(move |call| {
@@ -40,14 +46,18 @@ impl Purchase {
         let host = shop.url().replace("http://", "");
         let tool = |name: &str, more: &str| {
             let text = format!(
-                "description = \"A call.\"\nmethod = \"POST\"\nurl = \"http://{host}/{name}\"\nhosts = [\"{host}\"]\n{more}\n"
+                "description = \"A call.\"\nurl = \"http://{host}/{name}\"\nhosts = [\"{host}\"]\n{more}\n"
             );
             team.place.write(format!("tools/{name}.toml"), text);
         };
         tool("price", "effect = \"read\"");
         tool(
             "pay",
-            "effect = \"idempotent_write\"\nkey = { header = \"Idempotency-Key\", lifetime = \"1h\" }",
+            "effect = \"idempotent_write\"\narguments = \"payment\"\nkey = { header = \"Idempotency-Key\", lifetime = \"1h\" }",
+        );
+        team.place.write(
+            "contracts/payment.json",
+            r#"{"type": "object", "properties": {"amount": {"type": "integer"}}}"#,
         );
         team.role("buyer", "price, pay", "")
             .role("teller", "", "input: outputs");
@@ -55,7 +65,7 @@ impl Purchase {
             "knowledge/prior.jsonl",
             r#"{"scope": "work", "polarity": "do", "text": "Solve it by reading the price first."}"#,
         );
-        team.plan(CHAIN, "").result();
+        team.plan(CHAIN, "");
         Self { team, shop, amount }
     }
 
@@ -111,7 +121,7 @@ fn a_fork_without_changes_calls_nobody_and_gives_the_same_result() {
     team.place
         .run(["knowledge", "contribute", "work", "--do", "Solve it and haggle."])
         .ok();
-    for (job, more) in [("job", &[][..]), ("job", &["--live"]), ("fork-job", &["--live"])] {
+    for (job, more) in [("job", &[][..]), ("job", &["--live"]), ("fork-job", &[])] {
         let comparison = fork(team, job, more);
         assert_eq!(purchase.counts(), [3, 1, 1, 1], "{job} {more:?}");
         assert!(
@@ -123,6 +133,11 @@ fn a_fork_without_changes_calls_nobody_and_gives_the_same_result() {
         assert_eq!(comparison["jobs"][1]["spent"]["tokens_in"], 0);
         assert_eq!(comparison["jobs"][1]["draft"], more.is_empty());
     }
+    assert!(
+        run(team, "fork-job", &["--live"])
+            .stderr()
+            .contains("a write of the original")
+    );
     assert_eq!(signals(), known.map(|known| known + 1));
     let effects = team.place.run(["effect", "list", "--state", "replayed"]).ok();
     assert_eq!(effects.matches("call_").count(), 3, "{effects}");
@@ -178,6 +193,33 @@ fn live_tasks_never_repeat_a_write_and_send_a_new_one_only_when_told() {
 }
 
 #[test]
+fn a_write_that_an_approver_edited_answers_both_its_arguments() {
+    let purchase = Purchase::prepared();
+    let (team, place) = (&purchase.team, &purchase.team.place);
+    place.write(
+        "policy.toml",
+        "[[rules]]\nname = \"large\"\ntools = [\"pay\"]\nwhen = \"args.amount > 3\"\ndecision = \"ask\"\n",
+    );
+    place.run(["run", "job.toml", "--config", "anthill.toml"]);
+    place
+        .run([
+            "approval",
+            "approve",
+            "approval_",
+            "--args",
+            r#"{"amount": 2}"#,
+            "--config",
+            "anthill.toml",
+        ])
+        .ok();
+    assert!(is_equal(&fork(team, "job", &[]), "result"));
+    assert_eq!(purchase.counts(), [3, 1, 1, 1]);
+    purchase.amount.store(2, Ordering::SeqCst);
+    fork(team, "job", &["--at", "look", "--live"]);
+    assert_eq!(purchase.calls("pay"), 1);
+}
+
+#[test]
 fn attempts_subtasks_and_the_answers_of_people_are_served_too() {
     let team = Team::new(|call| {
         if is(call, "boss") {
@@ -212,7 +254,7 @@ fn attempts_subtasks_and_the_answers_of_people_are_served_too() {
 }
 
 #[test]
-fn a_draft_fork_refuses_a_role_that_could_act_outside_the_ledger() {
+fn a_fork_refuses_a_role_that_could_act_outside_the_ledger_unless_it_is_marked_safe() {
     let team = Team::new(|call| call.says("unused"));
     team.role(
         "solver",
@@ -221,6 +263,12 @@ fn a_draft_fork_refuses_a_role_that_could_act_outside_the_ledger() {
     );
     team.plan(r#"{ id = "work", kind = "agent", role = "solver" }"#, "")
         .result();
-    assert!(run(&team, "job", &[]).stderr().contains("an open network"));
+    for more in [&[][..], &["--live"]] {
+        assert!(run(&team, "job", more).stderr().contains("an open network"));
+    }
+    team.place.write(
+        "anthill.toml",
+        team.place.read("anthill.toml") + "\n[policy]\ndraft_safe = [\"team/solver\"]\n",
+    );
     assert!(is_equal(&fork(&team, "job", &["--live"]), "result"));
 }

@@ -26,9 +26,11 @@ impl Notes {
             system if system.contains("Ramble") => call.says("no JSON"),
             system => call.says(json!({ "is_brief": system.contains("brief") }).to_string()),
         });
-        let prices =
-            "[models.prices]\n\"fake/m\" = { usd_per_million_in = 100.0, usd_per_million_out = 1.0 }\n";
-        let served = Served::start(&format!("{}{prices}{config}", model.config(Protocol::Openai, "")));
+        let dear = model
+            .config(Protocol::Openai, "")
+            .replace("in = 1.0", "in = 100.0")
+            .replace("out = 10.0", "out = 1.0");
+        let served = Served::start(&format!("{dear}{config}"));
         let key = served.key("app", "developer", "default");
         let notes = Self { served, model, key };
         notes.push("Be clear.");
@@ -100,6 +102,7 @@ fn follow(page: &str) -> String {
 #[test]
 fn the_guide_shadows_rolls_back_and_forks() {
     let told = follow("docs/guides/rollouts.md");
+    assert!(!told.contains("not made"), "{told}");
     for part in [
         r#"refund {"amount":400,"order":1001}"#,
         "same effects: 0",

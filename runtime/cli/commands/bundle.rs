@@ -454,7 +454,11 @@ fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Re
         console.document(&row)?;
         return Ok(0);
     }
-    let Some(version) = row.version else { return Ok(0) };
+    let Some(version) = row.version else {
+        return console
+            .line(format!("aborted the rollout of `{}`", row.name))
+            .map(|()| 0);
+    };
     let (name, address) = (&row.name, version.address);
     console.line(format!("{name} {}  {address}", version.number))?;
     if !row.is_in_use {

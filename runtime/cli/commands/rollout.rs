@@ -171,7 +171,7 @@ async fn version_in(colony: &Colony, dir: &Path, arguments: &StartArguments) -> 
         return Ok(candidate);
     }
     let message = format!(
-        "`{}` differs from `{candidate}`, so its evals say nothing about that: push it first",
+        "`{}` differs from `{candidate}`, so its evals say nothing about that version: give its directory",
         dir.display()
     );
     Err(UserError::new(&codes::BUNDLE_INVALID, message))
@@ -269,7 +269,7 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
             .map(|one| format!("{} {:.1}", one.trigger.words(), one.value))
             .collect();
         console.line(format!(
-            "  evidence  {}; rolled back at {}",
+            "  evidence  {}; {} triggers a rollback",
             evidence.join(", "),
             Evidence::THRESHOLD
         ))?;
@@ -282,12 +282,7 @@ fn show(rollout: &Rollout, report: Option<&ShadowReport>, console: &mut Console)
     let Some(report) = report else { return Ok(0) };
     figures(["LIVE", "SHADOW"], [report.live, report.shadow], console)?;
     console.line(format!("\n{}", report.summary()))?;
-    let differing = report
-        .pairs
-        .iter()
-        .rev()
-        .filter(|pair| !pair.is_same_effects || pair.live.status != pair.shadow.status);
-    for pair in differing.take(PAIRS_MAX) {
+    for pair in report.differing().into_iter().take(PAIRS_MAX) {
         console.line("")?;
         for (name, side) in [("live", &pair.live), ("shadow", &pair.shadow)] {
             console.line(format!("{name:<6}  {} {}", side.job_id, side.status))?;

@@ -68,7 +68,10 @@ impl Effects {
             let writes = words::counted(self.counts.drafted, "write");
             fields.add(
                 "draft",
-                [format!("no write was executed: {writes} only recorded")],
+                [match self.counts.drafted {
+                    0 => "no write was executed".to_owned(),
+                    _ => format!("no write was executed: {writes} only recorded"),
+                }],
             );
             fields.add("", self.calls.iter().flat_map(drafted));
             return fields;

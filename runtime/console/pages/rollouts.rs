@@ -50,7 +50,7 @@ async fn card(visit: &Visit, rollout: &Rollout) -> Markup {
             p { (sentence(&rollout.standing())) "." }
             @if !is_in_shadow {
                 (versions(rollout, [rollout.of_stable, rollout.of_candidate]))
-                p.muted { "Evidence against the candidate, which is rolled back at " (Evidence::THRESHOLD) ":"
+                p.muted { "Evidence against the candidate; " (Evidence::THRESHOLD) " triggers a rollback"
                     @for evidence in &rollout.evidence { " · " (evidence.trigger.words()) " " (format!("{:.1}", evidence.value)) }
                 }
             } @else if may_steer {
@@ -87,12 +87,7 @@ fn versions(rollout: &Rollout, tallies: [Tally; 2]) -> Markup {
 }
 
 fn shadows(rollout: &Rollout, report: &ShadowReport) -> Markup {
-    let differing = report
-        .pairs
-        .iter()
-        .rev()
-        .filter(|pair| !pair.is_same_effects || pair.live.status != pair.shadow.status);
-    let rows = html! { @for pair in differing.take(PAIRS_MAX) {
+    let rows = html! { @for pair in report.differing().into_iter().take(PAIRS_MAX) {
         tr {
             td { (job_link(pair.live.job_id)) }
             @for side in [&pair.live, &pair.shadow] {
@@ -104,6 +99,6 @@ fn shadows(rollout: &Rollout, report: &ShadowReport) -> Markup {
     html! {
         (versions(rollout, [report.live, report.shadow]))
         p { (sentence(&report.summary())) "." }
-        (table(&["Job", "Live", "Shadow", "Rejection"], rows, "No shadow differs from its live job in status or effects."))
+        (table(&["Job", "Live", "Shadow", "Rejection"], rows, "No shadow differs from its live job."))
     }
 }

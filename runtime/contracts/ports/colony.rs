@@ -381,8 +381,8 @@ pub trait Admission: Send + Sync {
         Ok(())
     }
 
-    /// Rejects a caller that could not have submitted a journaled job's inputs itself. Blocks on the disk.
-    fn check_inputs(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
+    /// Rejects a caller that could not have submitted a journaled job's inputs and bundle itself. Blocks on the disk.
+    fn check_fork(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
         let _ = (caller, spec);
         Ok(())
     }

@@ -338,6 +338,19 @@ pub struct ShadowReport {
 }
 
 impl ShadowReport {
+    /// Returns the pairs that differ: first those in status or effects, and of each kind the newest first.
+    pub fn differing(&self) -> Vec<&ShadowPair> {
+        let acts_alike = |pair: &ShadowPair| pair.is_same_effects && pair.live.status == pair.shadow.status;
+        let mut pairs: Vec<_> = self
+            .pairs
+            .iter()
+            .rev()
+            .filter(|pair| !acts_alike(pair) || !pair.is_same_result)
+            .collect();
+        pairs.sort_by_key(|pair| acts_alike(pair));
+        pairs
+    }
+
     /// Sums the pairs up in a sentence.
     pub fn summary(&self) -> String {
         let count = |is: fn(&&ShadowPair) -> bool| self.pairs.iter().filter(is).count();

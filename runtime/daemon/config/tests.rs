@@ -80,11 +80,12 @@ fn what_is_shown_as_an_example_parses() {
     expected.base_url = Some("http://127.0.0.1:8080/v1".to_owned());
     expected.key_env = Some(String::new());
     expected.key_header = Some("authorization".to_owned());
+    expected.slots = "4".parse().ok();
     expected.proxy = Some("env".to_owned());
     expected.ca_file = Some("company-ca.pem".into());
     assert_eq!(
         *local, expected,
-        "the file shows the defaults of a provider, and a file for the one key without"
+        "the file shows the defaults of a provider, and examples for the keys without"
     );
     let embeddings = config.knowledge.embeddings.expect("an example");
     assert_eq!(

@@ -156,7 +156,7 @@ impl Admission for Intake {
         Err(UserError::new(&codes::CALLER_REFUSED, message))
     }
 
-    fn check_inputs(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
+    fn check_fork(&self, caller: &Caller, spec: &JobSpec) -> Result<(), UserError> {
         let (serve, tenant) = (self.serve.now(), &spec.tenant);
         let is_open = |input: &InputSpec| match Input::of(&input.path, tenant) {
             Input::Upload(..) | Input::Folder(..) => true,
@@ -170,12 +170,24 @@ impl Admission for Intake {
             .workspace
             .as_ref()
             .is_some_and(|workspace| workspace.hidden || workspace.apply);
-        if caller.is_owner || spec.inputs.iter().all(is_open) && !is_privileged {
+        // A job records its bundle's own name, which need not be the one in the configuration.
+        let is_offered = |name: &str| {
+            let has_name = |entry: &Listed| {
+                entry.is_for(tenant)
+                    && bundles::open(&entry.path).is_ok_and(|roles| roles.bundle().name == name)
+            };
+            let is_listed = name == bundles::own().bundle().name || serve.bundles.values().any(has_name);
+            Ok::<_, UserError>(is_listed || (self.pushed)(tenant, name)?.is_some())
+        };
+        let bundle = spec.bundle.as_ref().and_then(BundleRef::name);
+        if caller.is_owner
+            || spec.inputs.iter().all(is_open) && !is_privileged && bundle.map_or(Ok(true), is_offered)?
+        {
             return Ok(());
         }
         Err(UserError::new(
             &codes::CALLER_REFUSED,
-            "the job has inputs that only the daemon's owner may use",
+            "the job has inputs or a bundle that only the daemon's owner may use",
         ))
     }
 

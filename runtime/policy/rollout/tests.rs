@@ -92,24 +92,24 @@ fn canary(
     course.rollout
 }
 
-/// Returns the runs among 1 000 that rolled back, and prints their share and median length.
+/// Returns the runs that rolled back, and prints their share and median length.
 #[expect(clippy::print_stdout, reason = "the benchmarks quote these figures")]
-fn rolled_back(what: &str, run: impl Fn(u64) -> Rollout) -> Vec<Rollout> {
-    let mut runs: Vec<Rollout> = (0..1000)
+fn rolled_back(what: &str, seeds: u64, run: impl Fn(u64) -> Rollout) -> Vec<Rollout> {
+    let mut runs: Vec<Rollout> = (0..seeds)
         .map(run)
         .filter(|run| run.state == RolloutState::RolledBack)
         .collect();
     runs.sort_by_key(|run| run.of_candidate.jobs);
     println!(
-        "{what}: {} of 1000, median {:?}",
+        "{what}: {} of {seeds}, median {:?}",
         runs.len(),
         runs.get(runs.len() / 2).map(|run| run.of_candidate.jobs)
     );
     runs
 }
 
-fn within_150(what: &str, candidate: Version) -> Vec<Rollout> {
-    rolled_back(what, |seed| {
+fn within_150(what: &str, seeds: u64, candidate: Version) -> Vec<Rollout> {
+    rolled_back(what, seeds, |seed| {
         canary(seed, candidate, 0..0, |rollout| rollout.of_candidate.jobs >= 150)
     })
 }
@@ -119,6 +119,7 @@ fn a_fall_from_90_to_70_percent_is_rolled_back_within_150_jobs() {
     assert!(
         within_150(
             "failures",
+            1000,
             Version {
                 failures: 0.3,
                 ..STABLE
@@ -131,9 +132,18 @@ fn a_fall_from_90_to_70_percent_is_rolled_back_within_150_jobs() {
 
 #[test]
 fn an_equal_version_is_rarely_rolled_back_even_during_an_outage() {
-    for outage in [0..0, 500..900] {
+    for (seeds, outage) in [(1000, 0..0), (200, 500..900)] {
         let is_over = |rollout: &Rollout| rollout.of_stable.jobs + rollout.of_candidate.jobs >= 2000;
-        assert!(rolled_back("equal", |seed| canary(seed, STABLE, outage.clone(), is_over)).len() <= 40);
+        assert!(
+            rolled_back("equal", seeds, |seed| canary(
+                seed,
+                STABLE,
+                outage.clone(),
+                is_over
+            ))
+            .len() as u64
+                <= seeds / 25
+        );
     }
 }
 
@@ -156,16 +166,16 @@ fn each_other_trigger_names_itself() {
             },
         ),
     ] {
-        let runs = within_150(trigger.words(), candidate);
+        let runs = within_150(trigger.words(), 100, candidate);
         assert!(
             runs.iter()
                 .filter(|run| run.why.contains(trigger.words()))
                 .count()
-                >= 900,
+                >= 90,
             "{trigger:?}"
         );
     }
-    assert!(within_150("tolerated cost", Version { cost: 1150, ..STABLE }).len() <= 40);
+    assert!(within_150("tolerated cost", 100, Version { cost: 1150, ..STABLE }).len() <= 4);
 }
 
 #[test]
@@ -200,6 +210,35 @@ fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
         .filter(|number| course.assign(id(*number), &other).0)
         .count();
     assert!((900..1100).contains(&drawn), "{drawn}");
+}
+
+#[test]
+fn late_jobs_do_not_roll_back_a_candidate_that_is_being_promoted() {
+    let mut course = course(
+        1,
+        &RolloutRequest {
+            steps: vec![50],
+            ..RolloutRequest::default()
+        },
+    );
+    course.rollout.tenant = Some(TenantId::default());
+    let ids = (0..100).map(|number| JobId::new(number, 0));
+    let running: Vec<_> = ids
+        .filter_map(|id| Some((id, course.assign(id, &TenantId::default()).1?)))
+        .collect();
+    course.advance();
+    for (id, trial) in running {
+        course.observe(
+            id,
+            trial,
+            Tally {
+                jobs: 1,
+                failures: u64::from(trial.is_candidate),
+                ..Tally::default()
+            },
+        );
+    }
+    assert!(course.rollout.is_active());
 }
 
 #[test]

@@ -71,6 +71,11 @@ fn golden_frames_decode() {
 /// Returns the first format that has this kind of event.
 const fn first_format(event: &JobEvent) -> u8 {
     match event {
+        JobEvent::ChoiceMade { .. }
+        | JobEvent::ResultSelected { .. }
+        | JobEvent::WaitStarted { .. }
+        | JobEvent::WaitEnded { .. }
+        | JobEvent::ProvenanceRecorded { .. } => 8,
         JobEvent::WorkspaceChanged { .. } | JobEvent::WorkspaceRebased { .. } => 6,
         JobEvent::TextExtracted { .. } => 5,
         JobEvent::CallDecided { .. }

@@ -23,7 +23,7 @@ pub struct Inheritance {
 }
 
 /// A call of the parent that has an outcome.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct InheritedCall {
     pub(super) entry: LedgerEntry,
     task_id: Option<TaskId>,
@@ -61,8 +61,7 @@ impl Inheritance {
                 outputs.get(&entry.call_id).copied(),
                 entry.replays.and_then(|of| parent.calls.get(of)),
             );
-            let is_in_effect = original.unwrap_or(entry).is_in_effect()
-                || entry.state == CallState::Replayed && original.is_none();
+            let is_in_effect = original.unwrap_or(entry).is_in_effect();
             // A draft also repeats what became of the others. The policy decides anew, and a live fork asks people anew.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
@@ -72,11 +71,14 @@ impl Inheritance {
                     task_id: tasks.get(&entry.task_id).copied(),
                     output,
                 };
-                inheritance
-                    .calls
-                    .entry((entry.tool.clone(), entry.requested))
-                    .or_default()
-                    .push(call);
+                // An approver may have changed the arguments, and the fork may ask for either.
+                for arguments in BTreeSet::from([entry.requested, entry.arguments]) {
+                    inheritance
+                        .calls
+                        .entry((entry.tool.clone(), arguments))
+                        .or_default()
+                        .push(call.clone());
+                }
             }
         }
         inheritance

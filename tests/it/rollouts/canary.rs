@@ -199,3 +199,68 @@ fn requests_that_cannot_work_are_refused_and_other_tenants_see_nothing() {
     assert!((0..20).all(|_| version(&notes.run()) == "notes@3"));
     assert_eq!(notes.status()["state"], "superseded");
 }
+
+#[test]
+fn a_key_forks_on_any_pushed_version_but_not_on_the_owners_own_directory() {
+    let notes = Notes::start("");
+    notes.push("Be brief.");
+    let fork = |job: &serde_json::Value, request| {
+        let path = format!("/v1/jobs/{}/fork", job["job_id"].as_str().expect("an id"));
+        notes
+            .served
+            .call(("POST", &path), Some(&notes.key), Some(&request))
+    };
+    let forked = fork(&notes.run(), json!({ "bundle": "notes@2" })).json();
+    notes
+        .served
+        .wait_until(forked["job_id"].as_str().expect("an id"), "succeeded");
+    assert!(
+        notes
+            .model
+            .calls()
+            .pop()
+            .expect("a call")
+            .system()
+            .contains("Be brief.")
+    );
+
+    let place = &notes.served.place;
+    place.write("notes/bundle.toml", "name = \"private\"\n");
+    place.write(
+        "job.toml",
+        "name = \"own\"\ngoal = \"Note.\"\nbundle = \"./notes\"\nmodel = \"fake/m\"\n",
+    );
+    place.run(["run", "job.toml"]).ok();
+    let own = place.run(["job", "show", "own", "--json"]).json();
+    assert_eq!(fork(&own["job"], json!({})).status, 403);
+}
+
+#[test]
+fn the_rollout_of_a_listed_bundle_completes_when_its_name_is_repointed() {
+    let notes = Notes::start("[serve.bundles]\nold = \".\"\nnew = \"notes\"\n");
+    let place = &notes.served.place;
+    notes.rollout(&["start", "old", "new", "--steps", "1"]);
+    notes.rollout(&["advance", "old"]);
+    let job = json!({ "name": "note", "goal": "Note.", "bundle": "old", "model": "fake/m" });
+    assert!(
+        place
+            .run(["bundle", "rollout", "advance", "old"])
+            .refused(6, "AH0723")
+            .contains("serve.bundles.old")
+    );
+    place.write(
+        "anthill.toml",
+        place
+            .read("anthill.toml")
+            .replace("old = \".\"", "old = \"notes\""),
+    );
+    place.run(["reload"]).ok();
+    assert_eq!(
+        version(&ended(&notes.served, &notes.served.submit(&notes.key, &job))),
+        "new"
+    );
+    assert_eq!(
+        notes.rollout(&["advance", "old"])["rollout"]["state"],
+        "completed"
+    );
+}

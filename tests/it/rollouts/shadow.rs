@@ -53,6 +53,14 @@ fn callers_webhooks_and_the_knowledge_never_see_a_shadow() {
     );
     assert_eq!(notes.served.job(shadow)["draft"], true);
     assert!(
+        notes
+            .served
+            .place
+            .run(["job", "fork", shadow])
+            .stderr()
+            .contains("is a shadow")
+    );
+    assert!(
         !notes
             .served
             .admin(("GET", &format!("/v1/jobs/{shadow}/frames")), None)

@@ -219,12 +219,12 @@ fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'stati
         "description = \"Sends.\"\neffect = \"irreversible\"\nprogram = [\"sh\", \"programs/send\"]\n",
     );
     team.place.write(
-        "policy.toml",
+        "operator.toml",
         "[[rules]]\nname = \"all\"\ntools = [\"send\"]\ndecision = \"allow\"\n",
     );
     team.place.write(
         "anthill.toml",
-        team.place.read("anthill.toml") + "\n[policy]\nfile = \"policy.toml\"\n",
+        team.place.read("anthill.toml") + "\n[policy]\nfile = \"operator.toml\"\n",
     );
     team.role("solver", "delegate, lock", "delegates: [helper]")
         .role("helper", "send", "");
@@ -284,7 +284,7 @@ fn a_summary_that_fails_replaces_nothing() {
     });
     assert_eq!(
         team.role("solver", "claim", "compact_tokens: 500")
-            .node("review = false", "")
+            .node("review = false", "work.steps_per_task_max = 40")
             .result(),
         "all there"
     );

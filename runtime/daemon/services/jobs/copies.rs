@@ -66,6 +66,22 @@ impl Acting {
                 "{job_id} is a call of the model endpoint, which only its client can repeat"
             ));
         }
+        if job_id.is_shadow() {
+            return refused(format!(
+                "{job_id} is a shadow: fork its live job, with the candidate as the bundle"
+            ));
+        }
+        if let Some(fork) = parent
+            .provenance
+            .as_ref()
+            .and_then(|provenance| provenance.fork)
+            .filter(|_| request.live)
+        {
+            return refused(format!(
+                "a live fork of a fork could repeat a write of the original: fork {} instead",
+                fork.parent
+            ));
+        }
         if request.live && (!parent.status.is_terminal() || parent.effects.in_doubt > 0) {
             return refused(format!(
                 "a live fork could repeat a write of {job_id}: let it end or cancel it, and resolve its writes in doubt"
@@ -104,7 +120,8 @@ impl Acting {
         (spec.trace, spec.work.cache) = (None, None);
         self.shared
             .ask_admission(move |admission| {
-                admission.check_inputs(&caller, &spec)?;
+                spec.bundle.take_if(|_| request.bundle.is_some());
+                admission.check_fork(&caller, &spec)?;
                 // The inputs and the parent's bundle are journaled in a form that no caller may submit.
                 let (inputs, kept) = (std::mem::take(&mut spec.inputs), spec.bundle.take());
                 let admitted = admission.admit(

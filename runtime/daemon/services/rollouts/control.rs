@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::is_name;
+use anthill_contracts::id::NAME_CHARS_MAX;
 use anthill_contracts::ports::colony::{Answer, BundleControl};
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::rollouts::{
@@ -55,7 +55,7 @@ fn active<'a>(record: &'a mut Record, name: &str) -> Result<&'a mut Course, User
 impl RolloutDesk {
     /// Returns the bundle that the caller means, if it may steer its rollouts.
     fn subject(&self, name: &str) -> Result<Subject, UserError> {
-        if !is_name(name) {
+        if name.len() > NAME_CHARS_MAX || name.contains(char::is_control) {
             return Err(UserError::new(
                 &codes::BUNDLE_NOT_FOUND,
                 format!("no such bundle `{}`", shortened(name, 80)),
@@ -107,9 +107,17 @@ impl RolloutDesk {
             let candidate =
                 asked.filter(|candidate| candidate != name && serve.bundles.contains_key(*candidate));
             let remedy = || {
-                invalid(format!(
-                    "list the new version of `{name}` in `serve.bundles` under another name, and give that name as the candidate"
-                ))
+                let others: Vec<&str> = serve
+                    .bundles
+                    .keys()
+                    .map(String::as_str)
+                    .filter(|other| other != name)
+                    .collect();
+                let message = format!(
+                    "the candidate for `{name}` must be another entry of `serve.bundles`, which has: [{}]",
+                    others.join(", ")
+                );
+                UserError::new(&codes::BUNDLE_NOT_FOUND, message)
             };
             return Ok(([name.clone(), candidate.ok_or_else(remedy)?.to_owned()], None));
         };
@@ -149,11 +157,16 @@ impl RolloutDesk {
         ))
     }
 
-    /// Whether the name of a listed bundle now leads to the directory of its candidate, or the candidate is no longer listed.
-    fn is_repointed(&self, rollout: &Rollout) -> bool {
+    /// Returns how the rollout of a listed bundle ends after its last stage, once the operator has changed the configuration.
+    fn end_of_listed(&self, rollout: &Rollout) -> Option<(RolloutState, &'static str)> {
         let serve = self.rollouts.parts.serve.now();
         let path = |name: &str| serve.bundles.get(name).map(|entry| &entry.resolved);
-        path(&rollout.candidate).is_none_or(|candidate| path(&rollout.bundle) == Some(candidate))
+        match path(&rollout.candidate) {
+            _ if rollout.tenant.is_some() => None,
+            None => Some((RolloutState::Superseded, "the candidate is no longer listed")),
+            candidate => (candidate == path(&rollout.bundle))
+                .then_some((RolloutState::Completed, "the candidate is in use")),
+        }
     }
 }
 
@@ -218,7 +231,7 @@ impl RolloutControl for RolloutDesk {
             self.command(&subject, "bundle rollout start", |record| {
                 if let Some(other) = record.active() {
                     return Err(refused(format!(
-                        "the rollout of `{}` is still active: abort it first",
+                        "`{bundle}` has a rollout to `{}` that is still active: abort it first",
                         other.rollout.candidate
                     )));
                 }
@@ -236,8 +249,8 @@ impl RolloutControl for RolloutDesk {
                 let course = active(record, &bundle)?;
                 if !course.rollout.is_at_end() {
                     course.advance();
-                } else if course.rollout.tenant.is_none() && self.is_repointed(&course.rollout) {
-                    course.end(RolloutState::Completed, "the candidate is in use".to_owned());
+                } else if let Some((state, why)) = self.end_of_listed(&course.rollout) {
+                    course.end(state, why.to_owned());
                 } else {
                     return Err(refused(course.rollout.standing()));
                 }

@@ -1,5 +1,6 @@
 //! A caller's bundles, with a rollback that aborts an active rollout or withdraws what the version in use has taught.
 
+use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::bundle::Bundle;
@@ -68,6 +69,12 @@ impl BundleControl for RolloutDesk {
                     version: versions.map(|versions| versions.in_use),
                     is_in_use: true,
                 });
+            }
+            if subject.tenant.is_none() {
+                let message = format!(
+                    "`{name}` is listed in the configuration and has no active rollout, so there is nothing to roll back"
+                );
+                return Err(UserError::new(&codes::BUNDLE_NOT_FOUND, message));
             }
             let Some(versions) = versions.filter(|versions| versions.has_earlier) else {
                 return self.bundles.rollback(name).await;
