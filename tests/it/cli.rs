@@ -72,7 +72,7 @@ fn printed(page: &str) -> Vec<&str> {
 
 /// The command lines for which a printed one stands: `job list | show` are two, and comments and redirections are dropped.
 fn command_lines(printed: &str) -> Vec<String> {
-    let ends = [" #", " < ", " > ", " &", " ||"]
+    let ends = [" #", " < ", " > ", " &", " ||", " | grep"]
         .into_iter()
         .filter_map(|end| printed.find(end));
     let line = &printed[..ends.min().unwrap_or(printed.len())];

@@ -11,9 +11,10 @@ fn a_good_candidate_ramps_up_across_a_restart_and_is_promoted() {
     notes.push("Be brief.");
     let asks = json!({
         "name": "asks", "goal": "Wait.", "bundle": "notes", "model": "fake/m", "shape": "plan",
-        "plan": { "nodes": [{ "id": "sure", "kind": "ask", "instructions": "Go on?" }, { "id": "write", "kind": "agent", "role": "writer", "deps": ["sure"] }] },
+        "plan": { "nodes": [{ "id": "sure", "kind": "ask", "instructions": "Go on?" }, { "id": "write", "kind": "agent", "role": "writer", "after": ["sure"] }] },
     });
     let waiting = notes.served.submit(&notes.key, &asks);
+    notes.served.wait_until(&waiting, "paused");
     notes.rollout(&["start", "notes", "--steps", "30,60", "--jobs", "3"]);
     let mut versions = Vec::new();
     let mut run_until = |notes: &Notes, is_there: fn(&serde_json::Value) -> bool| {
@@ -100,17 +101,14 @@ fn a_worse_candidate_is_rolled_back_by_itself() {
 fn a_job_that_the_candidate_rejects_runs_on_the_stable_version_and_counts_against_it() {
     let notes = Notes::start("");
     let place = &notes.served.place;
-    std::fs::rename(
-        place.path("notes/roles/writer.md"),
-        place.path("notes/roles/author.md"),
-    )
-    .expect("it is there");
+    place.write(
+        "notes/contracts/params.json",
+        r#"{"type": "object", "required": ["language"]}"#,
+    );
     place.run(["bundle", "push", "notes"]).ok();
     notes.rollout(&["start", "notes", "--steps", "99"]);
-    let job = json!({ "name": "note", "goal": "Note.", "bundle": "notes", "model": "fake/m", "shape": "plan",
-        "plan": { "nodes": [{ "id": "write", "kind": "agent", "role": "writer" }] } });
     wait_for("a rejection", || {
-        let row = ended(&notes.served, &notes.served.submit(&notes.key, &job));
+        let row = notes.run();
         assert_eq!((version(&row), &row["status"]), ("notes@1", &json!("succeeded")));
         (notes.status()["of_candidate"]["failures"] != 0).then_some(())
     });

@@ -211,7 +211,7 @@ case $answer in *'did not succeed'*) echo '{"finish": "survived"}' ;; esac
 fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
     let team = Team::new(move |call| match () {
         () if is(call, "solver") => solver(call),
-        () => script(call, &[("send", json!({ "to": "bob" }))]),
+        () => script(call, &[("send", json!({}))]),
     });
     team.place.write("programs/send", send);
     team.place.write(
@@ -241,7 +241,7 @@ fn the_write_of_a_subtask_is_not_repeated_when_its_parent_stalls_or_is_redone() 
     assert_eq!(
         team.calls_of("helper").len(),
         2,
-        "the stalled parent has started over"
+        "the stalled parent must not start over"
     );
     team.place.run([
         "job",
@@ -258,7 +258,8 @@ fn the_write_of_a_subtask_is_not_repeated_when_its_parent_stalls_or_is_redone() 
             team.events("effect_prepared").len(),
             team.events("effect_replayed").len()
         ),
-        (1, 1)
+        (1, 3),
+        "each of its three new attempts is answered from the ledger"
     );
 }
 

@@ -79,11 +79,18 @@ class Runner:
                 f"{own}/data",
                 "--json",
             ]
-            run = [self.program, "run", "job.json", "--out", f"{own}/out", *options]
+            run = [
+                str(self.program),
+                "run",
+                "job.json",
+                "--out",
+                f"{own}/out",
+                *options,
+            ]
             ran = subprocess.run(run, cwd=self.folder, capture_output=True, check=False)
             if ran.returncode > 1:
                 raise SystemExit(ran.stderr.decode() + ran.stdout.decode())
-            show = [self.program, "job", "show", "job", *options]
+            show = [str(self.program), "job", "show", "job", *options]
             row = json.loads(subprocess.check_output(show, cwd=self.folder))["job"]
             output = Path(own, "out/job.json")
             is_there = ran.returncode == 0 and output.exists()

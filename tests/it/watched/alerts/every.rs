@@ -74,7 +74,7 @@ const FIRED: [Fired; 18] = [
     [
         "AnthillRolloutRolledBack",
         "misled",
-        "a rollout's candidate rejects every job",
+        "a rollout's candidate fails every job",
     ],
     [
         "AnthillBreakerOpen",
@@ -288,10 +288,13 @@ fn roll_out(served: &Served) {
         .place
         .run(["bundle", "rollout", "start", "work", "next", "--steps", "50"])
         .ok();
-    let nodes = json!([{ "id": "each", "kind": "map", "role": "digger", "items": ["Dig."] }]);
+    let nodes = json!([{ "id": "each", "kind": "map", "role": "digger", "items": ["Dig."] }, { "id": "all", "kind": "join", "deps": ["each"] }]);
     let job = json!({ "name": "canary", "goal": "Dig.", "bundle": "work", "shape": "plan", "plan": { "nodes": nodes }, "knowledge": { "use": false } });
     wait_for("the rollback", || {
-        served.wait_until(&served.submit(&served.admin_key, &job), "succeeded");
+        let job_id = served.submit(&served.admin_key, &job);
+        wait_for("its end", || {
+            (served.job(&job_id)["status"] != "running").then_some(())
+        });
         served
             .admin(("GET", "/v1/rollouts"), None)
             .text()
