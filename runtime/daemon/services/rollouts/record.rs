@@ -134,3 +134,6 @@ impl Record {
 fn key(subject: &Subject, version: Digest, time: u32) -> Digest {
     Digest::of_parts([subject.row().as_bytes(), version.as_bytes(), &time.to_le_bytes()])
 }
+
+#[cfg(test)]
+mod tests;
