@@ -167,7 +167,7 @@ fn describe_automation() {
     );
     describe_counter!(
         ROLLOUT_ENDS,
-        "Rollouts by `outcome` (completed, `rolled_back`, aborted or superseded). Moves when this node ends one."
+        "Rollouts that have ended, by `outcome` (completed, rolled_back, aborted or superseded). Moves when this node ends one."
     );
     describe_counter!(
         ROLLOUT_JOBS,

@@ -262,3 +262,66 @@ fn the_rollout_of_a_listed_bundle_completes_when_its_name_is_repointed() {
         "completed"
     );
 }
+
+#[test]
+fn a_rollback_by_hand_quarantines_the_lessons_that_only_its_version_shipped() {
+    let notes = Notes::start("");
+    let (place, mut prior) = (&notes.served.place, String::new());
+    for text in ["Count the words.", "Trust the mole."] {
+        prior = format!(
+            "{prior}{}\n",
+            json!({ "scope": "work/writer", "polarity": "do", "text": text })
+        );
+        place.write("notes/knowledge/prior.jsonl", &prior);
+        let pushed = place.run(["bundle", "push", "notes", "--json"]).json();
+        place
+            .run([
+                "bundle",
+                "promote",
+                "notes",
+                pushed["version"]["address"].as_str().expect("an address"),
+            ])
+            .ok();
+        notes.run();
+    }
+    place.run(["bundle", "rollback", "notes"]).ok();
+    let quarantined = wait_for("the quarantine", || {
+        Some(place.run(["knowledge", "list", "--state", "quarantined"]).ok())
+            .filter(|listed| listed.contains("mole"))
+    });
+    assert!(!quarantined.contains("Count the words"), "{quarantined}");
+}
+
+#[test]
+fn calls_that_a_rule_or_an_approver_denies_count_against_the_candidate() {
+    let notes = Notes::start("[serve.bundles]\nold = \"notes\"\nnew = \"notes\"\n");
+    let place = &notes.served.place;
+    for tool in ["send", "wipe"] {
+        place.write(
+            format!("notes/tools/{tool}.toml"),
+            "description = \"Acts.\"\neffect = \"irreversible\"\nprogram = [\"true\"]\n",
+        );
+    }
+    place.write(
+        "notes/policy.toml",
+        "[[rules]]\nname = \"never\"\ntools = [\"wipe\"]\ndecision = \"deny\"\n",
+    );
+    notes.rollout(&["start", "old", "new", "--first", "default"]);
+    let submit = |tool: &str| {
+        let plan = json!({ "nodes": [{ "id": "act", "kind": "tool", "tool": tool }] });
+        notes.served.submit(
+            &notes.key,
+            &json!({ "name": "act", "goal": "Act.", "bundle": "old", "shape": "plan", "plan": plan }),
+        )
+    };
+    submit("wipe");
+    notes.served.wait_until(&submit("send"), "paused");
+    place
+        .run(["approval", "deny", "approval_", "--because", "no"])
+        .ok();
+    let tally = wait_for("both jobs", || {
+        Some(notes.rollout(&["status", "old"])["rollout"]["of_candidate"].take())
+            .filter(|tally| tally["jobs"] == 2)
+    });
+    assert_eq!((&tally["denials"], &tally["rejections"]), (&json!(1), &json!(1)));
+}
