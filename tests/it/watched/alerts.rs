@@ -228,11 +228,9 @@ fn each_fault_has_its_alert_its_panel_and_a_command_that_names_it() {
             .find(|panel| panel.title == title);
         prometheus.query(&found.expect("the panel exists").expressions[0])
     };
-    let ready = panel("node", "Ready");
-    assert!(
-        matches!(&ready[..], [dead] if dead.value == 0.0),
-        "a dead node is not ready: {ready:?}"
-    );
+    wait_for("a dead node to be shown as not ready", || {
+        matches!(&panel("node", "Ready")[..], [dead] if dead.value == 0.0).then_some(())
+    });
     // Two of the daemons stand still.
     let begun = look(4);
     // The faults last, and what is counted of them grows.
