@@ -1,6 +1,6 @@
 """Measures shapes and prefix reuse against a llama.cpp server that runs with `--parallel 4 --metrics`.
 
-Usage: measure.py shapes|prefix --anthill PROGRAM --server http://127.0.0.1:8080 [--tasks N]
+Usage: real_model.py shapes|prefix --anthill PROGRAM --server http://127.0.0.1:8080 [--tasks N]
 """
 
 import argparse
