@@ -71,7 +71,14 @@ impl Archive {
 
     /// Returns whether any node has counted the outcome of this receipt.
     pub(super) async fn is_counted(&self, receipt: &Receipt) -> Result<bool, KnowledgeError> {
-        let counted = self.facts.is_counted(receipt.job_id, receipt.receipt_id);
+        self.has_outcome((receipt.job_id, receipt.receipt_id)).await
+    }
+
+    pub(super) async fn has_outcome(
+        &self,
+        (job_id, receipt_id): (JobId, ReceiptId),
+    ) -> Result<bool, KnowledgeError> {
+        let counted = self.facts.is_counted(job_id, receipt_id);
         counted.await.map_err(|error| unavailable(&error))
     }
 
@@ -227,11 +234,9 @@ impl KnowledgeState {
     }
 
     /// Queues the record that the outcome of a run is counted.
-    pub(super) fn archive_outcome(&mut self, receipt: &Receipt) {
+    pub(super) fn archive_outcome(&mut self, outcome: (JobId, ReceiptId)) {
         if self.arguments.archive.is_some() {
-            self.unarchived
-                .outcomes
-                .push((receipt.job_id, receipt.receipt_id));
+            self.unarchived.outcomes.push(outcome);
         }
     }
 

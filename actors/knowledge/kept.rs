@@ -146,6 +146,9 @@ pub(super) struct Taught {
     pub(super) baseline: f64,
     /// The signals that its proposals became.
     pub(super) lessons: Vec<SignalId>,
+    /// When it was credited, which is long after its end if its node was down.
+    #[serde(default)]
+    pub(super) at: Option<Timestamp>,
 }
 
 impl ConclusionRow {
@@ -478,7 +481,7 @@ pub(super) fn receipt_of(row: &ReceiptRow) -> Result<Receipt, KnowledgeError> {
 }
 
 /// The end of a run, as bytes.
-pub(super) fn conclusion_bytes(conclusion: &RunReport, concluded: &Concluded) -> Vec<u8> {
+pub(super) fn conclusion_bytes(conclusion: &RunReport, concluded: &Concluded, now: Timestamp) -> Vec<u8> {
     encode(&ConclusionRow {
         outcomes: conclusion.outcomes.clone(),
         proposals: conclusion.proposals.clone(),
@@ -490,6 +493,7 @@ pub(super) fn conclusion_bytes(conclusion: &RunReport, concluded: &Concluded) ->
             version: conclusion.version,
             baseline: concluded.baseline,
             lessons: concluded.signals.clone(),
+            at: Some(now),
         },
     })
 }

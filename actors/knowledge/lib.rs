@@ -547,12 +547,13 @@ impl KnowledgeState {
         if self.versions.is_withdrawn(conclusion.version) {
             conclusion.outcomes.clear();
         }
-        let concluded = self.base.conclude(&conclusion, self.now());
+        let now = self.arguments.clock.now();
+        let concluded = self.base.conclude(&conclusion, now.0);
         metrics::knowledge_concluded(&concluded);
         self.ledger
-            .conclude(id, kept::conclusion_bytes(&conclusion, &concluded));
+            .conclude(id, kept::conclusion_bytes(&conclusion, &concluded, now));
         if !conclusion.outcomes.is_empty() {
-            self.archive_outcome(&conclusion.receipt);
+            self.archive_outcome((conclusion.receipt.job_id, id));
         }
         self.keep(&concluded.facts);
         Ok(())

@@ -1,10 +1,13 @@
 //! Withdraws what a version of a bundle has taught this node, once the version is rolled back.
 //!
 //! The version is first marked, so that its runs teach nothing more. Then its stored conclusions are read beside the actor, and
-//! taken back in the batch that marks it as done. A node that dies in between starts over.
+//! taken back in the batch that marks it as done. A node that dies in between starts over. In a cluster the batch may have
+//! reached only the archive, so there it also counts as an outcome, which no node records twice.
+
+use std::sync::atomic::Ordering;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::SignalId;
+use anthill_contracts::id::{JobId, ReceiptId, SignalId};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::MailPermit;
 use anthill_signals::base::Retraction;
@@ -20,9 +23,16 @@ pub(super) enum WithdrawalMessage {
     },
     Finish {
         version: Digest,
-        retraction: Box<Retraction>,
+        /// Empty if the archive has the result already.
+        retraction: Option<Box<Retraction>>,
         reply: Reply<()>,
     },
+}
+
+/// Returns the outcome that stands for a node's withdrawal of a version.
+fn outcome(version: Digest, node: u64) -> (JobId, ReceiptId) {
+    let receipt_id = ReceiptId::external(&[b"withdrawal", version.as_bytes(), &node.to_le_bytes()]);
+    (JobId::external(receipt_id), receipt_id)
 }
 
 impl KnowledgeHandle {
@@ -43,14 +53,21 @@ impl KnowledgeHandle {
                 if taught.version != Some(version) {
                     retraction.spare(&taught.lessons);
                 } else if let Ok(receipt) = kept::receipt_of(row) {
-                    retraction.add(&conclusion.into_report(receipt), taught.baseline, &taught.lessons);
+                    let mut report = conclusion.into_report(receipt);
+                    report.at = taught.at.unwrap_or(report.at);
+                    retraction.add(&report, taught.baseline, &taught.lessons);
                 }
             }
         }
+        let own = outcome(version, self.fleet.node.load(Ordering::Relaxed));
+        let is_archived = match &self.archive {
+            Some(archive) => archive.has_outcome(own).await?,
+            None => false,
+        };
         self.call(|reply| {
             KnowledgeMessage::Withdrawal(WithdrawalMessage::Finish {
                 version,
-                retraction,
+                retraction: (!is_archived).then_some(retraction),
                 reply,
             })
         })
@@ -78,9 +95,12 @@ impl KnowledgeState {
                 if !self.versions.is_unlearned(version) {
                     let shipped: Vec<(SignalId, u128)> =
                         self.versions.take_shipped(version, &mut self.ledger);
-                    let facts = self.base.unlearn(&retraction, &shipped, self.now());
-                    tracing::info!(%version, facts = facts.len(), "withdrew what a rolled-back version taught");
-                    self.keep(&facts);
+                    if let Some(retraction) = retraction {
+                        let facts = self.base.unlearn(&retraction, &shipped, self.now());
+                        tracing::info!(%version, facts = facts.len(), "withdrew what a rolled-back version taught");
+                        self.keep(&facts);
+                        self.archive_outcome(outcome(version, self.node));
+                    }
                     self.publish_guards();
                     self.versions.withdraw(version, true, &mut self.ledger);
                 }

@@ -5,12 +5,14 @@ use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
+use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::cluster::Stored;
-use anthill_contracts::ports::knowledge::Knowledge as _;
+use anthill_contracts::ports::knowledge::{FactRow, Knowledge as _, KnowledgeBatch};
 use anthill_kit::node_key::NodeKey;
 use anthill_signals::base::{Contribution, Revocation};
 use anthill_signals::facts::fact::Why;
@@ -271,6 +273,35 @@ async fn a_node_that_loses_the_race_for_an_outcome_stores_nothing_of_it() {
         .conclude(conclusion(&receipt))
         .await
         .expect("it is accepted");
+    assert_eq!(one.runs().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
+    let (archive, version) = (Arc::default(), Digest::of(b"bad"));
+    let one = empty(1, &archive).await;
+    one.run(1).await;
+    let receipt = one.handle.recall(ask(2)).await.expect("a receipt");
+    let report = RunReport {
+        version: Some(version),
+        ..conclusion(&receipt)
+    };
+    one.handle.conclude(report).await.expect("it is stored");
+    let before = one.store.load_facts().await.expect("it is in memory");
+    one.handle.withdraw(version).await.expect("it is stored");
+    assert_eq!(one.runs().await, 1);
+    kill(one.cell).await;
+
+    // The node's own store never got the withdrawal.
+    let after = one.store.load_facts().await.expect("it is in memory");
+    let removed = after.into_iter().map(|row| FactRow { value: None, ..row });
+    let batch = KnowledgeBatch {
+        facts: removed.chain(before).collect(),
+        ..KnowledgeBatch::default()
+    };
+    one.store.commit(batch).await.expect("it is in memory");
+    let one = start(1, Some(&archive), one.store).await;
+    one.handle.withdraw(version).await.expect("it is stored");
     assert_eq!(one.runs().await, 1);
 }
 
