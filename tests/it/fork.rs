@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anthill_kit::finished::Finished;
 use anthill_kit::model_server::{ModelServer, Response};
+use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
 
-use crate::shapes::{Team, is, script};
+use crate::shapes::{Gate, Team, is, script};
 
 const CHAIN: &str = r#"{ id = "look", kind = "agent", role = "buyer" }, { id = "tell", kind = "reduce", role = "teller", deps = ["look"] }"#;
 
@@ -16,6 +17,8 @@ struct Purchase {
     team: Team,
     shop: ModelServer,
     amount: Arc<AtomicU64>,
+    /// Holds back the second call of the model `slow`.
+    gate: Gate,
 }
 
 impl Purchase {
@@ -28,8 +31,12 @@ impl Purchase {
 
     fn prepared() -> Self {
         let amount = Arc::new(AtomicU64::new(5));
-        let paid = Arc::clone(&amount);
+        let (paid, gate) = (Arc::clone(&amount), Gate::default());
+        let held = gate.clone();
         let team = Team::new(move |call| {
+            if call.body()["model"] == "slow" && call.tool_outcomes().len() == 1 {
+                held.pass();
+            }
             if is(call, "buyer") {
                 script(
                     call,
@@ -66,7 +73,12 @@ impl Purchase {
             r#"{"scope": "work", "polarity": "do", "text": "Solve it by reading the price first."}"#,
         );
         team.plan(CHAIN, "");
-        Self { team, shop, amount }
+        Self {
+            team,
+            shop,
+            amount,
+            gate,
+        }
     }
 
     fn calls(&self, tool: &str) -> usize {
@@ -190,6 +202,33 @@ fn live_tasks_never_repeat_a_write_and_send_a_new_one_only_when_told() {
     assert_eq!(effects["values"], json!([r#"{"amount":5}"#, r#"{"amount":7}"#]));
     fork(team, "job", &["--model", "fake/other", "--live"]);
     assert_eq!(purchase.calls("pay"), 2);
+}
+
+#[test]
+fn a_killed_fork_resumes_as_a_fork() {
+    // With the parent's amount a live fork repeats no write, and with another a draft sends none.
+    for (mode, amount) in [(&["--live"][..], 5), (&[], 7)] {
+        let purchase = Purchase::made();
+        let place = &purchase.team.place;
+        purchase.amount.store(amount, Ordering::SeqCst);
+        let options = [
+            "job",
+            "fork",
+            "job",
+            "--model",
+            "fake/slow",
+            "--config",
+            "anthill.toml",
+        ];
+        let running = place.launch([&options, mode].concat());
+        wait_for("the time to kill", || (purchase.counts()[0] == 5).then_some(()));
+        running.kill();
+        purchase.gate.open();
+        place
+            .run(["job", "resume", "fork-job", "--config", "anthill.toml"])
+            .ok();
+        assert_eq!(purchase.counts(), [7, 2, 2, 1], "{mode:?}");
+    }
 }
 
 #[test]

@@ -141,14 +141,14 @@ impl Team {
 
 /// Holds model calls back until a test opens it.
 #[derive(Clone, Default)]
-struct Gate(Arc<AtomicBool>);
+pub(crate) struct Gate(Arc<AtomicBool>);
 
 impl Gate {
-    fn open(&self) {
+    pub(crate) fn open(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 
-    fn pass(&self) {
+    pub(crate) fn pass(&self) {
         wait_for("the gate", || self.0.load(Ordering::SeqCst).then_some(()));
     }
 }

@@ -264,6 +264,22 @@ fn the_rollout_of_a_listed_bundle_completes_when_its_name_is_repointed() {
 }
 
 #[test]
+fn a_tenant_that_may_not_use_both_versions_cannot_come_first() {
+    let notes =
+        Notes::start("[serve.bundles]\nall = \"notes\"\nfew = { path = \"other\", tenants = [\"shop\"] }\n");
+    for [stable, candidate] in [["all", "few"], ["few", "all"]] {
+        let started = notes.served.place.run([
+            "bundle", "rollout", "start", stable, candidate, "--first", "shop,web",
+        ]);
+        assert!(
+            started.stderr().contains("`web` cannot come first"),
+            "{}",
+            started.stderr()
+        );
+    }
+}
+
+#[test]
 fn a_rollback_by_hand_quarantines_the_lessons_that_only_its_version_shipped() {
     let notes = Notes::start("");
     let (place, mut prior) = (&notes.served.place, String::new());

@@ -182,3 +182,55 @@ fn a_rollback_reaches_every_node_and_leaves_the_choices_of_a_tenant_that_never_h
     assert_eq!(dig(&cluster, &exposed), ["none"; 3]);
     runs(&cluster, &exposed, 72.0);
 }
+
+#[test]
+#[expect(clippy::print_stdout, reason = "the benchmarks quote this figure")]
+fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
+    for _ in 0..3 {
+        let place = place();
+        place.write("bad/programs/dig", "exit 1\n");
+        place.write(
+            "good/programs/dig",
+            "read -r task\necho '{\"finish\": \"ants\"}'\n",
+        );
+        cluster.add(place, CONFIG);
+    }
+    let key = cluster[0].key("app", "developer", "default");
+    cluster[0]
+        .place
+        .run(["bundle", "rollout", "start", "dig", "dig-next", "--steps", "50"])
+        .ok();
+    let knows = |node: &Served| node.metric("anthill_daemon_active_rollouts") == Some(0.0);
+    let (clock, mut nodes) = (SystemClock::new(), cluster.iter().cycle());
+    let mut run = || {
+        let each = json!({ "id": "each", "kind": "map", "role": "digger", "items": [format!("Hole {}.", fastrand::u64(..))] });
+        let job = json!({ "name": "dig", "goal": "Dig.", "bundle": "dig", "shape": "plan", "work": { "attempts_max": 1 },
+                          "plan": { "nodes": [each, { "id": "all", "kind": "join", "deps": ["each"] }] } });
+        let node = nodes.next().expect("it is a cycle");
+        ended(node, &node.submit(&key, &job))
+    };
+    let submitted = wait_for("the rollback", || {
+        let submitted = clock.mono();
+        run();
+        cluster.iter().any(knows).then_some(submitted)
+    });
+    wait_for("every node", || cluster.iter().all(knows).then_some(()));
+    println!(
+        "every node had the rollback {:?} after the last job was submitted",
+        clock.mono().saturating_sub(submitted)
+    );
+    for node in cluster.iter() {
+        let rollout = node
+            .place
+            .run(["bundle", "rollout", "status", "dig", "--json"])
+            .json()["rollout"]
+            .take();
+        assert_eq!(
+            (&rollout["state"], &rollout["of_stable"]["failures"]),
+            (&json!("rolled_back"), &json!(0))
+        );
+    }
+    assert!((0..9).all(|_| run()["status"] == "succeeded"));
+}

@@ -119,7 +119,21 @@ impl RolloutDesk {
                 );
                 UserError::new(&codes::BUNDLE_NOT_FOUND, message)
             };
-            return Ok(([name.clone(), candidate.ok_or_else(remedy)?.to_owned()], None));
+            let candidate = candidate.ok_or_else(remedy)?;
+            for entry in [name, candidate] {
+                let is_left_out = |tenant: &&_| {
+                    serve
+                        .bundles
+                        .get(entry)
+                        .is_some_and(|entry| !entry.is_for(tenant))
+                };
+                if let Some(tenant) = request.tenants.iter().find(is_left_out) {
+                    return Err(invalid(format!(
+                        "tenant `{tenant}` cannot come first, because `serve.bundles.{entry}.tenants` does not list it"
+                    )));
+                }
+            }
+            return Ok(([name.clone(), candidate.to_owned()], None));
         };
         if !request.tenants.is_empty() {
             return Err(invalid(
