@@ -1,8 +1,10 @@
 //! Finds the roles whose capability cards meet a node's needs.
 //!
-//! Similarity is the share of the needs' words that a card has, with rare words weighing more. It is a scan: 10 000 cards take
-//! less time than one write to the journal.
+//! Similarity is the share of the needs' words that a card has, with rare words weighing more. It is a scan, in which a Bloom
+//! filter saves most lookups, and only the best cards are put in order.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
@@ -15,6 +17,9 @@ pub const SHORTLIST_MAX: usize = 8;
 
 /// The share of the best similarity that a role needs to be compared by its outcomes.
 const SIMILAR_ENOUGH: f64 = 0.8;
+
+/// The size of a card's filter. With 25 terms, it lets 5% of the others through.
+const FILTER_WORDS: usize = 8;
 
 /// A role with its card.
 #[derive(Debug, Clone)]
@@ -29,6 +34,8 @@ pub struct RoleCard {
     pub label: String,
     /// Hashes of its words, sorted.
     terms: Vec<u64>,
+    /// A Bloom filter of the terms.
+    filter: [u64; FILTER_WORDS],
 }
 
 impl RoleCard {
@@ -44,13 +51,23 @@ impl RoleCard {
             version => format!("{name}@{version}"),
         };
         let terms = terms_of(&format!("{name} {} {}", role.description, card.tags.join(" ")));
+        let mut filter = [0; FILTER_WORDS];
+        for (word, bit) in terms.iter().copied().map(place_in_filter) {
+            filter[word] |= bit;
+        }
         Self {
             name: name.to_owned(),
             role: Arc::clone(role),
             card,
             label,
             terms,
+            filter,
         }
+    }
+
+    fn has(&self, term: u64) -> bool {
+        let (word, bit) = place_in_filter(term);
+        self.filter[word] & bit != 0 && self.terms.binary_search(&term).is_ok()
     }
 
     /// Returns why the card itself rules the role out, if it does.
@@ -89,11 +106,13 @@ pub fn shortlist<'a>(
     needs: &Needs,
     gate: impl Fn(&RoleCard) -> Option<String>,
 ) -> Shortlist<'a> {
-    let mut ranked = similarities(cards, &needs.about);
-    ranked.sort_by(|left, right| right.0.total_cmp(&left.0));
+    // Floats that are not negative are ordered like their bits.
+    let bits = similarities(cards, &needs.about).into_iter().map(f64::to_bits);
+    let mut ranked: BinaryHeap<_> = bits.zip((0..).map(Reverse)).collect();
     let has_other_needs = !needs.tags.is_empty() || !needs.tools.is_empty();
     let (mut list, mut best) = (Shortlist::default(), None);
-    for (similarity, card) in ranked {
+    while let Some((bits, Reverse(place))) = ranked.pop() {
+        let (similarity, card): (_, &RoleCard) = (f64::from_bits(bits), &cards[place]);
         let is_out = list.admitted.len() == SHORTLIST_MAX
             || best.is_some_and(|best| similarity < best * SIMILAR_ENOUGH)
             || similarity == 0.0 && !has_other_needs;
@@ -113,13 +132,11 @@ pub fn shortlist<'a>(
     list
 }
 
-fn similarities<'a>(cards: &'a [RoleCard], about: &str) -> Vec<(f64, &'a RoleCard)> {
+fn similarities(cards: &[RoleCard], about: &str) -> Vec<f64> {
     let mut wanted = terms_of(about);
     wanted.truncate(u64::BITS as usize);
     let matches = |card: &RoleCard| {
-        let found = wanted
-            .iter()
-            .map(|term| u64::from(card.terms.binary_search(term).is_ok()));
+        let found = wanted.iter().map(|term| u64::from(card.has(*term)));
         found
             .enumerate()
             .fold(0, |mask, (bit, is_found)| mask | is_found << bit)
@@ -139,7 +156,11 @@ fn similarities<'a>(cards: &'a [RoleCard], about: &str) -> Vec<(f64, &'a RoleCar
             found.fold(0.0, |sum, (_, weight)| sum + weight) / total
         }
     };
-    masks.iter().map(|mask| share(*mask)).zip(cards).collect()
+    masks.into_iter().map(share).collect()
+}
+
+const fn place_in_filter(term: u64) -> (usize, u64) {
+    ((term >> 32) as usize % FILTER_WORDS, 1 << (term % 64))
 }
 
 fn terms_of(text: &str) -> Vec<u64> {
