@@ -43,27 +43,16 @@ impl KnowledgeHandle {
         let Some(mut retraction) = beginning.await? else {
             return Ok(());
         };
-        let mut pages = Pages::of(&*self.store);
-        while let Some(rows) = pages.next().await? {
-            for row in &rows {
-                let Some(conclusion) = kept::conclusion_of(row) else {
-                    continue;
-                };
-                let taught = conclusion.taught.clone();
-                if taught.version != Some(version) {
-                    retraction.spare(&taught.lessons);
-                } else if let Ok(receipt) = kept::receipt_of(row) {
-                    let mut report = conclusion.into_report(receipt);
-                    report.at = taught.at.unwrap_or(report.at);
-                    retraction.add(&report, taught.baseline, &taught.lessons);
-                }
-            }
-        }
+        self.gather(version, &mut retraction).await?;
         let own = outcome(version, self.fleet.node.load(Ordering::Relaxed));
         let is_archived = match &self.archive {
             Some(archive) => archive.has_outcome(own).await?,
             None => false,
         };
+        if is_archived {
+            // The batch may have arrived after this node's start.
+            self.catch_up().await?;
+        }
         self.call(|reply| {
             KnowledgeMessage::Withdrawal(WithdrawalMessage::Finish {
                 version,
@@ -72,6 +61,32 @@ impl KnowledgeHandle {
             })
         })
         .await
+    }
+
+    /// Adds the runs of a version in the order in which they were credited, so that each decays as it has in the knowledge.
+    async fn gather(&self, version: Digest, retraction: &mut Retraction) -> Result<(), KnowledgeError> {
+        let (mut pages, mut runs) = (Pages::of(&*self.store), Vec::new());
+        while let Some(rows) = pages.next().await? {
+            for row in &rows {
+                match kept::conclusion_of(row).map(|conclusion| conclusion.taught) {
+                    Some(taught) if taught.version == Some(version) => runs.push((taught.at, row.receipt_id)),
+                    Some(taught) => retraction.spare(&taught.lessons),
+                    None => {}
+                }
+            }
+        }
+        runs.sort_unstable();
+        for (at, receipt_id) in runs {
+            if let Some(row) = self.store.receipt(receipt_id).await?
+                && let (Some(conclusion), Ok(receipt)) = (kept::conclusion_of(&row), kept::receipt_of(&row))
+            {
+                let taught = conclusion.taught.clone();
+                let mut report = conclusion.into_report(receipt);
+                report.at = at.unwrap_or(report.at);
+                retraction.add(&report, taught.baseline, &taught.lessons);
+            }
+        }
+        Ok(())
     }
 }
 

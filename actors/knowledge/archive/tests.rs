@@ -10,7 +10,7 @@ use anthill_contracts::id::TenantId;
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
-use anthill_contracts::ports::clock::SystemClock;
+use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::cluster::Stored;
 use anthill_contracts::ports::knowledge::{FactRow, Knowledge as _, KnowledgeBatch};
 use anthill_kit::node_key::NodeKey;
@@ -101,13 +101,31 @@ struct TestNode {
 }
 
 async fn start(number: u64, archive: Option<&Arc<Memory>>, store: Arc<MemoryKnowledge>) -> TestNode {
+    start_at(number, archive, store, 0).await
+}
+
+/// A clock that is some days ahead.
+struct Later(u64);
+
+impl Clock for Later {
+    fn now(&self) -> Timestamp {
+        Timestamp(SystemClock::new().now().0 + self.0 * 86_400_000)
+    }
+
+    fn mono(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+async fn start_at(
+    number: u64,
+    archive: Option<&Arc<Memory>>,
+    store: Arc<MemoryKnowledge>,
+    day: u64,
+) -> TestNode {
     let arguments = KnowledgeArguments {
         archive: archive.map(|archive| Archive::new(Arc::clone(archive) as _, Arc::new(NodeKey(number)))),
-        ..KnowledgeArguments::new(
-            Arc::clone(&store) as _,
-            Arc::new(SystemClock::new()),
-            number << 48,
-        )
+        ..KnowledgeArguments::new(Arc::clone(&store) as _, Arc::new(Later(day)), number << 48)
     };
     let handle = KnowledgeHandle::unbound(&arguments);
     let (cell, _) = handle.spawn(arguments).await.expect("it starts");
@@ -303,6 +321,35 @@ async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
     let one = start(1, Some(&archive), one.store).await;
     one.handle.withdraw(version).await.expect("it is stored");
     assert_eq!(one.runs().await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn runs_are_withdrawn_with_the_weight_that_is_left_of_each() {
+    let version = Digest::of(b"bad");
+    let report = |receipt: &Receipt| RunReport {
+        version: Some(version),
+        ..conclusion(receipt)
+    };
+    let mut left = Vec::new();
+    for bad_runs in [0, 20] {
+        let one = start(1, None, Arc::default()).await;
+        let late = one.handle.recall(ask(1)).await.expect("a receipt");
+        kill(one.cell).await;
+        let one = start_at(1, None, one.store, 1).await;
+        for number in 2..2 + bad_runs {
+            let receipt = one.handle.recall(ask(number)).await.expect("a receipt");
+            one.handle.conclude(report(&receipt)).await.expect("it is stored");
+        }
+        for number in 100..120 {
+            one.run(number).await;
+        }
+        kill(one.cell).await;
+        let one = start_at(1, None, one.store, 6).await;
+        one.handle.conclude(report(&late)).await.expect("it is stored");
+        one.handle.withdraw(version).await.expect("it is stored");
+        left.push(one.runs().await);
+    }
+    assert!(left[0] > 5 && left[0] == left[1], "{left:?}");
 }
 
 #[tokio::test(start_paused = true)]

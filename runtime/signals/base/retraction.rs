@@ -27,7 +27,7 @@ pub struct Retraction {
 }
 
 impl Retraction {
-    /// Adds a run that was credited against `baseline` and proposed `lessons`.
+    /// Adds a run that was credited against `baseline` and proposed `lessons`. Runs must come in the order of their times.
     pub fn add(&mut self, report: &RunReport, baseline: f64, lessons: &[SignalId]) {
         let (held, receipt, at) = (&mut self.evidence, &report.receipt, report.at.0);
         let tenant = Origin::tenant_number(&receipt.tenant);

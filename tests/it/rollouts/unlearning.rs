@@ -211,10 +211,26 @@ fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
         let node = nodes.next().expect("it is a cycle");
         ended(node, &node.submit(&key, &job))
     };
+    let status = |node: &Served| {
+        let status = node.place.run(["bundle", "rollout", "status", "dig", "--json"]);
+        status.json()["rollout"].take()
+    };
+    let (mut jobs, mut failures) = (0, 0);
     let submitted = wait_for("the rollback", || {
         let submitted = clock.mono();
-        run();
-        cluster.iter().any(knows).then_some(submitted)
+        failures += u64::from(run()["status"] != "succeeded");
+        jobs += 1;
+        // Waiting for the count makes the last job the one that triggers.
+        let rollout = wait_for("the job to be counted", || {
+            let counted = |rollout: &Value| {
+                ["of_stable", "of_candidate"]
+                    .map(|side| rollout[side]["jobs"].as_u64())
+                    .into_iter()
+                    .sum::<Option<u64>>()
+            };
+            Some(status(&cluster[0])).filter(|rollout| counted(rollout) == Some(jobs))
+        });
+        (rollout["state"] == "rolled_back").then_some(submitted)
     });
     wait_for("every node", || cluster.iter().all(knows).then_some(()));
     println!(
@@ -222,14 +238,10 @@ fn the_failures_of_all_nodes_add_up_to_a_rollback_on_every_node() {
         clock.mono().saturating_sub(submitted)
     );
     for node in cluster.iter() {
-        let rollout = node
-            .place
-            .run(["bundle", "rollout", "status", "dig", "--json"])
-            .json()["rollout"]
-            .take();
+        let rollout = status(node);
         assert_eq!(
-            (&rollout["state"], &rollout["of_stable"]["failures"]),
-            (&json!("rolled_back"), &json!(0))
+            (&rollout["state"], &rollout["of_candidate"]["failures"]),
+            (&json!("rolled_back"), &json!(failures))
         );
     }
     assert!((0..9).all(|_| run()["status"] == "succeeded"));
