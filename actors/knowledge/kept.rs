@@ -137,7 +137,7 @@ pub(super) struct ConclusionRow {
     pub(super) taught: Taught,
 }
 
-/// What is needed to take a run's teaching back.
+/// The data needed to withdraw a run's evidence and lessons.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Taught {
     /// The key of its bundle's version.

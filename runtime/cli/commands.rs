@@ -637,7 +637,7 @@ pub enum JobCommand {
         /// Job ID, ID prefix, or name (selects the newest job with that name)
         job: String,
     },
-    /// Compare two jobs: plan, roles, models, lessons, verdicts, score, cost and time
+    /// Compare two jobs: plan, roles, models, lessons, verdicts, result, effects, score, cost and time
     Diff {
         /// First job: ID, ID prefix, or name (selects the newest job with that name)
         first: String,

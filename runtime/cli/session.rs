@@ -183,7 +183,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Carries a fork out and returns the exit code. `comparison` is set once it has stopped, however that was.
+    /// Runs a fork and returns the exit code. `comparison` is set once it has stopped, however that was.
     pub(crate) async fn fork(
         mut self,
         (parent, request): (JobId, ForkRequest),

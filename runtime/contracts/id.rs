@@ -164,7 +164,7 @@ impl JobId {
         Self(Ulid::from_parts(now_ms, random).to_bytes())
     }
 
-    /// What the id of a shadow has after its time. A random id has it once in 2^48.
+    /// The marker after the time in a shadow's id. A random id has it once in 2^48.
     const SHADOW: [u8; 6] = *b"shadow";
 
     /// Returns the id of the job that shadows this one.

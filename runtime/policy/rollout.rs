@@ -21,7 +21,7 @@ const REMEMBERED: usize = 256;
 /// A rollout with the state of its tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Course {
-    /// What people see of it.
+    /// Its public state.
     pub rollout: Rollout,
     tests: [Test; 4],
     counted: VecDeque<JobId>,

@@ -1,7 +1,9 @@
 //! Rollouts on a real daemon: shadows, canaries, rollbacks and what they un-learn, and the two guides.
 
+use std::time::Duration;
+
 use anthill_kit::cli::Workplace;
-use anthill_kit::model_server::{ModelServer, Protocol};
+use anthill_kit::model_server::{ModelServer, Protocol, Response};
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 use serde_json::{Value, json};
@@ -24,6 +26,7 @@ impl Notes {
     fn start(config: &str) -> Self {
         let model = ModelServer::start(|call| match call.system() {
             system if system.contains("Ramble") => call.says("no JSON"),
+            system if system.contains("Dawdle") => Response::raw("").then_pause(Duration::from_mins(5)),
             system => call.says(json!({ "is_brief": system.contains("brief") }).to_string()),
         });
         let dear = model

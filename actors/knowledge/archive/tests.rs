@@ -321,6 +321,19 @@ async fn a_withdrawal_that_reached_only_the_archive_is_not_subtracted_again() {
     let one = start(1, Some(&archive), one.store).await;
     one.handle.withdraw(version).await.expect("it is stored");
     assert_eq!(one.runs().await, 1);
+
+    let running = one.handle.recall(ask(3)).await.expect("a receipt");
+    let report = RunReport {
+        version: Some(version),
+        ..conclusion(&running)
+    };
+    let facts = one.facts().await;
+    one.handle.conclude(report).await.expect("it is accepted");
+    assert_eq!(
+        one.facts().await,
+        facts,
+        "a withdrawn version teaches nothing more"
+    );
 }
 
 #[tokio::test(start_paused = true)]

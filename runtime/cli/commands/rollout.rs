@@ -42,8 +42,8 @@ pub enum RolloutCommand {
         /// Bundle name
         name: String,
         /// Reason, shown with the rollout
-        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
-        because: String,
+        #[arg(long, value_name = "TEXT")]
+        because: Option<String>,
         #[command(flatten)]
         of: Owner,
     },
@@ -89,7 +89,7 @@ pub struct StartArguments {
     of: Owner,
 }
 
-/// Carries out one of the commands.
+/// Runs a rollout command.
 pub(super) fn perform(
     common: &Common,
     command: RolloutCommand,
@@ -124,7 +124,7 @@ pub(super) fn perform(
             Status { name: None, .. } => return list(&colony.rollouts.list().await?, console),
             Status { name: Some(name), .. } => return status(&setting, &colony, &name, console).await,
             Advance { name, .. } => colony.rollouts.advance(name).await?,
-            Abort { name, because, .. } => colony.rollouts.abort(name, because).await?,
+            Abort { name, because, .. } => colony.rollouts.abort(name, because.unwrap_or_default()).await?,
         };
         show(&rollout, None, console)
     })

@@ -39,7 +39,7 @@ pub struct ForkPoint {
     pub at: Option<TaskId>,
 }
 
-/// What a fork changes.
+/// The changes that a fork makes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ForkRequest {

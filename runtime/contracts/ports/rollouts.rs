@@ -276,7 +276,7 @@ impl Rollout {
         self.is_active() && matches!(self.stages.get(self.stage), Some(Stage::Shadow(_)))
     }
 
-    /// Says why it ended, or what it waits for.
+    /// Returns why it ended, or what it waits for.
     pub fn standing(&self) -> String {
         if !self.is_active() {
             self.why.clone()
@@ -324,7 +324,7 @@ pub struct ShadowPair {
     pub is_same_effects: bool,
 }
 
-/// What the shadows of a rollout have done.
+/// The results of a rollout's shadows.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ShadowReport {
     /// The pairs in which both jobs have ended, oldest first.

@@ -46,7 +46,7 @@ const RETRY_WAIT: Duration = Duration::from_secs(5);
 
 type Ended = (JobId, Trial, Tally);
 
-/// What the service stands on.
+/// The dependencies of the service.
 pub(crate) struct RolloutParts {
     pub(crate) control: Arc<dyn ControlStore>,
     pub(crate) store: Arc<dyn Store>,

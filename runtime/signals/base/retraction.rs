@@ -16,7 +16,7 @@ use crate::beliefs::{credit, lifecycle};
 use crate::facts::fact::{Fact, Why};
 use crate::facts::lineage::Revocation;
 
-/// What is to be taken back. It is gathered apart from the knowledge, because there may be millions of runs.
+/// The evidence and lessons to withdraw. They are gathered apart from the knowledge, because there may be millions of runs.
 pub struct Retraction {
     evidence: Holdings,
     jobs: BTreeSet<JobId>,

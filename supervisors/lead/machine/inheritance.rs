@@ -1,4 +1,4 @@
-//! What the lead of a fork takes from the parent: the outcomes of its writes, and people's answers.
+//! A fork's inheritance from its parent: the outcomes of its writes, and people's answers.
 //!
 //! Invariant: a write that took effect in the parent is not sent by the fork, whichever task asks for it.
 
@@ -62,7 +62,7 @@ impl Inheritance {
                 entry.replays.and_then(|of| parent.calls.get(of)),
             );
             let is_in_effect = original.unwrap_or(entry).is_in_effect();
-            // A draft also repeats what became of the others. The policy decides anew, and a live fork asks people anew.
+            // A draft also replays calls without effect. The policy is evaluated again, and a live fork needs new approvals.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
             if is_in_effect || is_draft && is_settled && (entry.effect.writes() || entry.approval.is_some()) {

@@ -1,5 +1,6 @@
 //! Shadows: hidden from callers and webhooks, and held to their budget.
 
+use anthill_contracts::id::JobId;
 use anthill_kit::cli::Workplace;
 use anthill_kit::model_server::{ModelServer, Response};
 use anthill_kit::served::Served;
@@ -110,6 +111,31 @@ fn shadows_stop_at_their_budget_and_one_that_would_pause_is_cancelled() {
         70 * cost > 600_000 && (1..=600_000).contains(&spent),
         "{cost} each, {spent} in all"
     );
+}
+
+#[test]
+fn shadows_run_four_at_a_time_at_the_lowest_priority_and_leave_half_of_the_slots() {
+    for (config, expected) in [("", 4..=4), ("[serve]\njobs_max = 4\n", 1..=2)] {
+        let notes = Notes::start(config);
+        notes.push("Dawdle.");
+        notes.rollout(&["start", "notes", "--shadow", "100"]);
+        let jobs: Vec<Value> = (0..8).map(|_| notes.run()).collect();
+        let open = wait_for("the shadows", || {
+            notes.rollout(&["status", "notes"])["shadow"]["open"]
+                .as_u64()
+                .filter(|open| open >= expected.start())
+        });
+        assert!(expected.contains(&open), "{open} with `{config}`");
+        let live: JobId = jobs[0]["job_id"]
+            .as_str()
+            .and_then(|id| id.parse().ok())
+            .expect("an id");
+        let frames = notes
+            .served
+            .admin(("GET", &format!("/v1/jobs/{}/frames", live.shadow())), None)
+            .text();
+        assert!(frames.contains(r#""priority":5"#), "{frames}");
+    }
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn runs(cluster: &Cluster, key: &str, total: f64) -> [f64; 2] {
     })
 }
 
-/// Returns how many of 90 queries, spread over the nodes, are told to dig downward.
+/// Returns how many of 90 queries, spread over the nodes, recommend digging downward.
 fn downward(cluster: &Cluster, key: &str) -> usize {
     let is_downward = |run: &usize| {
         let answer = cluster[run % 3]
@@ -181,6 +181,28 @@ fn a_rollback_reaches_every_node_and_leaves_the_choices_of_a_tenant_that_never_h
     cluster[2].restart();
     assert_eq!(dig(&cluster, &exposed), ["none"; 3]);
     runs(&cluster, &exposed, 72.0);
+}
+
+#[test]
+fn a_node_that_is_down_during_a_rollback_unlearns_when_it_returns() {
+    let Some(postgres) = Postgres::start() else { return };
+    let mut cluster = Cluster::start(&postgres.url(), 0, "");
+    for _ in 0..2 {
+        cluster.add(place(), CONFIG);
+    }
+    let key = cluster[0].key("app", "developer", "default");
+    cluster[0]
+        .place
+        .run([
+            "bundle", "rollout", "start", "dig", "dig-next", "--first", "default",
+        ])
+        .ok();
+    dig(&cluster, &key);
+    runs(&cluster, &key, 24.0);
+    cluster[1].kill();
+    cluster[0].place.run(["bundle", "rollout", "abort", "dig"]).ok();
+    cluster[1].restart();
+    runs(&cluster, &key, 0.0);
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl RolloutDesk {
         Ok(subject)
     }
 
-    /// Carries a command out, and returns the rollout once every node knows it.
+    /// Runs a command, and returns the rollout once every node knows it.
     pub(super) async fn command(
         &self,
         subject: &Subject,

@@ -1,4 +1,4 @@
-//! What is stored of a bundle: its latest rollout, that rollout's shadows, and the versions that were withdrawn.
+//! The stored state of a bundle: its latest rollout, that rollout's shadows, and the versions that were withdrawn.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::services::bundles::Versions;
 
-/// Maximum number of withdrawn versions that are remembered for nodes that are away.
+/// Maximum number of withdrawn versions that are remembered for nodes that are down.
 const WITHDRAWN_MAX: usize = 100;
 
 /// A bundle that a tenant has pushed, or one that the operator has listed.

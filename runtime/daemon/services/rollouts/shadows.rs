@@ -1,6 +1,6 @@
 //! The shadows of a rollout: their budget, and the report that pairs them with their live jobs.
 //!
-//! A shadow's most is reserved in the row before it starts, and replaced by its cost when the next one needs the room. So the
+//! A shadow's maximum cost is reserved in the row before it starts, and replaced by its cost when the next one needs the room. So the
 //! budget holds across nodes and crashes.
 
 use anthill_contracts::fault::UserError;
