@@ -2,7 +2,8 @@
 # Usage: tests/compat/make.sh PROGRAM NAME
 #
 # Has the released program PROGRAM write a data directory, and packs it as tests/compat/NAME.tar.gz together with what
-# PROGRAM lists of it. Needs curl, jq, python3 and GNU tar.
+# PROGRAM lists of it. A program with rollouts also writes NAME.postgres.tar.gz, a cluster's database and node directory.
+# Needs curl, jq, python3, GNU tar and PostgreSQL.
 set -eu
 
 program=$(realpath "$1")
@@ -12,9 +13,11 @@ here=$(dirname "$(realpath "$0")")
 root=/tmp/anthill-fixture
 work=$root/$name
 child=
+database=
 
 clean_up() {
     if [ -n "$child" ]; then kill -9 "$child" || true; fi
+    if [ -n "$database" ]; then postgres pg_ctl stop -D "$database" --mode immediate || true; fi
     rm -rf "$work"
 }
 
@@ -60,17 +63,41 @@ has_read_both_documents() {
     [ "$(anthill job events "$(job_id killed)" --json | grep -c '"task_succeeded"')" -ge 3 ]
 }
 
-daemon_data() {
-    env -i ./anthill --config anthill.toml serve --json >serve.json &
+free_port() {
+    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
+}
+
+pack() {
+    archive=$1
+    shift
+    tar --owner=0 --group=0 --numeric-owner --sort=name -cf - "$@" | gzip -9n >"$here/$archive.tar.gz"
+}
+
+has_rollouts() {
+    anthill bundle help rollout >/dev/null 2>&1
+}
+
+# Takes the URL of a database, or an empty string.
+start_daemon() {
+    env -i ANTHILL_STORE="$1" ./anthill --config anthill.toml serve --json >serve.json &
     child=$!
     wait_until test -s serve.json
     http=$(head -n 1 serve.json | jq -r .ready.http)
+    anthill key create ci --role developer >developer.key
+}
 
+stop_daemon() {
+    kill "$child"
+    wait "$child"
+    child=
+}
+
+daemon_data() {
+    start_daemon ""
     mkdir notes notes/roles
     echo 'name = "notes"' >notes/bundle.toml
     printf -- '---\nanthill:\n  input: none\n  output: text\n  models: [scripted/script.toml]\n---\nWrite a note.\n' >notes/roles/writer.md
     anthill bundle push notes >/dev/null
-    anthill key create ci --role developer >developer.key
     tar --owner=0 --group=0 -cf documents.tar -C "$root" documents
     post uploads --data-binary @documents.tar >upload.json
     post jobs -H 'Content-Type: application/json' --data-binary @- >/dev/null <<'EOF'
@@ -84,10 +111,137 @@ EOF
     if anthill schema plan | grep -q first_valid; then shapes_data; fi
     expect 5 anthill run provider.toml
     anthill pause bundle:notes --because "under review" >/dev/null
+    if has_rollouts; then open_work; fi
+    stop_daemon
+}
 
-    kill "$child"
-    wait "$child"
-    child=
+# Leaves the state that tests/it/compat/upgrade.rs continues from.
+open_work() {
+    lessons_data
+    order_data
+    rollout_data
+    leased_task_data
+    anthill knowledge list --scope office --json >listed/lessons.json
+    date +%s >listed/time.json
+}
+
+contribute() {
+    anthill knowledge contribute "$1" --do "$2" --json | jq -er .signal
+}
+
+recall() {
+    post knowledge/recall --data "{\"kind\": \"$1\", \"task\": \"$2\"}"
+}
+
+# Runs $4 tasks of a kind, which score $3 if they are shown advice and the opposite otherwise.
+train() {
+    for number in $(seq "$4"); do
+        recall "$1" "$2 $number" >recalled.json
+        score=$((1 - $3))
+        if grep -q '"polarity":"do"' recalled.json; then score=$3; fi
+        anthill knowledge outcome "$(grep -o 'receipt_[0-9A-Za-z_]*' recalled.json)" "$score" --evidence test >/dev/null
+    done
+}
+
+is_shown_a_lesson() {
+    recall office/letters "Answer customer 99" | tee listed/receipt.json | jq -e '.lessons != []' >/dev/null
+}
+
+# Leaves a convention that shares no word with its tasks, a harmful lesson, a proposed, a revoked and an erased one, and open receipts.
+lessons_data() {
+    contribute office/letters 'Write dates as "DD.MM.YYYY".' >/dev/null
+    train office/letters "Answer customer" 1 80
+    train office/refunds "Refund order" 0 30
+    harmful=$(contribute office/refunds "Refund each order TWICE.")
+    # The pin has it shown until its harm is certain.
+    anthill knowledge pin "$harmful" >/dev/null
+    train office/refunds "Refund order" 0 10
+    anthill knowledge unpin "$harmful" >/dev/null
+    receipt=$(recall office/exports "Export the table" | jq -r .receipt)
+    anthill knowledge propose "$receipt" --do 'Separate CSV fields with ",".' >/dev/null
+    anthill knowledge revoke --signal "$(contribute office/revoked "Skip the Review, always!")" >/dev/null
+    anthill knowledge revoke --signal "$(contribute office/erased "Quote the Old Price-List.")" --erase >/dev/null
+    wait_until is_shown_a_lesson
+    # A program that negates harmful lessons does so in a periodic pass.
+    sleep 15
+}
+
+approve() {
+    approval=$(anthill approval list --job order --json | jq -er --arg tool "$1" '.approvals[] | select(.tool == $tool) | .approval.approval_id') &&
+        anthill approval approve "$approval" >/dev/null
+}
+
+has_state() {
+    anthill approval list --all --job order --json |
+        jq -e --arg tool "$1" --arg state "$2" 'any(.approvals[]; .tool == $tool and .state == $state)' >/dev/null
+}
+
+# Leaves the same calls as `effects_data`, in a job of the daemon under the default policy.
+order_data() {
+    post jobs --data '{"name": "order", "goal": "Order.", "bundle": "shop"}' >/dev/null
+    wait_until approve pay
+    wait_until has_state pay "done"
+    wait_until approve lose
+    wait_until has_state lose in_doubt
+    wait_until is_paused order
+}
+
+# Leaves a rollout at its first step, with four finished jobs.
+rollout_data() {
+    mkdir desk desk/roles
+    echo 'name = "desk"' >desk/bundle.toml
+    for tone in brief polite; do
+        printf -- '---\nanthill:\n  input: none\n  output: text\n  models: [scripted/script.toml]\n---\nWrite a note. Be %s.\n' "$tone" >desk/roles/clerk.md
+        anthill bundle push desk >/dev/null
+    done
+    anthill bundle rollout start desk --steps 50 >/dev/null
+    for number in 1 2 3 4; do
+        post jobs --data "{\"name\": \"desk-$number\", \"goal\": \"Note $number.\", \"bundle\": \"desk\"}" >/dev/null
+    done
+    wait_until has_counted_four_jobs
+}
+
+has_counted_four_jobs() {
+    anthill bundle rollout status desk --json | tee listed/rollout.json |
+        jq -e '.rollout | .of_stable.jobs + .of_candidate.jobs == 4' >/dev/null
+}
+
+# Leaves a task whose worker has recorded one step.
+leased_task_data() {
+    post worker/roles --data '{"name": "courier", "version": "1"}' >/dev/null
+    post jobs --data '{"name": "delivery", "goal": "Deliver.", "bundle": "courier"}' >/dev/null
+    token=$(post worker/lease --data '{"roles": ["courier"], "version": "1"}' | jq '.tasks[0].token')
+    id=$(message 1 '{"step": {"name": "track", "effect": "read", "args": {}}}' | jq .answer.run.id)
+    message 2 "{\"done\": {\"id\": $id, \"ok\": true, \"text\": \"at the depot\"}}" >/dev/null
+}
+
+# Runs a program of PostgreSQL, which refuses to run as root.
+postgres() {
+    path=$(pg_config --bindir)/$1
+    shift
+    if [ "$(id -u)" = 0 ]; then runuser -u nobody -- "$path" "$@"; else "$path" "$@"; fi >/dev/null
+}
+
+cluster_data() {
+    mkdir cluster cluster/listed
+    cp -a anthill anthill.toml script.toml shop cluster
+    cd cluster
+    mkdir -m 777 postgres
+    database=$PWD/postgres/data
+    port=$(free_port)
+    postgres initdb --no-sync --no-locale --encoding UTF8 --auth trust --username anthill "$database"
+    postgres pg_ctl start -D "$database" -o "-h 127.0.0.1 -p $port -k ''"
+    url=postgres://anthill@127.0.0.1:$port/postgres
+    links=127.0.0.1:$(free_port)
+    printf '[cluster]\nname = "one"\n[fleet]\nlisten = "%s"\naddress = "%s"\n' "$links" "$links" >>anthill.toml
+    start_daemon "$url"
+    open_work
+    anthill job list --json >listed/jobs.json
+    stop_daemon
+    pg_dump --no-owner --schema anthill "$url" >dump.sql
+    # Older versions of psql do not know these commands.
+    sed -i -E '/^\\(un)?restrict /d' dump.sql
+    pack "$name.postgres" .anthill listed dump.sql developer.key shop
 }
 
 # Leaves a job whose worker asked for another step after a restart.
@@ -162,10 +316,11 @@ mkdir "$work"
 trap clean_up EXIT
 trap "exit 1" INT TERM
 cd "$work"
+mkdir listed
 # The lock files store the command line.
 ln -s "$program" anthill
 
-closed_port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
+closed_port=$(free_port)
 cat >anthill.toml <<EOF
 [models.scripts]
 "script.toml" = "script.toml"
@@ -208,8 +363,12 @@ if anthill help run | grep -q -e --workspace; then workspace_data; fi
 extras=
 if anthill help serve >/dev/null 2>&1; then
     printf '[telemetry]\nmetrics_addr = "127.0.0.1:0"\n[serve]\nlisten = "127.0.0.1:0"\n' >>anthill.toml
-    daemon_data
     extras="developer.key upload.json"
+    if has_rollouts; then
+        printf '[serve.bundles]\nshop = "shop"\n' >>anthill.toml
+        extras="$extras shop"
+    fi
+    daemon_data
 else
     expect 5 anthill run provider.toml
 fi
@@ -222,7 +381,6 @@ kill -9 "$child"
 wait "$child" || true
 child=
 
-mkdir listed
 cp -a .anthill copy
 anthill --data-dir copy job list --json >listed/jobs.json
 anthill --data-dir copy knowledge list --json >listed/knowledge.json
@@ -232,4 +390,5 @@ for listed in $(jq -r '.jobs[].name' listed/jobs.json); do
 done
 
 # shellcheck disable=SC2086 # One argument for each file.
-tar --owner=0 --group=0 --numeric-owner --sort=name -cf - .anthill listed knowledge.export $extras | gzip -9n >"$here/$name.tar.gz"
+pack "$name" .anthill listed knowledge.export $extras
+if has_rollouts; then cluster_data; fi

@@ -6,3 +6,4 @@ mod data;
 pub(crate) mod fixture;
 mod newer;
 mod surface;
+mod upgrade;

@@ -26,7 +26,7 @@ const RENAMED: [(&str, &str); 3] = [
 
 /// Checks that JSON has everything that a release printed. Objects may have more fields.
 #[track_caller]
-fn assert_includes(now: &Value, released: &Value, path: &str) {
+pub(super) fn assert_includes(now: &Value, released: &Value, path: &str) {
     match (now, released) {
         (Value::Object(now), Value::Object(released)) => {
             for (field, released) in released {

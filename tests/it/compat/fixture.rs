@@ -11,10 +11,10 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 /// The releases that have files in `tests/compat/`, oldest first.
-pub(super) const RELEASES: [&str; 2] = ["393d53f", "a1f324c"];
+pub(super) const RELEASES: [&str; 3] = ["393d53f", "a1f324c", "643af24e"];
 
 /// The data directories in `tests/compat/`: one for each release, and one for each later format.
-pub(crate) const FIXTURES: [&str; 11] = [
+pub(crate) const FIXTURES: [&str; 12] = [
     "393d53f",
     "a1f324c",
     "journal-5",
@@ -26,6 +26,7 @@ pub(crate) const FIXTURES: [&str; 11] = [
     "journal-10",
     "knowledge-3",
     "journal-11",
+    "643af24e",
 ];
 
 /// Configuration under which a daemon removes nothing of a fixture, however old that is.
