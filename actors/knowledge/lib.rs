@@ -21,7 +21,7 @@ use anthill_signals::base::{
     Contributed, Contribution, KnowledgeBase, Opening, Received, Refusal, Revocation, Revoked, Snapshot,
 };
 use anthill_signals::choice::guard::Breaker;
-use anthill_signals::choice::retrieval::Vector;
+use anthill_signals::choice::retrieval::{DocumentId, Vector};
 use anthill_signals::facts::codec;
 use anthill_signals::facts::fact::{Fact, Why};
 use anthill_signals::facts::replica::Versions;
@@ -147,7 +147,7 @@ enum KnowledgeMessage {
     },
     /// Own mail: the embedder has answered for these signals.
     SignalsEmbedded {
-        signals: Vec<SignalId>,
+        signals: Vec<(DocumentId, String)>,
         vectors: Result<Vec<Vec<i8>>, KnowledgeError>,
     },
     /// Own mail: a batch has ended, for which this has waited.
@@ -219,6 +219,8 @@ impl Actor for KnowledgeActor {
         state.take_kept_vectors();
         state.restore_cuts(cuts);
         state.reconcile().await?;
+        let upgraded = state.base.upgrade_conventions(state.now());
+        state.keep(&upgraded);
         state.flush();
         state.begin_ticking();
         state.begin_exchange();
@@ -616,11 +618,15 @@ impl KnowledgeState {
         self.embedding.begin(task);
     }
 
-    fn on_signals_embedded(&mut self, signals: &[SignalId], vectors: Result<Vec<Vec<i8>>, KnowledgeError>) {
+    fn on_signals_embedded(
+        &mut self,
+        signals: &[(DocumentId, String)],
+        vectors: Result<Vec<Vec<i8>>, KnowledgeError>,
+    ) {
         let Some(embedder) = self.arguments.embedder.clone() else {
             return;
         };
-        let place = Place {
+        let place = &mut Place {
             base: &mut self.base,
             ledger: &mut self.ledger,
             embedder: &*embedder,
@@ -793,7 +799,10 @@ impl KnowledgeState {
             self.ledger.put(key, Some(value));
         }
         self.keep_node();
-        if facts.iter().any(|fact| matches!(fact, Fact::Signal { .. })) {
+        if facts
+            .iter()
+            .any(|fact| matches!(fact, Fact::Signal { .. } | Fact::Other { .. }))
+        {
             self.embed_signals();
         }
         if facts.iter().any(may_change_guards) {

@@ -9,12 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::RecallRequest;
-use anthill_contracts::knowledge::signal::SignalBody;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use anthill_signals::base::KnowledgeBase;
-use anthill_signals::choice::retrieval::Vector;
+use anthill_signals::choice::retrieval::{DocumentId, Vector};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -73,7 +71,7 @@ pub(super) struct Embedding {
     /// Signals of the next batch.
     batch: usize,
     /// The last one that was asked for.
-    after: Option<SignalId>,
+    after: Option<DocumentId>,
     under_way: Option<AbortHandle>,
 }
 
@@ -118,25 +116,8 @@ impl Embedding {
         }
     }
 
-    /// Enters embeddings into the batch that gathers, as far as there is room for them.
-    fn keep(&mut self, place: &mut Place<'_>, answered: &[(SignalId, Vec<i8>)]) {
-        let maker = place.embedder.maker();
-        for (id, numbers) in answered {
-            let signal = place.base.replica().signal(*id);
-            let Some(SignalBody::Text { text }) = signal.map(|signal| &signal.body) else {
-                continue;
-            };
-            if self.rows >= KEPT_MAX {
-                return;
-            }
-            self.rows += 1;
-            let key = kept::vector_key(&maker, text);
-            place.ledger.put(key, Some(kept::vector_value(numbers)));
-        }
-    }
-
     /// The signals whose embeddings are to be asked for next, with their texts; none while a batch is under way.
-    pub(super) fn wanted(&mut self, base: &mut KnowledgeBase) -> Vec<(SignalId, String)> {
+    pub(super) fn wanted(&mut self, base: &mut KnowledgeBase) -> Vec<(DocumentId, String)> {
         if self.under_way.as_ref().is_some_and(|task| !task.is_finished()) {
             return Vec::new();
         }
@@ -156,22 +137,24 @@ impl Embedding {
     /// the next tick or signal.
     pub(super) fn on_answer(
         &mut self,
-        mut place: Place<'_>,
-        signals: &[SignalId],
+        place: &mut Place<'_>,
+        signals: &[(DocumentId, String)],
         vectors: Result<Vec<Vec<i8>>, KnowledgeError>,
     ) -> bool {
         self.under_way = None;
-        self.after = signals.last().copied();
-        let numbers = vectors.clone().unwrap_or_default();
+        self.after = signals.last().map(|(id, _)| *id);
         let vectors = whole(vectors, signals.len());
         metrics::knowledge_embedded("signal", &vectors, signals.len());
         match vectors {
             Ok(vectors) => {
-                let answered: Vec<(SignalId, Vec<i8>)> = signals.iter().copied().zip(numbers).collect();
-                self.keep(&mut place, &answered);
-                for (signal, vector) in signals.iter().zip(vectors) {
-                    // One that is gone by now needs none.
-                    place.base.set_vector(*signal, vector);
+                let maker = place.embedder.maker();
+                for ((id, text), vector) in signals.iter().zip(vectors) {
+                    let value = kept::vector_value(vector.numbers());
+                    // A document that is gone by now needs none.
+                    if place.base.set_vector(*id, vector) && self.rows < KEPT_MAX {
+                        self.rows += 1;
+                        place.ledger.put(kept::vector_key(&maker, text), Some(value));
+                    }
                 }
                 self.batch = (2 * self.batch).min(BATCH_MAX);
                 true
@@ -195,11 +178,11 @@ impl Embedding {
 /// Asks for the embeddings of these signals.
 pub(super) async fn of_signals(
     embedder: &dyn Embedder,
-    wanted: Vec<(SignalId, String)>,
-) -> (Vec<SignalId>, Result<Vec<Vec<i8>>, KnowledgeError>) {
-    let (signals, texts): (Vec<SignalId>, Vec<String>) = wanted.into_iter().unzip();
+    wanted: Vec<(DocumentId, String)>,
+) -> (Vec<(DocumentId, String)>, Result<Vec<Vec<i8>>, KnowledgeError>) {
+    let texts = wanted.iter().map(|(_, text)| text.clone()).collect();
     let answer = timeout(BATCH_DEADLINE, embedder.embed(texts)).await;
-    (signals, answer.unwrap_or(Err(KnowledgeError::Away)))
+    (wanted, answer.unwrap_or(Err(KnowledgeError::Away)))
 }
 
 #[cfg(test)]

@@ -13,9 +13,9 @@ use anthill_contracts::knowledge::recall::{RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, GuardMode, Origin, Receipt, SignalState};
 use anthill_contracts::ports::clock::Timestamp;
 
-use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS, Proven};
+use crate::base::choose::{Choice, Chooser, Decided, NOVEL_RUNS};
 use crate::base::cut::Snapshots;
-use crate::base::holdings::Holdings;
+use crate::base::holdings::{Holdings, indexed_signal};
 use crate::base::learn::Learner;
 use crate::base::report::Reports;
 use crate::base::trials::Trials;
@@ -23,17 +23,22 @@ use crate::base::views::Views;
 use crate::beliefs::lifecycle;
 use crate::beliefs::reporters::Reporters;
 use crate::choice::guard::GuardBook;
+use crate::choice::hygiene;
 use crate::choice::outage::Outage;
-use crate::choice::retrieval::Vector;
+use crate::choice::retrieval::{DocumentId, Vector};
 use crate::facts::exchange::Exchange;
 use crate::facts::fact::{Fact, Why};
+use crate::facts::notes::TASK_BYTES_MAX;
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
 mod choices;
 mod choose;
+mod conventions;
+mod corrections;
 mod curate;
 mod cut;
+mod eviction;
 mod external;
 mod guards;
 mod holdings;
@@ -70,7 +75,10 @@ pub struct KnowledgeBase {
     snapshots: Snapshots,
     trials: Trials,
     reporters: Reporters,
-    proven: Proven,
+    /// The old lessons that were shown since the last tick, after their tenants.
+    aging: BTreeSet<(u128, SignalId)>,
+    /// When aging notes were last looked for.
+    renewed_at: u64,
     counts: Counts,
     /// The tenant that a tick has looked after last.
     looked_after: Option<u128>,
@@ -99,7 +107,8 @@ impl KnowledgeBase {
             snapshots: Snapshots::default(),
             trials: Trials::default(),
             reporters: Reporters::default(),
-            proven: Proven::new(),
+            aging: BTreeSet::new(),
+            renewed_at: 0,
             counts: Counts::default(),
             looked_after: None,
         }
@@ -150,10 +159,9 @@ impl KnowledgeBase {
     /// Returns the facts that were removed since the last call, and removes them from the search. The first call starts the tracking.
     pub fn take_removed(&mut self) -> Vec<Fact> {
         let removed = self.held.replica.take_removed();
-        for fact in &removed {
-            if let Fact::Signal { signal, .. } = fact {
-                self.held.reindex(signal.id);
-            }
+        let changed: BTreeSet<SignalId> = removed.iter().filter_map(indexed_signal).collect();
+        for id in changed {
+            self.held.reindex(id);
         }
         removed
     }
@@ -216,11 +224,21 @@ impl KnowledgeBase {
             routed,
         } = decided;
         self.count(&choice);
-        for known in choice.taken.iter().map(|place| &choice.considered[*place]) {
-            if known.verdict != Verdict::Withheld && known.runs < NOVEL_RUNS {
-                self.trials.start(known.signal, asked.receipt_id, now);
+        for place in &choice.taken {
+            let known = &choice.considered[*place];
+            let signal = &choice.signals[*place];
+            if signal.body.text().is_none() {
+                if known.verdict != Verdict::Withheld && known.runs < NOVEL_RUNS {
+                    self.trials.start(signal.id, asked.receipt_id, now);
+                }
+            } else if self.held.needs_renewal(signal.created.0, now) {
+                self.aging
+                    .insert((Origin::tenant_number(&asked.tenant), signal.id));
             }
         }
+        let reads_text = asked.reads_text || asked.models.iter().any(|model| model.reads_text);
+        let task = (reads_text && !asked.receipt_id.is_external())
+            .then(|| hygiene::excerpt(&asked.text, TASK_BYTES_MAX));
         let (model, weighed) = match routed {
             None => (None, Vec::new()),
             Some(routed) => {
@@ -241,6 +259,7 @@ impl KnowledgeBase {
             model,
             weighed,
             external: None,
+            task,
         }
     }
 
@@ -318,15 +337,15 @@ impl KnowledgeBase {
         guards::book(&self.held, tenant, mode_max, now)
     }
 
-    /// Texts of signals that have no embedding yet, by id, at most `max`. They begin behind `after`, so that one that
+    /// Texts of documents that have no embedding yet, by id, at most `max`. They begin behind `after`, so that one that
     /// never gets an embedding does not hold up the others.
-    pub fn without_vector(&mut self, max: usize, after: Option<SignalId>) -> Vec<(SignalId, String)> {
+    pub fn without_vector(&mut self, max: usize, after: Option<DocumentId>) -> Vec<(DocumentId, String)> {
         self.held.without_vector(max, after)
     }
 
-    /// Gives a signal its embedding; whether the signal is held.
-    pub fn set_vector(&mut self, signal: SignalId, vector: Vector) -> bool {
-        self.held.set_vector(signal, vector)
+    /// Sets a document's embedding, and returns whether the document is held.
+    pub fn set_vector(&mut self, document: DocumentId, vector: Vector) -> bool {
+        self.held.set_vector(document, vector)
     }
 
     /// Every signal, the best proven first.
@@ -400,7 +419,6 @@ impl KnowledgeBase {
             held: &self.held,
             view: self.views.get(tenant),
             trials: &self.trials,
-            proven: &self.proven,
         }
     }
 
@@ -438,5 +456,7 @@ impl Exchange for KnowledgeBase {
     }
 }
 
+#[cfg(test)]
+mod lesson_tests;
 #[cfg(test)]
 mod tests;

@@ -2,6 +2,7 @@
 
 pub mod alarm;
 pub mod audit;
+pub mod contrast;
 pub mod credit;
 pub mod evidence;
 pub mod heterogeneity;
@@ -15,3 +16,4 @@ pub mod trust;
 pub mod turn;
 pub mod view;
 pub mod votes;
+pub mod writers;

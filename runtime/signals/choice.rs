@@ -5,7 +5,6 @@ pub mod guard;
 pub mod hygiene;
 pub mod ladder;
 pub mod outage;
-pub mod packing;
 pub mod retrieval;
 pub mod route;
 pub mod way;

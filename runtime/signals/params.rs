@@ -60,16 +60,16 @@ pub struct Params {
     pub audit_share: f64,
     /// Share of runs that are shown nothing at all.
     pub control_share: f64,
-    /// Least relevance, 0 to 1, below which a signal is no candidate.
+    /// Least keyword similarity, 0 to 1, of a lesson that matches a task.
     pub relevance_min: f64,
-    /// Least cosine of two embeddings that says anything; another one for each model that makes them.
+    /// Most lessons of one tenant in one scope tree.
+    pub lessons_max: usize,
+    /// Least sum of that similarity and the cosine of the embeddings, where there are embeddings.
     pub similarity_min: f64,
     /// Most unreported receipts of one external caller.
     pub open_receipts_max: usize,
     /// Time after which such a receipt expires.
     pub receipt_life_ms: u64,
-    /// Whether such a receipt stores an excerpt of its task, for reflection.
-    pub stores_tasks: bool,
 }
 
 impl Default for Params {
@@ -102,11 +102,11 @@ impl Default for Params {
             probation_share: 0.06,
             audit_share: 0.02,
             control_share: 0.01,
-            relevance_min: 0.05,
+            relevance_min: 0.14,
+            lessons_max: 100_000,
             similarity_min: 0.5,
             open_receipts_max: 100_000,
             receipt_life_ms: 30 * DAY_MS,
-            stores_tasks: false,
         }
     }
 }

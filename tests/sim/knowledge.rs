@@ -209,6 +209,7 @@ fn draw_receipt(request: &RecallRequest, dice: &mut Dice) -> Receipt {
             body: SignalBody::Text {
                 text: format!("signal {nonce}"),
             },
+            credit_milli: None,
             mean_micro: 0,
         }
     });
@@ -225,5 +226,6 @@ fn draw_receipt(request: &RecallRequest, dice: &mut Dice) -> Receipt {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     }
 }

@@ -22,6 +22,7 @@ fn receipt(number: usize) -> Receipt {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     }
 }
 

@@ -22,6 +22,7 @@ fn exposure(name: &str, polarity: Polarity, body: SignalBody) -> Exposure {
         tokens: 10,
         polarity,
         body,
+        credit_milli: None,
         mean_micro: 40_000,
     }
 }
@@ -65,6 +66,7 @@ fn receipt() -> Receipt {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     }
 }
 

@@ -100,6 +100,7 @@ impl Choice {
                 schema: SCHEMA.to_owned(),
                 args: self.taken.clone(),
             },
+            credit_milli: None,
             mean_micro: 0,
         };
         Some(Receipt {
@@ -115,6 +116,7 @@ impl Choice {
             model: None,
             weighed: Vec::new(),
             external: None,
+            task: None,
         })
     }
 }

@@ -55,7 +55,7 @@ pub struct RecallRequest {
     pub scope: ScopePath,
     /// With what the run is made.
     pub bundle: BundleClass,
-    /// What the task is about: the goal, instructions, headings. Never kept.
+    /// What the task is about: the goal, instructions, headings. Only its masked start is stored.
     pub text: String,
     /// Values of the task that triggers may require.
     pub state: BTreeMap<String, String>,

@@ -59,6 +59,14 @@ pub enum SignalBody {
 }
 
 impl SignalBody {
+    /// Returns the text if the signal is a lesson.
+    pub fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text { text } => Some(text),
+            Self::Action { .. } => None,
+        }
+    }
+
     /// Whether it tells of a tool that gives no answer.
     pub fn is_outage(&self) -> bool {
         matches!(self, Self::Action { schema, .. } if schema == OUTAGE_SCHEMA)
@@ -207,13 +215,13 @@ pub struct Proposal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SignalState {
-    /// New: shown to few runs until their outcomes are known.
+    /// Its effect is not yet known.
     Probation,
     /// Runs that used it did better.
     Active,
     /// Runs that used it did worse, or it was revoked; it is never shown.
     Quarantined,
-    /// Its evidence has decayed, or it was evicted.
+    /// Its evidence has decayed, or it was superseded.
     Retired,
 }
 
@@ -236,10 +244,12 @@ impl SignalState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum SelectionReason {
-    /// Its sample from the posterior was among the highest.
+    /// It was among the best matches, or its sample from the posterior was among the highest.
     Drawn,
     /// It filled a slot reserved for rarely shown signals.
     Probation,
+    /// It does not match the task, but may hold for the whole kind.
+    Convention,
 }
 
 /// One signal of a receipt.
@@ -261,6 +271,9 @@ pub struct Exposure {
     pub body: SignalBody,
     /// Expected outcome gain at that time, in millionths.
     pub mean_micro: i32,
+    /// Share of the outcome, in thousandths, that counts for a lesson; all of it if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credit_milli: Option<u16>,
 }
 
 /// The agent of a task that does its work, as receipts name it.
@@ -324,9 +337,31 @@ pub struct Receipt {
     #[serde(default)]
     pub weighed: Vec<ConsideredModel>,
     /// Present if an agent outside of any job asked. The job and task IDs are then derived from the receipt's.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     #[schemars(skip)]
     pub external: Option<Box<ExternalRun>>,
+    /// The start of a job's task, masked. The lessons that the run teaches are found by it.
+    #[serde(default)]
+    pub task: Option<String>,
+}
+
+impl Receipt {
+    /// Returns the start of the task, masked.
+    pub fn task_text(&self) -> Option<&str> {
+        let external = self.external.as_ref().and_then(|run| run.task.as_ref());
+        external.map(|task| task.text.as_str()).or(self.task.as_deref())
+    }
+
+    /// Makes the outcome count fully for these lessons, and not for the others that were shown.
+    pub fn credit_only(&mut self, used: &[SignalId]) {
+        for lesson in self
+            .exposures
+            .iter_mut()
+            .filter(|one| one.kept && one.body.text().is_some())
+        {
+            lesson.credit_milli = Some(if used.contains(&lesson.signal) { 1000 } else { 0 });
+        }
+    }
 }
 
 /// The part of a receipt that only external agents have.
@@ -334,13 +369,13 @@ pub struct Receipt {
 pub struct ExternalRun {
     /// The ID of the caller that asked.
     pub caller: String,
-    /// The task, if reflection is configured.
+    /// The task. Receipts of knowledge format 3 may lack it.
     pub task: Option<TaskExcerpt>,
     /// The option that the caller was told to use.
     pub option: Option<String>,
 }
 
-/// The part of an external agent's task that is stored for reflection.
+/// The part of an external agent's task that is stored, to write lessons and to find them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExcerpt {
     /// Its start, redacted.

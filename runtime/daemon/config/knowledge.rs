@@ -171,7 +171,6 @@ impl KnowledgeConfig {
                 .unwrap_or(usual.similarity_min),
             open_receipts_max: self.open_receipts_max,
             receipt_life_ms: self.keep_receipts.0,
-            stores_tasks: self.reflection.is_some(),
             ..usual
         }
     }

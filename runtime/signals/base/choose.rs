@@ -1,9 +1,9 @@
 //! Choosing: what a run is shown.
 //!
 //! Everything random in it is drawn from what the task is and from what was known, so a choice can be made again and
-//! argued about, and a job that is run again on equal knowledge is the same job. A signal is shown when a draw from its
-//! posterior is above zero: an empty prompt beats a bad one. A few slots go to signals that hardly anybody has seen, a
-//! few chosen signals are withheld to measure them, and a few runs are shown nothing at all.
+//! argued about, and a job that is run again on equal knowledge is the same job. An action is shown when a draw from its
+//! posterior is above zero, and a few slots go to actions that hardly any run has tried. [`lessons`] fill the remaining room. A few
+//! chosen signals are withheld to measure them, and a few runs are shown nothing at all.
 //!
 //! Ways of working that a bundle lists are no advice that a run could do without, but alternatives: each run works in one
 //! of them, that of the largest draw (see [`way`]). So they are held neither to a gain above zero nor to what they do for
@@ -11,12 +11,12 @@
 //! treat them as advice. On recorded outcomes of real models that lost twice as many successes as choosing by the kind of
 //! task alone.
 
+use std::cell::LazyCell;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::external::DEFAULT_KIND;
 use anthill_contracts::knowledge::recall::RecallRequest;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
 use anthill_contracts::knowledge::signal::{
@@ -28,14 +28,14 @@ use super::holdings::Holdings;
 use super::route::{Routed, Router, lot, micro};
 use super::trials::Trials;
 use crate::beliefs::lifecycle::{self, Reason};
-use crate::beliefs::pins;
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::choice::draw::{self, Lot, Reach, chance};
-use crate::choice::packing;
-use crate::choice::retrieval::{self, CANDIDATES_MAX, Vector};
+use crate::choice::retrieval::{self, Vector};
 use crate::choice::way;
-use crate::facts::fact::ScopeId;
-use crate::facts::{fixed, lineage};
+use crate::facts::fixed;
+use lessons::LessonSelector;
+
+mod lessons;
 
 /// Runs below which a signal counts as little shown.
 pub(super) const NOVEL_RUNS: f64 = 8.0;
@@ -48,12 +48,6 @@ const AUTHOR_TRUST_MIN: i64 = fixed::ONE / 2;
 
 /// Standard deviations above its mean up to which a signal is given the benefit of the doubt.
 const BENEFIT_OF_DOUBT: f64 = 1.28;
-
-/// Relevance of a lesson that is of the task's kind and shares no words with it.
-const UNMATCHED_RELEVANCE: f64 = 0.5;
-
-/// The draw of a pinned lesson, which is above any gain.
-const PINNED_DRAW: f64 = 2.0;
 
 /// What a run is shown, and with what it is made.
 pub(super) struct Decided {
@@ -68,21 +62,46 @@ pub(super) struct Choice {
     pub(super) arm: Arm,
     pub(super) considered: Vec<Considered>,
     pub(super) taken: Vec<usize>,
-    signals: Vec<Arc<Signal>>,
-    /// For each candidate, the representative of the signals that say the same.
-    groups: Vec<SignalId>,
+    pub(super) signals: Vec<Arc<Signal>>,
     /// Those of the taken that got a slot without having earned it.
     novel: BTreeSet<usize>,
     /// The ways in which the run works, until everything else is taken.
     ways: Vec<usize>,
+    /// The lessons among those taken.
+    lessons: Vec<Selection>,
+}
+
+/// A candidate that was selected, with what its receipt records.
+#[derive(Clone, Copy)]
+struct Selection {
+    place: usize,
+    reason: SelectionReason,
+    propensity: f64,
+    credit: Option<f64>,
+}
+
+/// The room that is left in a prompt.
+struct Room {
+    tokens: u32,
+    slots: u32,
+}
+
+impl Room {
+    fn fits(&self, tokens: u16) -> bool {
+        self.slots > 0 && u32::from(tokens) <= self.tokens
+    }
+
+    fn take(&mut self, tokens: u16) {
+        self.tokens = self.tokens.saturating_sub(tokens.into());
+        self.slots = self.slots.saturating_sub(1);
+    }
 }
 
 impl Choice {
     /// Whether two candidates cannot both be shown.
     fn excludes(&self, one: usize, other: usize) -> bool {
         let schema = exclusive_schema(&self.signals[one]);
-        (schema.is_some() && schema == exclusive_schema(&self.signals[other]))
-            || self.groups[one] == self.groups[other]
+        schema.is_some() && schema == exclusive_schema(&self.signals[other])
     }
 
     /// Takes the ways in which the run works, one of each kind that its bundle lists: those of the largest draws.
@@ -106,16 +125,12 @@ impl Choice {
     }
 }
 
-/// The best active lessons, by tenant and scope.
-pub(super) type Proven = BTreeMap<(u128, ScopeId), Vec<SignalId>>;
-
 /// Chooses for a run of one tenant, and changes nothing.
 pub(super) struct Chooser<'a> {
     pub(super) held: &'a Holdings,
     /// What the tenant's node thinks of the facts; nothing where it has not looked yet.
     pub(super) view: Option<&'a BeliefCache>,
     pub(super) trials: &'a Trials,
-    pub(super) proven: &'a Proven,
 }
 
 impl Chooser<'_> {
@@ -167,14 +182,30 @@ impl Chooser<'_> {
             now,
             params: &self.held.params,
         };
-        let reach = Reach::of(&reader.of(&self.held.replica), self.held.known_scope(&ask.scope));
-        for (id, relevance) in self.candidates(ask, vector) {
+        let reading = reader.of(&self.held.replica);
+        let reach = LazyCell::new(|| Reach::of(&reading, self.held.known_scope(&ask.scope)));
+        let tenants = BTreeSet::from([tenant]);
+        let query = retrieval::Query {
+            scope: &ask.scope,
+            text: &ask.text,
+            vector,
+            state: &ask.state,
+            audience: self.held.audience(&tenants),
+            schemas: &ask.schemas,
+            reads_text: ask.reads_text,
+        };
+        let mut matches = Vec::new();
+        for (id, relevance) in self.held.candidates(&query, tenant) {
             // A way of working that the bundle lists no more can be followed by no run.
             let signal = self.held.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
                 continue;
             };
-            considered.push(self.consider(ask, (signal, relevance), &reader, reach));
+            if signal.body.text().is_some() {
+                matches.push((signal, relevance));
+                continue;
+            }
+            considered.push(self.consider(ask, signal, &reader, *reach));
             if banned.contains(&id)
                 && let Some(known) = considered.last_mut()
             {
@@ -186,18 +217,38 @@ impl Chooser<'_> {
             arm: arm(lot(ask), self.held.params.control_share),
             considered,
             taken: Vec::new(),
-            groups: lineage::representatives(&self.held.replica, signals.iter().map(|signal| signal.id)),
             signals,
             novel: BTreeSet::new(),
             ways: Vec::new(),
+            lessons: Vec::new(),
         };
-        if !ask.ways.is_empty() && self.room(ask, &choice).1 > 0 {
+        if !ask.ways.is_empty() && self.room(ask, &choice).slots > 0 {
             self.draw_ways(ask, &mut choice, &reader);
             choice.follow(ask);
         }
         self.fill(ask, &mut choice);
         self.try_novel(ask, &mut choice, view);
         self.withhold(lot(ask), &mut choice);
+        if ask.reads_text {
+            let mut room = self.room(ask, &choice);
+            for place in &choice.taken {
+                room.take(choice.considered[*place].tokens);
+            }
+            let selector = LessonSelector {
+                held: self.held,
+                reading,
+                query: &query,
+                lot: lot(ask),
+                banned,
+                choice: &mut choice,
+                room,
+                writers: BTreeMap::new(),
+            };
+            selector.select(&matches);
+            choice
+                .taken
+                .extend(choice.lessons.iter().map(|lesson| lesson.place));
+        }
         choice.taken.splice(0..0, std::mem::take(&mut choice.ways));
         if choice.arm == Arm::Control {
             for place in std::mem::take(&mut choice.taken) {
@@ -222,7 +273,7 @@ impl Chooser<'_> {
     fn consider(
         &self,
         ask: &RecallRequest,
-        (signal, relevance): (&Arc<Signal>, f64),
+        signal: &Signal,
         reader: &ReadContext<'_>,
         reach: Reach,
     ) -> Considered {
@@ -240,13 +291,10 @@ impl Chooser<'_> {
             SignalState::Quarantined if is_worse && ask.lists(signal) == Some(true) => SignalState::Probation,
             state => state,
         };
-        let draw = match status.reasons.first() {
-            Some(Reason::Pinned) => PINNED_DRAW,
-            _ => draw::normal(lot(ask), signal.id, &reach.reshaped(posterior)),
-        };
+        let draw = draw::normal(lot(ask), signal.id, &reach.reshaped(posterior));
         let mut considered = Considered {
             signal: signal.id,
-            relevance,
+            relevance: 1.0,
             state,
             mean: posterior.mean,
             sd: posterior.sd,
@@ -297,119 +345,50 @@ impl Chooser<'_> {
         usize::from(chance(&[lot(ask).as_bytes(), b"seat", signal.as_bytes()]) >= share)
     }
 
-    /// Returns the signals that a run may be shown, with their relevance.
-    fn candidates(&self, ask: &RecallRequest, vector: Option<&Vector>) -> Vec<(SignalId, f64)> {
-        let tenant = Origin::tenant_number(&ask.tenant);
-        let tenants = BTreeSet::from([tenant]);
-        let query = retrieval::Query {
-            scope: &ask.scope,
-            text: &ask.text,
-            vector,
-            state: &ask.state,
-            audience: self.held.audience(&tenants),
-            schemas: &ask.schemas,
-            reads_text: ask.reads_text,
-        };
-        let mut found = self.held.candidates(&query);
-        let is_usable = |id: &SignalId| {
-            let signal = self.held.replica.signal(*id);
-            signal.is_some_and(|signal| query.fits(signal) && !self.held.terms(signal).is_empty())
-                && self.held.has(tenant, *id)
-        };
-        let mut first = pins::all(&self.held.replica, tenant);
-        // A convention such as a date format shares no word with the tasks that need it.
-        if ask.receipt_id.is_external() && ask.scope.as_str() != DEFAULT_KIND {
-            if found.len() < CANDIDATES_MAX {
-                let start = chance(&[lot(ask).as_bytes(), b"sample"]);
-                let mut others = self.held.sample(&query, start, CANDIDATES_MAX);
-                others.retain(|id| found.iter().all(|(known, _)| known != id));
-                others.truncate(CANDIDATES_MAX - found.len());
-                found.extend(others.into_iter().map(|id| (id, UNMATCHED_RELEVANCE)));
-            }
-            // Where not all lessons can be candidates, the proven ones must be.
-            if found.len() >= CANDIDATES_MAX {
-                let scopes = ask.scope.lineage().map(|scope| (tenant, ScopeId::of(&scope)));
-                first.extend(scopes.filter_map(|scope| self.proven.get(&scope)).flatten());
-            }
-        }
-        first.retain(is_usable);
-        found.retain(|(id, _)| !first.contains(id));
-        found.extend(first.into_iter().map(|id| (id, 1.0)));
-        found
-    }
-
-    /// Takes the best draws: of each kind of action one, of what says the same one, as many as fit.
+    /// Takes the best draws: of each kind of action one,  as many as fit.
     fn fill(&self, ask: &RecallRequest, choice: &mut Choice) {
         let mut open: Vec<usize> = (0..choice.considered.len())
             .filter(|place| choice.considered[*place].verdict == Verdict::NoRoom)
             .collect();
         open.sort_by(|left, right| by_score(&choice.considered[*left], &choice.considered[*right]));
-        let mut schemas: BTreeMap<&str, usize> = BTreeMap::new();
-        let mut said: BTreeMap<SignalId, usize> = BTreeMap::new();
-        let mut wanted = Vec::new();
+        let mut room = self.room(ask, choice);
         for place in open {
-            let signal = &choice.signals[place];
-            if said.contains_key(&choice.groups[place]) {
-                choice.considered[place].verdict = Verdict::SaidAlready;
-                continue;
+            let is_excluded = choice.taken.iter().any(|other| choice.excludes(*other, place));
+            let known = &mut choice.considered[place];
+            if is_excluded {
+                known.verdict = Verdict::OtherAction;
+            } else if room.fits(known.tokens) {
+                room.take(known.tokens);
+                known.verdict = Verdict::Drawn;
+                choice.taken.push(place);
             }
-            if let Some(schema) = exclusive_schema(signal) {
-                if schemas.contains_key(schema) {
-                    choice.considered[place].verdict = Verdict::OtherAction;
-                    continue;
-                }
-                schemas.insert(schema, place);
-            }
-            said.insert(choice.groups[place], place);
-            wanted.push(place);
-        }
-        let candidates: Vec<packing::Candidate<'_>> = wanted
-            .iter()
-            .map(|place| {
-                let (known, signal) = (&choice.considered[*place], &choice.signals[*place]);
-                packing::Candidate {
-                    score: score(known),
-                    tokens: u32::from(signal.tokens),
-                    polarity: signal.polarity,
-                    schema: exclusive_schema(signal),
-                    terms: self.held.terms(signal),
-                }
-            })
-            .collect();
-        let (tokens_max, slots_max) = self.room(ask, choice);
-        for chosen in packing::pack(&candidates, tokens_max, slots_max) {
-            choice.considered[wanted[chosen]].verdict = Verdict::Drawn;
-            choice.taken.push(wanted[chosen]);
         }
     }
 
-    /// Tokens and slots of a run beside the ways in which it works.
-    fn room(&self, ask: &RecallRequest, choice: &Choice) -> (u32, u32) {
-        let ways = choice.ways.iter().map(|place| &choice.considered[*place]);
+    /// Returns the room of a run beside its strategies.
+    fn room(&self, ask: &RecallRequest, choice: &Choice) -> Room {
+        let mut room = Room {
+            tokens: ask.tokens_max.min(self.held.params.tokens_max),
+            slots: ask.slots_max.min(self.held.params.slots_max),
+        };
         // The option of an external agent is not part of its prompt.
-        let ways = ways.filter(|_| !ask.receipt_id.is_external());
-        let (tokens, slots) = ways.fold((0, 0), |(tokens, slots), way| {
-            (tokens + u32::from(way.tokens), slots + 1)
-        });
-        let tokens_max = ask.tokens_max.min(self.held.params.tokens_max);
-        let slots_max = ask.slots_max.min(self.held.params.slots_max);
-        (tokens_max.saturating_sub(tokens), slots_max.saturating_sub(slots))
+        for place in choice.ways.iter().filter(|_| !ask.receipt_id.is_external()) {
+            room.take(choice.considered[*place].tokens);
+        }
+        room
     }
 
     /// Gives some slots to the least-shown signals that may be taken.
     fn try_novel(&self, ask: &RecallRequest, choice: &mut Choice, view: &BeliefCache) {
-        let (tokens_max, slots_max) = self.room(ask, choice);
-        if slots_max == 0 {
+        let room = self.room(ask, choice);
+        if room.slots == 0 || choice.considered.is_empty() {
             return;
         }
         let lot = lot(ask);
         // A run without any good signal still has a slot in which something new can be tried.
         for slot in 0..choice.taken.len().max(1) {
             let parts: [&[u8]; 3] = [lot.as_bytes(), b"slot", &(slot as u64).to_le_bytes()];
-            let is_pinned = |place: &usize| choice.considered[*place].draw >= PINNED_DRAW;
-            if chance(&parts) >= self.held.params.probation_share
-                || choice.taken.get(slot).is_some_and(is_pinned)
-            {
+            if chance(&parts) >= self.held.params.probation_share {
                 continue;
             }
             let others: Vec<usize> = (0..choice.taken.len())
@@ -428,7 +407,7 @@ impl Chooser<'_> {
                 );
                 let is_way = ask.lists(&choice.signals[*place]).is_some();
                 may && !is_way
-                    && used + u32::from(known.tokens) <= tokens_max
+                    && used + u32::from(known.tokens) <= room.tokens
                     && known.mean + BENEFIT_OF_DOUBT * known.sd > 0.0
                     && view.weight(choice.signals[*place].author) >= AUTHOR_TRUST_MIN
                     && !others.iter().any(|other| choice.excludes(*other, *place))
@@ -479,15 +458,27 @@ impl Chooser<'_> {
             Some(_) => 0.0,
             None => self.held.params.audit_share,
         };
-        Exposure {
-            signal: signal.id,
-            propensity_milli: milli(1.0 - withheld),
-            kept: known.verdict != Verdict::Withheld,
-            chosen: if choice.novel.contains(&place) {
+        let action = Selection {
+            place,
+            propensity: 1.0 - withheld,
+            credit: None,
+            reason: if choice.novel.contains(&place) {
                 SelectionReason::Probation
             } else {
                 SelectionReason::Drawn
             },
+        };
+        let selection = choice
+            .lessons
+            .iter()
+            .find(|lesson| lesson.place == place)
+            .unwrap_or(&action);
+        Exposure {
+            signal: signal.id,
+            propensity_milli: milli(selection.propensity),
+            credit_milli: selection.credit.map(milli),
+            kept: known.verdict != Verdict::Withheld,
+            chosen: selection.reason,
             tokens: signal.tokens,
             polarity: signal.polarity,
             body: signal.body.clone(),
@@ -515,14 +506,11 @@ fn exclusive_schema(signal: &Signal) -> Option<&str> {
     }
 }
 
-fn score(known: &Considered) -> f64 {
-    known.relevance * known.draw
-}
-
 /// The larger score first; the smaller id among equals.
 fn by_score(left: &Considered, right: &Considered) -> Ordering {
-    score(right)
-        .total_cmp(&score(left))
+    right
+        .draw
+        .total_cmp(&left.draw)
         .then_with(|| left.signal.cmp(&right.signal))
 }
 

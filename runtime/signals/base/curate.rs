@@ -10,6 +10,7 @@ use crate::beliefs::lifecycle;
 use crate::beliefs::pins::{self, Decision};
 use crate::choice::hygiene;
 use crate::facts::codec::PARENTS_MAX;
+use crate::facts::dedup::near::says_the_same;
 use crate::facts::fact::{Alias, Fact};
 use crate::facts::lineage;
 
@@ -42,7 +43,7 @@ impl KnowledgeBase {
         let replica = &self.held.replica;
         if replica
             .signal(signal)
-            .and_then(|signal| text_of(signal))
+            .and_then(|signal| signal.body.text())
             .is_none()
         {
             return Err(Refusal::because(
@@ -94,21 +95,21 @@ impl KnowledgeBase {
         };
         let mut groups = Vec::new();
         for first in replica.signals() {
-            let is_long = text_of(first).is_some_and(|text| text.len() > LONG_BYTES);
+            let is_long = first.body.text().is_some_and(|text| text.len() > LONG_BYTES);
             let has_aliases = replica.linked(first.id).next().is_some();
             if !(is_long || has_aliases) || done.contains(&first.id) || !is_open(first) {
                 continue;
             }
             let aliases = lineage::aliases(replica, first.id).into_iter();
             let alike = aliases.filter_map(|id| replica.signal(id)).filter(|other| {
-                (&other.scope, other.polarity, &other.trigger, other.share)
-                    == (&first.scope, first.polarity, &first.trigger, first.share)
+                (&other.trigger, other.share) == (&first.trigger, first.share)
+                    && says_the_same(first, other)
                     && !done.contains(&other.id)
                     && is_open(other)
             });
             let members = [first].into_iter().chain(alike).take(PARENTS_MAX);
             let mut lessons: Vec<_> = members
-                .filter_map(|signal| Some((signal.id, text_of(signal)?.to_owned())))
+                .filter_map(|signal| Some((signal.id, signal.body.text()?.to_owned())))
                 .collect();
             if is_long || lessons.len() > 1 {
                 lessons.sort();
@@ -141,7 +142,7 @@ impl KnowledgeBase {
         if text.len()
             >= alive
                 .iter()
-                .filter_map(|signal| text_of(signal))
+                .filter_map(|signal| signal.body.text())
                 .map(str::len)
                 .sum()
         {
@@ -170,13 +171,11 @@ impl KnowledgeBase {
             };
             merged.facts.extend(writer.alias(replica, alias));
         }
+        for parent in parents.iter().filter(|_| merged.is_new) {
+            merged
+                .facts
+                .extend(self.inherit_tasks(*parent, merged.signal, tenant, now));
+        }
         Ok(merged)
-    }
-}
-
-fn text_of(signal: &Signal) -> Option<&str> {
-    match &signal.body {
-        SignalBody::Text { text } => Some(text),
-        SignalBody::Action { .. } => None,
     }
 }

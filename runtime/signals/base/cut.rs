@@ -18,7 +18,7 @@ use anthill_contracts::knowledge::signal::{Origin, Receipt};
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::choose::{Chooser, Decided, Proven};
+use super::choose::{Chooser, Decided};
 use super::holdings::Holdings;
 use super::trials::Trials;
 use super::{KnowledgeBase, VIEW_MS, route};
@@ -224,7 +224,6 @@ impl KnowledgeBase {
             held,
             view: Some(view),
             trials: &Trials::default(),
-            proven: &Proven::new(),
         };
         let decided = chooser.decide(ask, vector, at, banned);
         held.replica.history_mut().select(None);

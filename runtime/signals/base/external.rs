@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
-use anthill_contracts::knowledge::external::{DEFAULT_KIND, Lesson, RecallQuery, Recalled, ReceiptToken};
+use anthill_contracts::knowledge::external::{Lesson, RecallQuery, Recalled, ReceiptToken};
 use anthill_contracts::knowledge::recall::{RecallRequest, SIGNALS_SHOWN_MAX};
 use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{
@@ -13,22 +13,20 @@ use anthill_contracts::knowledge::signal::{
     Receipt, SignalBody, TaskExcerpt, Trigger, Visibility,
 };
 
-use super::upkeep::proven;
-use super::{Contributed, Contribution, KnowledgeBase, Refusal};
+use super::holdings::{Holdings, Opening};
+use super::{Contributed, Contribution, KnowledgeBase, Refusal, learn, retraction};
 use crate::beliefs::reporters::Report;
-use crate::beliefs::view::ReadContext;
 use crate::beliefs::{credit, lifecycle};
 use crate::choice::hygiene;
 use crate::choice::retrieval::Vector;
 use crate::facts::dedup::{canonical_args, signal_id};
-use crate::facts::fact::{CellKey, Fact, ScopeId, Sums};
-use crate::facts::fixed::{self, Decay};
-use crate::params::Params;
+use crate::facts::fact::{Fact, ScopeId};
+use crate::facts::fixed;
 
 /// The schema of the actions that stand for a caller's options.
 const OPTION: &str = "option";
 
-/// Most options of one tenant in one scope tree, which they share with lessons.
+/// Most options of one tenant in one scope tree. A further one evicts the least used.
 const OPTIONS_MAX: usize = 256;
 
 /// An external agent's request, prepared for the knowledge base.
@@ -95,20 +93,29 @@ impl KnowledgeBase {
         for body in recall.options.iter().map(|option| action(option)) {
             if !self.held.has(tenant, signal_id(&ask.scope, Polarity::Do, &body)) {
                 let replica = &self.held.replica;
-                let known = replica.tree(ScopeId::tree_of(&ask.scope)).filter(|signal| {
+                let known = replica.actions().filter(|signal| {
                     matches!(&signal.body, SignalBody::Action { schema, .. } if schema == OPTION)
-                        && signal.author.tenant == tenant
+                        && ScopeId::tree_of(&signal.scope) == ScopeId::tree_of(&ask.scope)
+                        && replica
+                            .claims(signal.id)
+                            .any(|claim| claim.author.tenant == tenant)
                         && !replica.is_dead(signal.id)
                 });
-                if known.count() >= OPTIONS_MAX {
-                    return Err(Refusal::because(format!(
-                        "tasks like `{}` have {OPTIONS_MAX} options already: reuse their names, or revoke some",
-                        ask.scope
-                    )));
+                let known: Vec<_> = known.collect();
+                let unlisted = known
+                    .iter()
+                    .filter(|signal| signal.scope != ask.scope || ask.lists(signal) != Some(true));
+                let least = unlisted
+                    .map(|signal| (replica.run_count(signal.id), signal.created, signal.id))
+                    .min();
+                if let Some((.., id)) = least.filter(|_| known.len() >= OPTIONS_MAX) {
+                    facts.extend(self.held.evict(id, tenant, now));
                 }
-                // No run proposed it, but it counts towards the limit of signals that runs propose.
-                let origin = (&ask.tenant, &ask.scope, JobId::from_bytes([0; 16]));
-                let contribution = contribution(origin, Polarity::Do, body, &recall.caller);
+                let origin = (&ask.tenant, &ask.scope, ask.job_id);
+                let contribution = Contribution {
+                    born_in: None,
+                    ..contribution(origin, Polarity::Do, body, &recall.caller)
+                };
                 facts.extend(self.contribute(&contribution, now)?.facts);
             }
         }
@@ -123,9 +130,6 @@ impl KnowledgeBase {
             caller,
             task,
         } = recall;
-        if ask.scope.as_str() != DEFAULT_KIND {
-            self.find_proven(Origin::tenant_number(&ask.tenant), &ask.scope, now);
-        }
         let mut receipt = self.recall_with(&ask, vector, now);
         let is_chosen = |option: &&String| receipt.exposures.iter().any(|shown| shown.body == action(option));
         let is_alive = |option: &&String| {
@@ -144,18 +148,6 @@ impl KnowledgeBase {
         receipt
     }
 
-    /// Lists the best active lessons of a scope and those above it, unless that was done since the last tick.
-    fn find_proven(&mut self, tenant: u128, scope: &ScopePath, now: u64) {
-        self.views.refresh(&self.held, tenant, now);
-        let Some(view) = self.views.get(tenant) else {
-            return;
-        };
-        for scope in scope.lineage().map(|path| ScopeId::of(&path)) {
-            let known = self.proven.entry((tenant, scope));
-            known.or_insert_with(|| proven(&self.held, view, scope, now));
-        }
-    }
-
     /// Returns a receipt's lessons with their current evidence, without those that were revoked since.
     pub fn recalled(&mut self, receipt: &Receipt, now: u64) -> Recalled {
         let tenant = Origin::tenant_number(&receipt.tenant);
@@ -169,19 +161,14 @@ impl KnowledgeBase {
             let (SignalBody::Text { text }, Some(view)) = (&one.body, self.views.get(tenant)) else {
                 return None;
             };
-            let reader = ReadContext {
-                view,
-                bundle: receipt.bundle,
-                now,
-                params,
-            };
-            let posterior = self.held.posterior(&reader, one.signal, &receipt.scope);
+            let lifecycle::SignalStatus { state, posterior, .. } =
+                lifecycle::state(replica, view, one.signal, now, params);
             let Interval { mean, low, high } = Interval::of(posterior.mean, posterior.sd);
             Some(Lesson {
                 id: one.signal,
                 polarity: one.polarity,
                 text: text.clone(),
-                state: lifecycle::state(replica, view, one.signal, now, params).state,
+                state,
                 gain: rounded(mean),
                 interval: [rounded(low), rounded(high)],
                 runs: rounded(posterior.runs),
@@ -211,10 +198,10 @@ impl KnowledgeBase {
         }
         let view = self.views.get(tenant);
         let weight = |origin| view.map_or(fixed::ONE, |view| view.weight(origin));
-        let shown = receipt.exposures.iter().filter(|one| one.kept);
         let report = Report {
             scope: receipt.scope.clone(),
-            y: credit::debiased(f64::from(outcome.score_milli) / 1000.0, outcome.class),
+            y: f64::from(outcome.score_milli) / 1000.0,
+            class: outcome.class,
             baseline: credit::baseline(
                 replica,
                 self.held.known_scope(&receipt.scope),
@@ -222,9 +209,7 @@ impl KnowledgeBase {
                 params,
                 weight,
             ),
-            shown: shown
-                .map(|one| (one.signal, f64::from(one.mean_micro) / 1e6))
-                .collect(),
+            shown: learn::shown(&self.held, receipt),
             at: now,
         };
         let (is_admitted, retracted) = self.reporters.admit(tenant, reporter, report);
@@ -236,38 +221,28 @@ impl KnowledgeBase {
 
     /// Subtracts what is left of a counted report from this node's evidence.
     fn retract(&mut self, tenant: u128, report: &Report, now: u64) -> Vec<Fact> {
-        let Params {
-            slow_half_life_ms,
-            fast_half_life_ms,
-            ..
-        } = self.held.params;
-        let subtract = |slow: &mut Sums, fast: &mut Sums, advantage: f64| {
-            let run = Sums::NONE.with(fixed::from_f64(report.y), fixed::from_f64(advantage));
-            let left = |half_life_ms| run.after(Decay::after(now.saturating_sub(report.at), half_life_ms));
-            (*slow, *fast) = (
-                slow.without(left(slow_half_life_ms)),
-                fast.without(left(fast_half_life_ms)),
-            );
+        let mut credited = Holdings::open(Opening {
+            node: self.held.node,
+            params: self.held.params.clone(),
+            ..Opening::default()
+        });
+        credited.name_scopes(tenant, &report.scope);
+        let run = credit::Run {
+            scope: ScopeId::of(&report.scope),
+            bundle: BundleClass::default(),
+            y: report.y,
+            class: report.class,
+            arm: Arm::Treated,
+            shown: &report.shown,
+            harm: false,
+            now: report.at,
         };
-        let (writer, replica) = self.held.writer_for(tenant);
-        let mut facts = Vec::new();
-        for scope in report.scope.lineage().map(|path| ScopeId::of(&path)) {
-            facts.push(writer.scope_cell(replica, scope, now, |cell| {
-                subtract(&mut cell.slow, &mut cell.fast, report.rest());
-            }));
-            for (signal, advantage) in report.advantages() {
-                let bundle = BundleClass::default();
-                let key = CellKey {
-                    signal,
-                    scope,
-                    bundle,
-                };
-                facts.push(writer.cell(replica, key, now, |cell| {
-                    subtract(&mut cell.slow, &mut cell.fast, advantage);
-                }));
-            }
-        }
+        let (writer, replica) = credited.writer_for(tenant);
+        let facts = credit::settle_against(replica, writer, &run, report.baseline);
         facts
+            .into_iter()
+            .filter_map(|fact| retraction::subtract(&mut self.held, fact, now))
+            .collect()
     }
 
     /// Adds a lesson, redacted, that the run or job `origin.2` taught. That run is no evidence for it.
@@ -281,9 +256,8 @@ impl KnowledgeBase {
         let (_, scope, run) = origin;
         let text = hygiene::lesson(text)?;
         let body = SignalBody::Text { text: text.clone() };
-        let id = signal_id(scope, polarity, &body);
-        let tree = self.held.replica.tree(ScopeId::tree_of(scope));
-        let earlier = tree.filter(|signal| signal.born_in == Some(run) && signal.id != id);
+        let id = self.held.id_of(scope, polarity, &body);
+        let earlier = self.held.replica.born_in(run).filter(|earlier| *earlier != id);
         if earlier.count() >= PROPOSALS_PER_RUN_MAX {
             return Err(Refusal::because(format!(
                 "a task can propose at most {PROPOSALS_PER_RUN_MAX} lessons"

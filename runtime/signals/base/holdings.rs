@@ -13,16 +13,17 @@ use anthill_contracts::knowledge::signal::{
 
 use crate::base::{SHIPPED_RUNS_MAX, Shipped};
 use crate::beliefs::posterior::Posterior;
-use crate::beliefs::view::{BeliefCache, ReadContext};
+use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
 use crate::facts::exchange::Received;
-use crate::facts::fact::{Alias, Fact, ScopeId, Stamp, Target, Tomb, Why};
+use crate::facts::fact::{Alias, Fact, Other, ScopeId, Stamp, Target, Tomb, Why};
 use crate::facts::lineage::{self, Revocation};
 use crate::facts::replica::{Delta, Entry, Replica, Span, Versions};
 use crate::facts::visibility::Audience;
 use crate::facts::writer::Writer;
-use crate::facts::{codec, dedup};
+use crate::facts::{codec, dedup, fixed, notes};
 use crate::params::Params;
 use search::Search;
+pub(super) use search::indexed_signal;
 
 mod search;
 
@@ -86,6 +87,8 @@ pub(super) struct Holdings {
     /// The writers use no count up to this one.
     count: u64,
     search: Search,
+    /// The lessons that surely still fit, by tenant and scope tree.
+    pub(super) room: BTreeMap<(u128, ScopeId), usize>,
     pub(super) builtin: BTreeSet<SignalId>,
     /// Digest of the built-in signals and their measurements.
     pub(super) builtin_digest: Digest,
@@ -108,6 +111,7 @@ impl Holdings {
         } = opening;
         let mut held = Self {
             search: Search::default(),
+            room: BTreeMap::new(),
             builtin_digest: Digest::of(&[]),
             replica: Replica::new(&params),
             params,
@@ -151,6 +155,7 @@ impl Holdings {
             replica: self.replica.for_reading(),
             writers: self.writers.clone(),
             search: self.search.for_reading(scope),
+            room: BTreeMap::new(),
             builtin: self.builtin.clone(),
             shipped: self.shipped.clone(),
             ..*self
@@ -177,6 +182,49 @@ impl Holdings {
         BeliefCache::of(&self.replica, self.origin(tenant), now, &self.params)
     }
 
+    /// Returns a reading of the facts for no particular bundle.
+    pub(super) fn reading<'a>(&'a self, view: &'a BeliefCache, now: u64) -> Reading<'a> {
+        ReadContext {
+            view,
+            bundle: BundleClass::default(),
+            now,
+            params: &self.params,
+        }
+        .of(&self.replica)
+    }
+
+    /// Writes a note for a tenant.
+    pub(super) fn note(&mut self, tenant: u128, note: Other, now: u64) -> Option<Fact> {
+        let (writer, replica) = self.writer_for(tenant);
+        writer.other(replica, note, now)
+    }
+
+    /// Returns whether a fact of this time has used up a quarter of its life.
+    pub(super) const fn needs_renewal(&self, at: u64, now: u64) -> bool {
+        fixed::is_past(
+            now.saturating_sub(at).saturating_mul(4),
+            self.params.slow_half_life_ms,
+        )
+    }
+
+    /// Returns whether a signal exists, and is neither revoked nor superseded for a tenant.
+    pub(super) fn is_in_use(&self, id: SignalId, tenant: u128) -> bool {
+        self.replica.signal(id).is_some()
+            && !self.replica.is_dead(id)
+            && notes::successor(&self.replica, id, tenant).is_none()
+    }
+
+    /// Returns the ID of a signal: the one of knowledge format 3 if that stored this very text, or erased one that may have been it.
+    pub(super) fn id_of(&self, scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
+        let exact = dedup::signal_id(scope, polarity, body);
+        let legacy = dedup::legacy_id(scope, polarity, body);
+        let is_legacy = match self.replica.signal(legacy) {
+            Some(stored) => dedup::signal_id(scope, polarity, &stored.body) == exact,
+            None => self.replica.is_dead(legacy) && self.replica.signal(exact).is_none(),
+        };
+        if is_legacy { legacy } else { exact }
+    }
+
     /// Facts that a reader who works for a tenant may have.
     pub(super) fn shared(&self, tenant: u128) -> Vec<Fact> {
         let (tenants, groups) = (BTreeSet::from([tenant]), BTreeSet::new());
@@ -188,6 +236,8 @@ impl Holdings {
         let own: BTreeSet<u128> = self.tenant_numbers().collect();
         let mut facts = self.facts();
         facts.retain(|fact| reader.may_be_sent(&self.replica, fact, &own));
+        // Any key of the tenant can export, and no agent may read another's task.
+        facts.retain(|fact| !matches!(fact, Fact::Other { other, .. } if other.kind == notes::TASK));
         facts
     }
 
@@ -200,6 +250,9 @@ impl Holdings {
             groups: &groups,
         };
         let replica = &mut self.replica;
+        if replica.origins().all(|origin| reader.serves(origin)) {
+            return;
+        }
         // A tenant keeps its own evidence even if another tenant, which it does not see, claimed the signal first.
         let may_read = |replica: &Replica, entry: Entry| {
             reader.serves(entry.origin())
@@ -238,8 +291,8 @@ impl Holdings {
             if fact.origin().node == self.node {
                 self.bump_incarnation(fact.origin().tenant, fact.stamp());
             }
-            if let Fact::Signal { signal, .. } = fact {
-                self.prepare_for(signal);
+            if let Fact::Other { origin, other, .. } = fact {
+                self.hide_from_snapshots(other, *origin);
             }
         }
         self.replica
@@ -249,15 +302,23 @@ impl Holdings {
             _ => None,
         });
         self.follow(tombs);
-        let signals = received.news.iter().filter_map(|fact| match fact {
-            Fact::Signal { signal, .. } => Some((signal.id, signal.author)),
-            _ => None,
-        });
-        for (signal, author) in signals.collect::<Vec<_>>() {
-            match self.admit(signal) {
-                Some(near) => received.written.extend(self.pair(near, author.tenant)),
+        let mut noted = BTreeSet::new();
+        for fact in &received.news {
+            let Fact::Signal { signal, .. } = fact else {
+                noted.extend(indexed_signal(fact));
+                continue;
+            };
+            let tenant = signal.author.tenant;
+            self.room
+                .entry((tenant, ScopeId::tree_of(&signal.scope)))
+                .and_modify(|room| *room = room.saturating_sub(1));
+            match self.admit(signal.id) {
+                Some(near) => received.written.extend(self.pair(near, tenant)),
                 None => received.unfit += 1,
             }
+        }
+        for id in noted {
+            self.reindex(id);
         }
         received
     }
@@ -316,9 +377,8 @@ impl Holdings {
             return false;
         }
         if let Fact::Signal { signal, .. } = fact {
-            let is_itself = signal.id == dedup::signal_id(&signal.scope, signal.polarity, &signal.body);
             let is_private = signal.share == Visibility::Private && origin.node != self.node;
-            if !is_itself || is_private {
+            if is_private {
                 return false;
             }
         }

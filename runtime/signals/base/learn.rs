@@ -7,21 +7,22 @@ use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
     BundleClass, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome, PROPOSALS_PER_RUN_MAX,
-    Polarity, Proposal, Receipt, Signal, SignalBody, Trigger, Visibility,
+    Polarity, Proposal, Receipt, SelectionReason, Signal, SignalBody, Trigger, Visibility,
 };
 use serde::{Deserialize, Serialize};
 
-use super::Counts;
 use super::holdings::{Holdings, tokens};
 use super::views::Views;
+use super::{Counts, conventions};
+use crate::beliefs::contrast::Role;
 use crate::beliefs::view::{BeliefCache, ReadContext};
-use crate::beliefs::{credit, votes};
+use crate::beliefs::{credit, votes, writers};
 use crate::choice::outage::Outage;
 use crate::choice::{guard, hygiene};
 use crate::facts::codec::PARENTS_MAX;
 use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId};
-use crate::facts::replica::SIGNALS_PER_TREE_MAX;
+use crate::facts::replica::ACTIONS_PER_TREE_MAX;
 
 /// Least score, in thousandths, of a run that may advise others.
 const ADVICE_SCORE_MIN: u16 = 500;
@@ -85,7 +86,7 @@ pub struct Contributed {
     pub signal: SignalId,
     /// Whether no origin had said it before.
     pub is_new: bool,
-    /// Whether it was revoked: then no run is shown it.
+    /// Whether it was revoked or superseded: then no run is shown it.
     pub is_revoked: bool,
     /// Known signals that say nearly the same; they count as one with it from now on.
     pub near: Vec<SignalId>,
@@ -154,7 +155,7 @@ impl Learner<'_> {
         let used = || {
             run.shown
                 .iter()
-                .filter(|shown| shown.kept && !shown.own)
+                .filter(|shown| shown.kept && !shown.own && shown.lesson.is_none())
                 .map(|shown| shown.signal)
         };
         let (writer, replica) = self.held.writer_for(tenant);
@@ -169,8 +170,44 @@ impl Learner<'_> {
             .collect();
         self.counts.votes += votes.len() as u64;
         facts.extend(votes);
+        if run.class != EvidenceClass::SelfReport {
+            self.review_lessons(&view, run, facts);
+        }
         self.views.put(tenant, expiry, view);
         baseline
+    }
+
+    /// Records what a run says about the writer of its first lesson, about unchecked lessons and about possible conventions.
+    fn review_lessons(&mut self, view: &BeliefCache, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
+        let tenant = view.own().tenant;
+        let usual = credit::outcomes(&self.held.reading(view, run.now), run.scope)
+            .mean()
+            .unwrap_or(0.0);
+        let shown = run.shown.iter().filter(|shown| shown.kept && !shown.own);
+        let lessons = shown.filter_map(|shown| Some((shown.signal, shown.lesson?)));
+        if let Some((id, first)) = lessons.clone().find(|(_, lesson)| lesson.credit > 0.0) {
+            for key in self
+                .held
+                .replica
+                .signal(id)
+                .map(|lesson| writers::keys(lesson))
+                .into_iter()
+                .flatten()
+            {
+                let (writer, replica) = self.held.writer_for(tenant);
+                facts.push(writer.cell(replica, key, run.now, |cell| {
+                    cell.slow = cell.slow.with_weight(first.credit, run.y, 0.0)
+                }));
+            }
+        }
+        for (id, lesson) in lessons.filter(|_| run.y > 0.0 && run.y >= usual.min(0.9)) {
+            if lesson.credit > 0.5 {
+                facts.extend(self.mark_checked(id, tenant, run.now));
+            }
+            if lesson.role == Role::Convention {
+                facts.extend(conventions::nominate(self.held, view, id, run.now));
+            }
+        }
     }
 
     /// Seconds what others have voted for, as far as this node's facts say the same.
@@ -217,6 +254,15 @@ impl Learner<'_> {
                     self.counts.proposed += 1;
                     concluded.signals.push(contributed.signal);
                     concluded.facts.extend(contributed.facts);
+                    let tenant = Origin::tenant_number(&receipt.tenant);
+                    let task = receipt.task_text().unwrap_or_default();
+                    concluded.facts.extend(self.link_task(
+                        contributed.signal,
+                        tenant,
+                        receipt.job_id,
+                        task,
+                        now,
+                    ));
                 }
                 Err(refusal) => {
                     self.counts.refused += 1;
@@ -275,21 +321,28 @@ impl Learner<'_> {
         let tenant = contribution.tenant;
         let is_new = !self.held.has(tenant, id);
         // What people say, and what a bundle brings, is not crowded out by what agents have found.
-        let is_found = contribution.born_in.is_some() && is_new;
+        let is_lesson = signal.body.text().is_some();
+        let is_found = contribution.born_in.is_some() && is_new && !is_lesson;
         if is_found && self.held.replica.is_tree_full(tenant, &signal.scope, now) {
             return Err(Refusal::because(format!(
-                "too many signals for tasks like `{}`: at most {SIGNALS_PER_TREE_MAX} are allowed; revoke \
+                "too many actions for tasks like `{}`: at most {ACTIONS_PER_TREE_MAX} are allowed; revoke \
                  signals that are not useful",
                 signal.scope
             )));
         }
+        if is_new && is_lesson && self.held.replica.is_nearly_full(self.held.origin(tenant)) {
+            return Err(Refusal::because(
+                "this node stores too many facts for the tenant; erase lessons with `anthill knowledge revoke --erase`",
+            ));
+        }
         let mut facts = self.held.name_scopes(tenant, &contribution.scope);
-        if is_new {
-            self.held.prepare_for(&signal);
+        if is_new && is_lesson {
+            facts.extend(self.held.make_room(tenant, ScopeId::tree_of(&signal.scope), now));
         }
         let (writer, replica) = self.held.writer_for(tenant);
         facts.extend(is_new.then(|| writer.claim(replica, signal)));
-        let near = self.held.admit(id).unwrap_or_default();
+        let mut near = self.held.admit(id).unwrap_or_default();
+        near.retain(|alias| self.held.has(tenant, alias.stands) && self.held.has(tenant, alias.follows));
         let (writer, replica) = self.held.writer_for(tenant);
         for alias in near.iter().filter(|_| is_new) {
             facts.extend(writer.alias(replica, *alias));
@@ -307,7 +360,7 @@ impl Learner<'_> {
         Ok(Contributed {
             signal: id,
             is_new,
-            is_revoked: self.held.replica.is_dead(id),
+            is_revoked: !self.held.is_in_use(id, tenant),
             near,
             facts,
         })
@@ -317,8 +370,14 @@ impl Learner<'_> {
     fn signal_of(&self, contribution: &Contribution, now: u64) -> Result<Signal, Refusal> {
         let Contribution { scope, proposal, .. } = contribution;
         let body = canonical(&proposal.body, proposal.polarity)?;
+        let id = self.held.id_of(scope, proposal.polarity, &body);
+        let now = self
+            .held
+            .replica
+            .evicted_at(id, contribution.tenant)
+            .map_or(now, |at| now.max(at + 1));
         let signal = Signal {
-            id: dedup::signal_id(scope, proposal.polarity, &body),
+            id,
             scope: scope.clone(),
             polarity: proposal.polarity,
             tokens: tokens(&body),
@@ -343,27 +402,6 @@ impl Learner<'_> {
         clean?;
         Ok(signal)
     }
-
-    /// Adds the warnings that mirror refuted advice; they have to prove themselves like any other signal.
-    pub(super) fn mirror(&mut self, warnings: &[Contribution], now: u64) -> Vec<Fact> {
-        let mut facts = Vec::new();
-        for warning in warnings {
-            // The advice may have been revoked while a survey ran.
-            if warning
-                .proposal
-                .parents
-                .iter()
-                .any(|advice| self.held.replica.is_dead(*advice))
-            {
-                continue;
-            }
-            match self.contribute(warning, now) {
-                Ok(contributed) => facts.extend(contributed.facts),
-                Err(_) => self.counts.refused += 1,
-            }
-        }
-        facts
-    }
 }
 
 /// Returns the signals of a receipt as credit sees them.
@@ -373,6 +411,15 @@ pub(super) fn shown(held: &Holdings, receipt: &Receipt) -> Vec<credit::Shown> {
         mean: f64::from(exposure.mean_micro) / 1e6,
         kept: exposure.kept,
         own: held.is_born_in(exposure.signal, receipt.job_id),
+        lesson: exposure.body.text().map(|_| credit::LessonUse {
+            role: if exposure.chosen == SelectionReason::Convention {
+                Role::Convention
+            } else {
+                Role::Match
+            },
+            credit: f64::from(exposure.credit_milli.unwrap_or(1000)) / 1000.0,
+            propensity: f64::from(exposure.propensity_milli) / 1000.0,
+        }),
     });
     shown.collect()
 }

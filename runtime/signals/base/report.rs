@@ -18,9 +18,10 @@ use anthill_contracts::ports::model::MODEL_CHOICE_SCHEMA;
 
 use super::holdings::Holdings;
 use super::route::Router;
+use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
-use crate::facts::fact::{Cell, CellKey, PIN_KIND, ScopeId};
+use crate::facts::fact::{Cell, CellKey, ScopeId};
 use crate::facts::replica::Entry;
 use crate::facts::{fixed, lineage};
 
@@ -92,12 +93,11 @@ impl<'a> Reports<'a> {
 
     /// Every signal, the best proven first.
     pub(super) fn list(&self) -> Vec<SignalRow> {
-        let cells = self.cells_by_signal();
         let mut rows: Vec<SignalRow> = self
             .held
             .replica
             .signals()
-            .map(|signal| self.signal_row(signal, &cells))
+            .map(|signal| self.signal_row(signal))
             .collect();
         rows.sort_by(|left, right| {
             (left.state != SignalState::Active)
@@ -111,15 +111,15 @@ impl<'a> Reports<'a> {
     /// The life of a signal; `None` where it is not known.
     pub(super) fn show(&self, id: SignalId) -> Option<Life> {
         let signal = self.held.replica.signal(id)?;
-        let cells = self.cells_by_signal();
+
         let standing = lifecycle::state(&self.held.replica, &self.view, id, self.now, &self.held.params);
         let relative = |signal: SignalId| Relative {
             signal,
             body: self.held.replica.signal(signal).map(|signal| signal.body.clone()),
         };
-        let keys = cells.get(&id).into_iter().flatten();
+        let keys = self.held.replica.keys_of(id);
         Some(Life {
-            row: self.signal_row(signal, &cells),
+            row: self.signal_row(signal),
             reasons: standing.reasons.iter().map(ToString::to_string).collect(),
             measured: audit::uplift(&self.held.replica, id, self.now, &self.held.params, |origin| {
                 self.view.weight(origin)
@@ -137,7 +137,7 @@ impl<'a> Reports<'a> {
                 .map(|other| relative(other.id))
                 .collect(),
             aliases: lineage::aliases(&self.held.replica, id),
-            exposures: keys.map(|key| self.exposure_row(key)).collect(),
+            exposures: keys.iter().map(|key| self.exposure_row(key)).collect(),
             tokens: Router::new(self.held, &self.view, self.now).tokens_of(signal),
         })
     }
@@ -151,7 +151,7 @@ impl<'a> Reports<'a> {
         let mut stats = Stats {
             counts: self.counts,
             facts: writers.len() as u64,
-            newer: (self.held.replica.other_count() - self.held.replica.others(PIN_KIND).count()) as u64,
+            newer: self.held.replica.other_count() as u64,
             ..Stats::default()
         };
         for state in SignalState::ALL {
@@ -243,17 +243,8 @@ impl<'a> Reports<'a> {
 
     /// The rows of these signals, in their order.
     pub(super) fn rows(&self, signals: impl Iterator<Item = SignalId>) -> Vec<SignalRow> {
-        let cells = self.cells_by_signal();
         let known = signals.filter_map(|signal| self.held.replica.signal(signal));
-        known.map(|signal| self.signal_row(signal, &cells)).collect()
-    }
-
-    fn cells_by_signal(&self) -> BTreeMap<SignalId, BTreeSet<CellKey>> {
-        let mut keys: BTreeMap<SignalId, BTreeSet<CellKey>> = BTreeMap::new();
-        for key in self.held.replica.signal_keys() {
-            keys.entry(key.signal).or_default().insert(*key);
-        }
-        keys
+        known.map(|signal| self.signal_row(signal)).collect()
     }
 
     fn state_of(&self, signal: &Signal) -> SignalState {
@@ -261,16 +252,17 @@ impl<'a> Reports<'a> {
         lifecycle::state(replica, &self.view, signal.id, self.now, params).state
     }
 
-    fn signal_row(&self, signal: &Signal, cells: &BTreeMap<SignalId, BTreeSet<CellKey>>) -> SignalRow {
+    fn signal_row(&self, signal: &Signal) -> SignalRow {
         let home = ScopeId::of(&signal.scope);
         let mut seen = Seen::default();
         let mut origins = BTreeSet::new();
         // Runs of the scopes below are counted at the signal's own scope, too.
-        for key in cells
-            .get(&signal.id)
-            .into_iter()
-            .flatten()
-            .filter(|key| key.scope == home)
+        for key in self
+            .held
+            .replica
+            .keys_of(signal.id)
+            .iter()
+            .filter(|key| [home, ScopeId::UNMATCHED].contains(&key.scope))
         {
             let one = self.seen(key);
             seen.n += one.n;
@@ -278,14 +270,28 @@ impl<'a> Reports<'a> {
             seen.total += one.total;
             origins.extend(self.held.replica.cells(key).map(|(origin, _)| origin));
         }
+        let status = lifecycle::state(
+            &self.held.replica,
+            &self.view,
+            signal.id,
+            self.now,
+            &self.held.params,
+        );
+        let (runs, gain) = match signal.body {
+            SignalBody::Text { .. } => (
+                status.posterior.runs,
+                Interval::of(status.posterior.mean, status.posterior.sd),
+            ),
+            SignalBody::Action { .. } => (seen.n, self.gain(&seen)),
+        };
         SignalRow {
             signal: signal.id,
-            state: self.state_of(signal),
+            state: status.state,
             polarity: signal.polarity,
             scope: signal.scope.clone(),
             body: signal.body.clone(),
-            runs: seen.n,
-            gain: self.gain(&seen),
+            runs,
+            gain,
             origins: origins.len(),
             exposures: seen.total,
             share: signal.share,
@@ -304,14 +310,27 @@ impl<'a> Reports<'a> {
             control_y += fixed::to_f64(i64::from(cell.control_y));
         }
         let path = self.held.replica.scope(key.scope);
+        let compared = |role| {
+            let gain = Contrast::of(&self.held.reading(&self.view, self.now), key.signal, role)
+                .gain(&self.held.params);
+            Interval::of(gain.mean, gain.sd)
+        };
+        let (scope, gain) = match key.scope {
+            ScopeId::MATCHED => ("(test on matching tasks)".to_owned(), compared(Role::Match)),
+            ScopeId::UNMATCHED => ("(test on other tasks)".to_owned(), compared(Role::Convention)),
+            scope => (
+                path.map_or_else(|| scope.to_string(), ToString::to_string),
+                self.gain(&seen),
+            ),
+        };
         ExposureRow {
-            scope: path.map_or_else(|| key.scope.to_string(), ToString::to_string),
+            scope,
             bundle: key.bundle,
             origins: self.held.replica.cells(key).map(|(origin, _)| origin).collect(),
             exposures: seen.total,
             runs: seen.n,
             outcome: if seen.n > 0.0 { seen.y / seen.n } else { 0.0 },
-            gain: self.gain(&seen),
+            gain,
             withheld: seen.held_n,
             against_withheld: self.difference((seen.y, seen.n), (seen.held_y, seen.held_n)),
             control: control_n,

@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::signal::{EvidenceClass, Origin};
 
 use super::holdings::{Holdings, Opening};
 use super::{KnowledgeBase, choices, learn, route};
-use crate::beliefs::{credit, lifecycle};
+use crate::beliefs::credit;
 use crate::facts::fact::{Fact, Why};
 use crate::facts::lineage::Revocation;
 
@@ -83,11 +83,7 @@ impl KnowledgeBase {
     /// derived from them. Returns the facts to store.
     pub fn unlearn(&mut self, retraction: &Retraction, shipped: &[(SignalId, u128)], now: u64) -> Vec<Fact> {
         let mut facts = Vec::new();
-        let mut credited = BTreeSet::new();
         for fact in retraction.evidence.facts() {
-            if let Fact::Cell { origin, key, .. } = &fact {
-                credited.insert((origin.tenant, key.signal));
-            }
             facts.extend(subtract(&mut self.held, fact, now));
         }
         let is_theirs = |(lesson, tenant): &(SignalId, u128)| {
@@ -106,10 +102,7 @@ impl KnowledgeBase {
             .map(|(lesson, tenant)| (*lesson, *tenant))
             .filter(is_theirs);
         let mut by_tenant: BTreeMap<u128, Vec<SignalId>> = BTreeMap::new();
-        for (lesson, tenant) in proposed
-            .chain(shipped.iter().copied())
-            .chain(unfounded_warnings(&self.held, &credited, now))
-        {
+        for (lesson, tenant) in proposed.chain(shipped.iter().copied()) {
             // A tombstone would take the lesson from every tenant.
             let is_shared = self
                 .held
@@ -128,13 +121,12 @@ impl KnowledgeBase {
             );
         }
         self.views.clear();
-        self.proven.clear();
         facts
     }
 }
 
 /// Subtracts a sum from this node's own, if that still exists.
-fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
+pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
     let (writer, replica) = held.writer_for(fact.origin().tenant);
     let less = |(runs, sum): (u32, u32), (fewer, part): (u32, u32)| {
         let left = runs.saturating_sub(fewer);
@@ -164,27 +156,4 @@ fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact> {
         }
         _ => None,
     }
-}
-
-/// Returns the warnings against advice that lost evidence and is no longer refuted, with their tenants.
-fn unfounded_warnings(
-    held: &Holdings,
-    credited: &BTreeSet<(u128, SignalId)>,
-    now: u64,
-) -> Vec<(SignalId, u128)> {
-    let mut views = BTreeMap::new();
-    let warnings = held.replica.signals().filter_map(|warning| {
-        let (tenant, advice) = (
-            warning.author.tenant,
-            held.replica.signal(*warning.parents.first()?)?,
-        );
-        let is_twin =
-            credited.contains(&(tenant, advice.id)) && warning.source == lifecycle::twin_source(advice.id);
-        let view = is_twin
-            .then(|| views.entry(tenant))
-            .map(|entry| entry.or_insert_with(|| held.view(tenant, now)))?;
-        (!lifecycle::is_refuted(&held.replica, view, advice, now, &held.params))
-            .then_some((warning.id, tenant))
-    });
-    warnings.collect()
 }

@@ -297,6 +297,7 @@ fn exposure(option: &ModelOption, candidate: &Candidate, decision: &Decision) ->
         tokens: 0,
         polarity: Polarity::Do,
         body: route::body(&option.model),
+        credit_milli: None,
         mean_micro: micro(candidate.posterior.mean),
     }
 }

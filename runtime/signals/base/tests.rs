@@ -16,7 +16,7 @@ use super::*;
 use crate::facts::codec::{self, PARENTS_MAX};
 use crate::facts::dedup::signal_id;
 use crate::facts::fact::{ScopeId, Stamp, Target};
-use crate::facts::replica::{FUTURE_MS_MAX, SIGNALS_PER_TREE_MAX};
+use crate::facts::replica::{ACTIONS_PER_TREE_MAX, FUTURE_MS_MAX};
 use crate::params::Params;
 
 const NOW: u64 = 1_790_000_000_000;
@@ -296,7 +296,7 @@ fn a_program_that_reads_no_words_is_shown_none() {
 }
 
 #[test]
-fn agents_propose_no_more_signals_than_a_tree_of_scopes_takes() {
+fn agents_propose_no_more_actions_than_a_tree_of_scopes_takes() {
     let mut base = KnowledgeBase::open(opening());
     let contribution = |number: usize, scope: &str| Contribution {
         scope: scope.parse().expect("a scope"),
@@ -316,12 +316,12 @@ fn agents_propose_no_more_signals_than_a_tree_of_scopes_takes() {
     let first = base
         .contribute(&contribution(0, "read"), NOW)
         .expect("it is fine");
-    for number in 1..SIGNALS_PER_TREE_MAX {
+    for number in 1..ACTIONS_PER_TREE_MAX {
         let kind = ["read", "read/markdown"][number % 2];
         base.contribute(&contribution(number, kind), NOW)
             .expect("there is room");
     }
-    let one_more = contribution(SIGNALS_PER_TREE_MAX, "read/html");
+    let one_more = contribution(ACTIONS_PER_TREE_MAX, "read/html");
     let refused = base.contribute(&one_more, NOW).expect_err("the tree is full");
     assert!(refused.detail.contains("at most 4096"), "{refused}");
     base.contribute(&contribution(0, "read"), NOW)
@@ -335,11 +335,11 @@ fn agents_propose_no_more_signals_than_a_tree_of_scopes_takes() {
     base.contribute(&theirs, NOW).expect("so has another tenant");
     let by_person = Contribution {
         born_in: None,
-        ..contribution(SIGNALS_PER_TREE_MAX + 1, "read")
+        ..contribution(ACTIONS_PER_TREE_MAX + 1, "read")
     };
     base.contribute(&by_person, NOW).expect("a person is heard");
     base.revoke(&Revocation::Signal(first.signal), Why::Quarantine, 3, NOW);
-    let another = contribution(SIGNALS_PER_TREE_MAX + 2, "read/html");
+    let another = contribution(ACTIONS_PER_TREE_MAX + 2, "read/html");
     let refused = base.contribute(&another, NOW);
     assert!(refused.is_err(), "a person's signal has taken the room");
     let second = base
@@ -865,13 +865,25 @@ fn advice_counts_again_as_others_have_said_it_once_a_node_is_not_believed() {
     let tenant = Origin::tenant_number(&TenantId::default());
     let advice = said(tenant, "Read the tables first.", Visibility::Tenant);
     let mut liar = KnowledgeBase::open(Opening { node: 8, ..opening() });
+    let mut base = KnowledgeBase::open(opening());
     let mut facts = liar.contribute(&advice, NOW - 1).expect("it is fine").facts;
     for fact in &mut facts {
         if let Fact::Signal { signal, .. } = fact {
+            // Only an ID of format 3 covers several texts.
+            signal.id = crate::facts::dedup::legacy_id(&signal.scope, signal.polarity, &signal.body);
+            let mut honest = signal.clone();
+            honest.author.node = 9;
+            honest.created = Timestamp(NOW);
+            base.import(
+                vec![Fact::Signal {
+                    stamp: Stamp { inc: 1, seq: 1 },
+                    signal: honest,
+                }],
+                NOW,
+            );
             signal.body = text("```Read the tables first.").body;
         }
     }
-    let mut base = KnowledgeBase::open(opening());
     let known = base.contribute(&advice, NOW).expect("it is fine").signal;
     // What fits such a run are all texts of its scope.
     let mut query = question(Vec::new());

@@ -1,4 +1,4 @@
-//! The runs in flight that were shown a new signal. Such a signal is shown to one run at a time.
+//! The runs in flight that were shown a new action. Such an action is shown to one run at a time.
 
 use std::collections::BTreeMap;
 

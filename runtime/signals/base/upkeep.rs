@@ -1,22 +1,13 @@
-//! What time changes: views, faded evidence, warnings that mirror refuted advice, and the lists of proven lessons.
+//! What time changes: views, faded evidence and aging notes.
 //!
 //! All of it is found by reading every fact, which takes a second at 150,000 cells of evidence. A small base does that in
 //! [`KnowledgeBase::tick`]. A large one hands a copy to a [`Survey`], which runs elsewhere while the base keeps answering, and then
 //! checks only what the survey has found.
 
-use std::collections::BTreeSet;
-
-use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{SignalState, Visibility};
-
-use super::choose::Proven;
-use super::holdings::Holdings;
-use super::{Contribution, KnowledgeBase, Stats};
-use crate::beliefs::lifecycle;
+use super::{KnowledgeBase, Stats};
 use crate::beliefs::view::BeliefCache;
-use crate::choice::route;
 use crate::facts::exchange::Exchange as _;
-use crate::facts::fact::{Fact, ScopeId};
+use crate::facts::fact::Fact;
 use crate::facts::replica::{Delta, Fading};
 
 /// Most tenants of one tick or survey. The others have their turn with the next ones.
@@ -25,13 +16,10 @@ pub(super) const TENANTS_PER_TICK: usize = 8;
 /// Most signals and cells of evidence with which a tick takes only some milliseconds.
 const SMALL_MAX: usize = 4096;
 
-/// Most proven lessons of a scope that are candidates for every task of its kind.
-const PROVEN_MAX: usize = 32;
-
 /// What a tick did.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Ticked {
-    /// Facts to be kept: warnings that mirror refuted advice, and what others have sent before its time had come.
+    /// Facts to be kept: votes, renewed notes, and what others have sent before its time had come.
     pub facts: Vec<Fact>,
     /// Entries that were dropped because their weight has faded.
     pub dropped: usize,
@@ -48,29 +36,22 @@ pub struct Survey {
 #[derive(Default)]
 pub struct Findings {
     fading: Fading,
-    /// Each tenant's view, with warnings against the advice that it refutes.
-    views: Vec<(BeliefCache, Vec<Contribution>)>,
-    proven: Proven,
+    /// Each tenant's view.
+    views: Vec<BeliefCache>,
 }
 
 impl Survey {
     /// Reads all facts.
     pub fn run(&self) -> Findings {
-        let (held, now) = (&self.copy.held, self.now);
-        let mut findings = Findings {
-            fading: held.replica.fading(now),
-            ..Findings::default()
-        };
-        for tenant in &self.tenants {
-            let view = held.view(*tenant, now);
-            let lists = view
-                .scopes()
-                .map(|scope| ((*tenant, scope), proven(held, &view, scope, now)));
-            findings.proven.extend(lists);
-            let warnings = warnings(held, &view, now);
-            findings.views.push((view, warnings));
+        let held = &self.copy.held;
+        Findings {
+            fading: held.replica.fading(self.now),
+            views: self
+                .tenants
+                .iter()
+                .map(|tenant| held.view(*tenant, self.now))
+                .collect(),
         }
-        findings
     }
 
     /// Returns the figures of [`KnowledgeBase::node_stats`].
@@ -89,14 +70,10 @@ impl KnowledgeBase {
     pub fn tick(&mut self, now: u64) -> Ticked {
         let mut facts = self.take_due(now);
         let dropped = self.held.replica.collect(now);
-        self.proven.clear();
         facts.extend(self.expire(now));
         for tenant in self.next_tenants() {
             self.views.renew(&self.held, tenant, now);
             facts.extend(self.learner().second(tenant, now));
-            let view = self.views.get(tenant);
-            let warnings = view.map_or_else(Vec::new, |view| warnings(&self.held, view, now));
-            facts.extend(self.learner().mirror(&warnings, now));
             facts.extend(self.renew_pins(tenant, now));
         }
         Ticked { facts, dropped }
@@ -122,23 +99,20 @@ impl KnowledgeBase {
     /// views, which take long to drop.
     pub fn adopt(&mut self, findings: &mut Findings, now: u64) -> Vec<Fact> {
         self.held.replica.collect_among(&findings.fading, now);
-        let views = findings.views.iter_mut().map(|(view, _)| view);
+        let views = findings.views.iter_mut();
         if !self.views.swap(&self.held, views, now) {
-            self.proven.clear();
             return Vec::new();
         }
-        self.proven = std::mem::take(&mut findings.proven);
         let mut facts = Vec::new();
-        for (view, warnings) in &findings.views {
+        for view in &findings.views {
             let tenant = view.own().tenant;
             facts.extend(self.learner().second(tenant, now));
-            facts.extend(self.learner().mirror(warnings, now));
             facts.extend(self.renew_pins(tenant, now));
         }
         facts
     }
 
-    /// Ends what has a deadline, and returns the tombstones that are overdue.
+    /// Ends what has a deadline, and returns the tombstones that are overdue and the renewed notes.
     fn expire(&mut self, now: u64) -> Vec<Fact> {
         self.expire_newest(now);
         self.trials.expire(now);
@@ -148,7 +122,7 @@ impl KnowledgeBase {
         if !tombs.is_empty() {
             self.views.clear();
         }
-        tombs
+        [tombs, self.renew_notes(now)].concat()
     }
 
     /// Returns the tenants whose turn it is.
@@ -180,44 +154,6 @@ impl KnowledgeBase {
         }
         [received.news, received.written].concat()
     }
-}
-
-/// Returns a warning for each advice that is known to harm and has none yet.
-fn warnings(held: &Holdings, view: &BeliefCache, now: u64) -> Vec<Contribution> {
-    let replica = &held.replica;
-    let used: BTreeSet<SignalId> = replica.signal_keys().map(|key| key.signal).collect();
-    let signals = used.into_iter().filter_map(|id| replica.signal(id));
-    // A model that does worse is chosen less often; no run has to be warned of it.
-    let advice = signals.filter(|signal| !route::is_choice(&signal.body));
-    let warnings = advice.filter_map(|signal| {
-        Some(Contribution {
-            proposal: lifecycle::twin(replica, view, signal.id, now, &held.params)?,
-            scope: signal.scope.clone(),
-            tenant: view.own().tenant,
-            share: Visibility::Tenant,
-            born_in: None,
-            bundle: signal.bundle,
-        })
-    });
-    warnings.collect()
-}
-
-/// Returns the best active lessons of a scope.
-pub(super) fn proven(held: &Holdings, view: &BeliefCache, scope: ScopeId, now: u64) -> Vec<SignalId> {
-    let replica = &held.replica;
-    let path = replica.scope(scope);
-    let is_here = |id: &SignalId| {
-        replica
-            .signal(*id)
-            .is_some_and(|signal| Some(&signal.scope) == path)
-    };
-    let states = view.signals(scope).filter(is_here);
-    let states = states.map(|id| (id, lifecycle::state(replica, view, id, now, &held.params)));
-    let mut active: Vec<_> = states
-        .filter(|(_, status)| status.state == SignalState::Active)
-        .collect();
-    active.sort_by(|(_, a), (_, b)| b.posterior.mean.total_cmp(&a.posterior.mean));
-    active.into_iter().take(PROVEN_MAX).map(|(id, _)| id).collect()
 }
 
 #[cfg(test)]

@@ -6,11 +6,16 @@
 //! had the signal, which praises whatever is shown for easy tasks, and the difference to runs without it, which praises
 //! whatever was not shown to hard ones.
 //!
+//! A lesson is credited only as far as the task concerned it. Its comparison with runs without it is kept apart; see [`contrast`].
+//!
 //! A run is credited to its scope and to every scope above, so that a scope's sums contain those below it.
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin, Outcome};
 
+use super::contrast::{self, Role};
+use super::evidence::{Evidence, Total};
+use super::view::Reading;
 use crate::facts::fact::{CellKey, Fact, ScopeId, Sums};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
@@ -38,6 +43,38 @@ pub struct Shown {
     pub kept: bool,
     /// Whether it was born in this very run, which then is no evidence for it.
     pub own: bool,
+    /// Present for a lesson.
+    pub lesson: Option<LessonUse>,
+}
+
+/// The part that a lesson had in a run.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct LessonUse {
+    /// The reason why it was selected.
+    pub role: Role,
+    /// The share of the run that counts for it, from 0 to 1.
+    pub credit: f64,
+    /// The probability with which it was shown.
+    pub propensity: f64,
+}
+
+impl LessonUse {
+    /// Returns whether the run belongs to the lesson's comparison. That of a match is kept only while it is in doubt.
+    fn is_compared(self) -> bool {
+        self.role == Role::Convention || self.propensity < 0.95
+    }
+}
+
+impl Shown {
+    /// Returns the share of the run that counts for the signal.
+    pub fn credit(&self) -> f64 {
+        self.lesson.map_or(1.0, |lesson| lesson.credit)
+    }
+
+    /// Returns the gain that it was expected to add to this run.
+    pub fn expected(&self) -> f64 {
+        if self.kept { self.mean * self.credit() } else { 0.0 }
+    }
 }
 
 /// One run as credit sees it: what it was shown and how it came out.
@@ -121,6 +158,20 @@ pub fn baseline(
         worth = params.backoff_runs;
     }
     mean
+}
+
+/// Returns the runs and outcomes of the reader's tenant in a scope.
+pub fn outcomes(reading: &Reading<'_>, scope: ScopeId) -> Evidence {
+    let by = reading.by;
+    let mut total = Total::default();
+    for (origin, cell) in reading
+        .replica
+        .scope_cells(scope)
+        .filter(|(origin, _)| origin.tenant == by.view.own().tenant)
+    {
+        total.add(cell.slow_at(by.now, by.params), by.view.weight(*origin));
+    }
+    total.evidence()
 }
 
 /// Runs of a scope and their outcomes beyond expectation, Q16.16. No run is taken to be further off than runs can be.
@@ -222,6 +273,21 @@ impl Entry<'_> {
         for scope in scopes {
             self.credit(scope, run, base, &mut facts);
         }
+        for shown in run.shown.iter().filter(|shown| !shown.own) {
+            let Some(lesson) = shown.lesson.filter(|lesson| lesson.is_compared()) else {
+                continue;
+            };
+            facts.push(
+                self.writer
+                    .cell(self.replica, lesson.role.key(shown.signal), run.now, |cell| {
+                        contrast::record(cell, shown.kept, lesson.propensity, run.y);
+                        if shown.kept && lesson.role == Role::Convention && lesson.credit == 0.0 {
+                            cell.total = cell.total.saturating_add(1);
+                            cell.harm = cell.harm.saturating_add(u8::from(run.harm));
+                        }
+                    }),
+            );
+        }
         facts
     }
 
@@ -254,12 +320,7 @@ impl Entry<'_> {
     /// Credits a run to one scope and to the signals in it.
     fn credit(&mut self, scope: ScopeId, run: &Run<'_>, base: f64, facts: &mut Vec<Fact>) {
         let y = debiased(run.y, run.class);
-        let expected: f64 = run
-            .shown
-            .iter()
-            .filter(|shown| shown.kept)
-            .map(|shown| shown.mean)
-            .sum();
+        let expected: f64 = run.shown.iter().map(Shown::expected).sum();
         let y_fixed = fixed::from_f64(y);
         let rest = fixed::from_f64(y - expected);
         facts.push(
@@ -276,7 +337,8 @@ impl Entry<'_> {
             return;
         }
         for shown in run.shown {
-            if !self.is_evidence(shown) {
+            let is_only_compared = !shown.kept && shown.lesson.is_some_and(LessonUse::is_compared);
+            if !self.is_evidence(shown) || shown.credit() == 0.0 || is_only_compared {
                 continue;
             }
             let exposed = self.is_exposed(shown);
@@ -285,14 +347,17 @@ impl Entry<'_> {
                 scope,
                 bundle: run.bundle,
             };
-            let adv = fixed::from_f64(y - base - (expected - shown.mean));
+            let adv = y - base - (expected - shown.mean * shown.credit());
             facts.push(self.writer.cell(self.replica, key, run.now, |cell| {
                 if !exposed {
                     count(&mut cell.held_n, &mut cell.held_y, y_fixed);
                     return;
                 }
-                cell.slow = cell.slow.with(y_fixed, adv);
-                cell.fast = cell.fast.with(y_fixed, adv);
+                cell.slow = cell.slow.with_weight(shown.credit(), y, adv);
+                cell.fast = match shown.lesson {
+                    Some(lesson) => cell.fast.with_recent(lesson.credit, y, adv),
+                    None => cell.fast.with_weight(1.0, y, adv),
+                };
                 cell.total = cell.total.saturating_add(1);
                 cell.harm = cell.harm.saturating_add(u8::from(run.harm));
             }));

@@ -1,6 +1,6 @@
 //! Lifecycle: where a signal stands. A reading of its evidence, with its reasons, never a field that is set.
 //!
-//! A new signal is on probation: few see it until its users' outcomes are known. It becomes active when enough runs of
+//! A new signal is on probation until its users' outcomes are known. It becomes active when enough runs of
 //! several origins say that it helps, and is quarantined when they say that it harms. The evidence of a quarantined
 //! signal fades like all other, so a wrong judgement is no last one. Rejected: states that are replicated, for then a
 //! wrong rule has to be repaired in the data of every node.
@@ -14,15 +14,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Polarity, Proposal, Signal, SignalState};
+use anthill_contracts::knowledge::signal::{Origin, Polarity, Signal, SignalState};
 
+use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
-use crate::beliefs::{pins, regime};
+use crate::beliefs::{credit, pins, regime};
 use crate::choice::route;
-use crate::facts::fact::CellKey;
-use crate::facts::fixed;
+use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::replica::Replica;
+use crate::facts::{fixed, notes};
 use crate::params::Params;
 
 /// Probability of a gain from which a signal is active.
@@ -42,9 +43,10 @@ pub const HARM_MAX: u32 = 2;
 /// Most nodes that show a signal on probation, each to one run at a time.
 pub const PROBATION_SEATS: usize = 24;
 
-/// A loss beyond this, with the probability [`TWIN_FROM`], makes an advice a warning.
-const TWIN_LOSS: f64 = -0.05;
-const TWIN_FROM: f64 = 0.9;
+/// A lesson is quarantined if at most this share of this many runs that it concerned succeeded, in a kind that does much better.
+const FUTILE_SUCCESS_MAX: f64 = 0.05;
+const FUTILE_RUNS: f64 = 16.0;
+const KIND_SUCCESS_MIN: f64 = 0.3;
 
 /// Runs below which nothing is left of a signal's evidence.
 const FADED: f64 = 1.0 / 64.0;
@@ -59,6 +61,14 @@ pub enum Reason {
     Revoked,
     /// An operator has pinned it.
     Pinned,
+    /// This lesson replaces it.
+    Superseded(SignalId),
+    /// An earlier version derived it by negating advice.
+    Negation,
+    /// It helps the tasks of its kind that it does not resemble.
+    Convention,
+    /// Almost all tasks that it concerned have failed.
+    Futile,
     /// How many incidents of harm were seen, and by how many origins.
     Harmed {
         /// Incidents.
@@ -89,6 +99,10 @@ impl fmt::Display for Reason {
         match self {
             Self::Revoked => write!(f, "it was revoked"),
             Self::Pinned => write!(f, "an operator pinned it"),
+            Self::Superseded(by) => write!(f, "it was superseded by {by}"),
+            Self::Negation => write!(f, "it is an automatic negation of other advice"),
+            Self::Convention => write!(f, "it is a convention: it helps tasks that it does not resemble"),
+            Self::Futile => write!(f, "almost all tasks that it matched have failed"),
             Self::Harmed { incidents, origins } => {
                 write!(f, "{incidents} incidents of harm at {origins} origins")
             }
@@ -132,7 +146,14 @@ pub fn state(
         let prior = Posterior::prior(params);
         return standing(SignalState::Retired, vec![Reason::Unknown], prior);
     };
-    let record = Record::of(replica, view, signal, now, params);
+    let reading = ReadContext {
+        view,
+        bundle: signal.bundle,
+        now,
+        params,
+    }
+    .of(replica);
+    let record = Record::of(&reading, signal);
     let posterior = record.posterior(params);
     if replica.is_dead(signal.id) {
         return standing(SignalState::Quarantined, vec![Reason::Revoked], posterior);
@@ -151,14 +172,15 @@ pub fn state(
             posterior,
         );
     }
-    let worsens = 1.0 - posterior.above(0.0);
-    // A choice among models is one between prices, too: one that does worse than the dearest may be the better one.
-    if worsens >= QUARANTINE_FROM && !route::is_choice(&signal.body) {
-        let reasons = vec![Reason::Worsens(worsens), Reason::Runs(record.n)];
-        return standing(SignalState::Quarantined, reasons, posterior);
+    if let Some((state, reason)) = record.obstacle(&reading, signal) {
+        return standing(state, vec![reason, Reason::Runs(record.n)], posterior);
     }
-    if record.has_faded(signal, now, params) {
-        return standing(SignalState::Retired, vec![Reason::Faded], posterior);
+    if record.unmatched.helps(0.0, params) {
+        return standing(
+            SignalState::Active,
+            vec![Reason::Convention, Reason::Runs(posterior.runs)],
+            posterior,
+        );
     }
     let improves = posterior.above(0.0);
     let (confirmed, by) = record.confirmed(signal, view.own());
@@ -178,7 +200,7 @@ pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize)
     if waiting > 0 {
         return false;
     }
-    let scope = crate::facts::fact::ScopeId::of(&signal.scope);
+    let scope = ScopeId::of(&signal.scope);
     let rank = |origin: Origin| {
         let hash = blake3::Hasher::new()
             .update(signal.id.as_bytes())
@@ -192,50 +214,6 @@ pub fn has_seat(replica: &Replica, signal: &Signal, own: Origin, waiting: usize)
         .scope_cells(scope)
         .filter(|(origin, _)| origin.tenant == own.tenant && *origin != own && rank(*origin) < mine);
     before.count() < PROBATION_SEATS
-}
-
-/// The warning that an advice has turned into, for the runtime to propose; it has to prove itself like any other.
-/// `None` where the advice is not known to harm, or is no advice.
-pub fn twin(
-    replica: &Replica,
-    view: &BeliefCache,
-    signal: SignalId,
-    now: u64,
-    params: &Params,
-) -> Option<Proposal> {
-    let signal = replica
-        .signal(signal)
-        .filter(|signal| signal.polarity == Polarity::Do)?;
-    // Each tenant asks this of all advice, and most of it was never used.
-    if replica.is_dead(signal.id) || !replica.has_evidence(signal.id, now) {
-        return None;
-    }
-    if pins::is_pinned(replica, view.own().tenant, signal.id) {
-        return None;
-    }
-    let has_twin = |other: &Signal| other.polarity == Polarity::Avoid && other.parents.contains(&signal.id);
-    let mut tree = replica.tree(crate::facts::fact::ScopeId::tree_of(&signal.scope));
-    if !is_refuted(replica, view, signal, now, params) || tree.any(|other| has_twin(other)) {
-        return None;
-    }
-    Some(Proposal {
-        polarity: Polarity::Avoid,
-        body: signal.body.clone(),
-        trigger: signal.trigger.clone(),
-        parents: vec![signal.id],
-        source: twin_source(signal.id),
-    })
-}
-
-/// Whether the evidence against advice warrants a warning.
-pub fn is_refuted(replica: &Replica, view: &BeliefCache, signal: &Signal, now: u64, params: &Params) -> bool {
-    let record = Record::of(replica, view, signal, now, params);
-    1.0 - record.posterior(params).above(TWIN_LOSS) >= TWIN_FROM && record.confirmed(signal, view.own()).0
-}
-
-/// Returns the source of the warning against this advice.
-pub fn twin_source(advice: SignalId) -> String {
-    format!("runs that followed {advice}")
 }
 
 /// What is on record of one signal at its own scope, which contains the runs of the scopes below.
@@ -255,26 +233,38 @@ struct Record {
     /// Believed origins that work in the scope, and those of them that have worked there for a while.
     active: BTreeSet<Origin>,
     settled: BTreeSet<Origin>,
+    /// A lesson's comparisons on the tasks that it matched, and on the others.
+    matched: Contrast,
+    unmatched: Contrast,
 }
 
 impl Record {
-    fn of(replica: &Replica, view: &BeliefCache, signal: &Signal, now: u64, params: &Params) -> Self {
-        let scope = crate::facts::fact::ScopeId::of(&signal.scope);
-        let reader = ReadContext {
-            view,
-            bundle: signal.bundle,
-            now,
-            params,
-        };
-        let reading = reader.of(replica);
+    fn of(reading: &Reading<'_>, signal: &Signal) -> Self {
+        let Reading {
+            replica,
+            by: ReadContext {
+                view, now, params, ..
+            },
+        } = *reading;
         let mut record = Self::default();
+        if !replica.has_evidence(signal.id, now) {
+            return record;
+        }
+        if signal.body.text().is_some() {
+            record.matched = Contrast::of(reading, signal.id, Role::Match);
+            record.unmatched = Contrast::of(reading, signal.id, Role::Convention);
+            for (origin, cell) in replica.cells(&Role::Convention.key(signal.id)) {
+                record.add_harm(view, origin, cell.harm);
+            }
+        }
+        let scope = ScopeId::of(&signal.scope);
         for bundle in view.bundles(scope, signal.bundle) {
             let key = CellKey {
                 signal: signal.id,
                 scope,
                 bundle,
             };
-            record.add(&reading, &key);
+            record.add(reading, &key);
         }
         for (origin, cell) in replica.scope_cells(scope) {
             if !view.is_trusted(*origin) {
@@ -306,13 +296,7 @@ impl Record {
             if !view.is_trusted(origin) {
                 continue;
             }
-            if cell.harm > 0 {
-                self.incidents += u32::from(cell.harm);
-                self.harmed.insert(origin);
-                if origin == view.own() {
-                    self.own_incidents += u32::from(cell.harm);
-                }
-            }
+            self.add_harm(view, origin, cell.harm);
             let share = if origin == view.own() {
                 fixed::ONE
             } else {
@@ -331,8 +315,70 @@ impl Record {
         }
     }
 
-    /// The gain by the evidence of this scope alone, as normal prior and normal noise have it.
+    fn add_harm(&mut self, view: &BeliefCache, origin: Origin, incidents: u8) {
+        if incidents > 0 && view.is_trusted(origin) {
+            self.incidents += u32::from(incidents);
+            self.harmed.insert(origin);
+            if origin == view.own() {
+                self.own_incidents += u32::from(incidents);
+            }
+        }
+    }
+
+    /// Returns the state and the reason if a signal that is neither revoked nor pinned is out of use.
+    fn obstacle(&self, reading: &Reading<'_>, signal: &Signal) -> Option<(SignalState, Reason)> {
+        let ReadContext {
+            view, now, params, ..
+        } = reading.by;
+        let is_negation = |advice: &SignalId| signal.source == format!("runs that followed {advice}");
+        if signal.polarity == Polarity::Avoid && signal.parents.first().is_some_and(is_negation) {
+            return Some((SignalState::Retired, Reason::Negation));
+        }
+        if signal.body.text().is_none() {
+            let worsens = 1.0 - self.advantage(params).above(0.0);
+            // A choice among models is one between prices, too: one that does worse than the dearest may be the better one.
+            if worsens >= QUARANTINE_FROM && !route::is_choice(&signal.body) {
+                return Some((SignalState::Quarantined, Reason::Worsens(worsens)));
+            }
+            return self
+                .has_faded(signal, now, params)
+                .then_some((SignalState::Retired, Reason::Faded));
+        }
+        if let Some(successor) = notes::successor(reading.replica, signal.id, view.own().tenant) {
+            return Some((SignalState::Retired, Reason::Superseded(successor)));
+        }
+        if self.matched.harms(params) {
+            return Some((
+                SignalState::Quarantined,
+                Reason::Worsens(1.0 - self.matched.gain(params).above(0.0)),
+            ));
+        }
+        let is_futile = self.n >= FUTILE_RUNS
+            && self.y <= FUTILE_SUCCESS_MAX * self.n
+            && credit::outcomes(reading, ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
+        is_futile.then_some((SignalState::Quarantined, Reason::Futile))
+    }
+
+    /// Returns the gain: that of a lesson's comparison in its main role if there is one, and otherwise the advantage.
     fn posterior(&self, params: &Params) -> Posterior {
+        let as_convention = f64::from(self.unmatched.shown);
+        if as_convention > self.n && (self.n == 0.0 || self.unmatched.helps(0.0, params)) {
+            Posterior {
+                runs: self.n + as_convention,
+                ..self.unmatched.gain(params)
+            }
+        } else if self.matched.is_measured() {
+            Posterior {
+                runs: self.n,
+                ..self.matched.gain(params)
+            }
+        } else {
+            self.advantage(params)
+        }
+    }
+
+    /// The gain by the evidence of this scope alone, as normal prior and normal noise have it.
+    fn advantage(&self, params: &Params) -> Posterior {
         let mean = (self.y + 1.0) / (self.n + 2.0);
         let noise = (mean * (1.0 - mean)).clamp(params.noise_var / 25.0, params.noise_var);
         let precision = params.prior_sd.powi(-2) + self.n / noise;

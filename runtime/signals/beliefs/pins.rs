@@ -34,10 +34,8 @@ impl Decision {
 
 /// Returns a tenant's latest decision on a signal, and when it was last written.
 pub fn latest(replica: &Replica, tenant: u128, signal: SignalId) -> Option<(Decision, u64)> {
-    let facts = replica.others_about(signal);
-    let own = facts.filter(|(origin, other)| {
-        other.kind == PIN_KIND && origin.tenant == tenant && !replica.is_revoked(*origin)
-    });
+    let facts = replica.others_about(signal, PIN_KIND);
+    let own = facts.filter(|(origin, _)| origin.tenant == tenant && !replica.is_revoked(*origin));
     let decisions = own.filter_map(|(_, other)| {
         let (at, flag) = other.content.split_first_chunk()?;
         let decision = Decision {

@@ -8,7 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::signal::EvidenceClass;
 
+use super::credit::{Shown, debiased};
 use crate::facts::fact::ScopeId;
 
 /// Half-life of the tallies.
@@ -44,28 +46,31 @@ const RECENT_MAX: usize = 512;
 pub struct Report {
     /// The kind of task.
     pub scope: ScopePath,
-    /// The outcome.
+    /// The outcome as it was reported.
     pub y: f64,
     /// The baseline of the scope.
     pub baseline: f64,
-    /// The signals shown, and the gain expected of each.
-    pub shown: Vec<(SignalId, f64)>,
+    /// The signals that were selected.
+    pub shown: Vec<Shown>,
+    /// The class of evidence.
+    pub class: EvidenceClass,
     /// When it was reported, in milliseconds since 1970.
     pub at: u64,
 }
 
 impl Report {
     /// Returns the outcome beyond what its signals were expected to add.
-    pub fn rest(&self) -> f64 {
-        self.y - self.shown.iter().map(|(_, gain)| gain).sum::<f64>()
+    fn rest(&self) -> f64 {
+        debiased(self.y, self.class) - self.shown.iter().map(Shown::expected).sum::<f64>()
     }
 
     /// Returns the advantage that it implies for each signal.
-    pub fn advantages(&self) -> impl Iterator<Item = (SignalId, f64)> {
+    fn advantages(&self) -> impl Iterator<Item = (SignalId, f64)> {
         let surprise = self.rest() - self.baseline;
         self.shown
             .iter()
-            .map(move |(signal, gain)| (*signal, surprise + gain))
+            .filter(|shown| shown.kept)
+            .map(move |shown| (shown.signal, surprise + shown.expected()))
     }
 
     /// Returns the advantages, and one for each of its scopes: it moves their baselines even if it was shown nothing.

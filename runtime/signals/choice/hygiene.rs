@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::signal::{
 use icu_normalizer::ComposingNormalizerBorrowed;
 
 use crate::facts::codec::{NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX};
-use crate::facts::dedup::{canonical_args, canonical_text, signal_id};
+use crate::facts::dedup::{canonical_args, canonical_text, has_valid_id};
 use crate::facts::redact;
 
 /// Most bytes of a signal in all, encoded.
@@ -204,7 +204,7 @@ pub fn check(signal: &Signal) -> Result<(), Rejection> {
     if bytes > SIGNAL_BYTES_MAX {
         return Err(Rejection::TooLarge { bytes });
     }
-    if signal.id != signal_id(&signal.scope, signal.polarity, &signal.body) {
+    if !has_valid_id(signal) {
         return Err(Rejection::Id);
     }
     Ok(())

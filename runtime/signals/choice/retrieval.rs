@@ -1,396 +1,220 @@
-//! Finds the signals that fit a task: a gate, two rankings, and their fusion; in less than a millisecond.
+//! Finds the signals that fit a task.
 //!
-//! The gate lets a signal through whose scope is the task's or an ancestor of it, whose trigger fits, and which may be
-//! seen where the task runs. Two rankings follow, BM25 over words and over runs of characters; where embeddings are at
-//! hand, they take the second vote. Reciprocal ranks fuse them (Cormack, Clarke and Buettcher 2009), for ranks need no
-//! common scale. Actions without words are matched by scope and trigger alone.
-//!
-//! The index is kept up to date signal by signal and never rebuilt. Rejected: latent semantic analysis and hashed dense
-//! words, which pull the fusion down. Of a task's text nothing is kept. What is dead the caller takes out.
+//! A signal fits if its scope is the task's or an ancestor of it, its trigger holds, and the task's tenant may see it. That is
+//! all for an action. A lesson is also ranked by its similarity to the task: it is indexed as one document, and as one more for
+//! each task that taught it.
 
 mod asked;
-mod postings;
+mod corpus;
 mod ranking;
-mod tuning;
 mod vectors;
 mod words;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
-use asked::{is_seen, requirements_hold};
-use postings::{Postings, place_after};
+use corpus::{Corpus, Document};
 
 use crate::params::Params;
 
 pub use asked::{Hidden, QUERY_BYTES_MAX, Query};
-pub use tuning::Tuning;
+pub use ranking::CANDIDATES_MAX;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;
 
-/// Most texts that a query is answered with.
-pub const CANDIDATES_MAX: usize = 64;
-/// Most actions that a query is answered with, those of the most special scopes first.
+/// Most actions that a query returns, those of the most specific scopes first.
 pub const ACTIONS_MAX: usize = 512;
 
-/// What the gate asks of a text, small and in one row, for it is asked of every text at every query.
-#[derive(Debug, Clone, Copy)]
-struct Gate {
-    id: SignalId,
-    /// Number of its scope in [`Index::scopes`].
-    scope: u32,
-    author: Origin,
-    share: Visibility,
-    /// Whether others have said it as well.
-    is_common: bool,
-    requires: bool,
-    /// Whether the place is taken by a text.
-    is_text: bool,
-}
-
-impl Gate {
-    const CLOSED: Self = Self {
-        id: SignalId::from_bytes([0; 16]),
-        scope: 0,
-        author: Origin::BUILTIN,
-        share: Visibility::Private,
-        is_common: false,
-        requires: true,
-        is_text: false,
-    };
-}
-
-/// One signal of the index.
+/// An indexed signal.
 #[derive(Debug, Clone)]
 struct Entry {
     signal: Arc<Signal>,
-    /// Who else has said it, and how far each of them shares it.
+    /// The other tenants that have claimed it, and how far each shares it.
     others: Box<[(Origin, Visibility)]>,
-    /// Its words and the terms of its trigger, sorted.
-    terms: Box<[u32]>,
-    vector: Option<Vector>,
 }
 
-/// The signals of a node by what they say.
+/// The searchable signals of one scope tree.
 #[derive(Debug, Clone)]
 pub struct Index {
-    tuning: Tuning,
     relevance_min: f64,
     similarity_min: f64,
-    entries: Vec<Option<Entry>>,
-    /// By place, as [`Index::entries`].
-    gates: Vec<Gate>,
-    /// Every scope that has ever been seen, by number.
-    scopes: BTreeMap<ScopePath, u32>,
-    /// The places of the texts, after the number of their scope.
-    texts: BTreeSet<(u32, u32)>,
-    /// Every author that has ever been seen, with each way in which it has shared.
-    authors: BTreeSet<(Origin, Visibility)>,
-    free: BTreeSet<u32>,
-    places: HashMap<SignalId, u32>,
-    actions: BTreeMap<ScopePath, BTreeSet<SignalId>>,
-    words: Postings,
-    grams: Postings,
+    actions: BTreeMap<ScopePath, BTreeMap<SignalId, Entry>>,
+    /// Shared with copies for reports, so that a write during a report copies one scope at most.
+    lessons: BTreeMap<ScopePath, Arc<Corpus>>,
+}
+
+/// A text that can have an embedding: a lesson, or a lesson with a task that taught it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DocumentId {
+    /// The lesson.
+    pub lesson: SignalId,
+    /// The lesson's ID again, or a hash of the lesson, a tenant and its task.
+    pub hash: SignalId,
+}
+
+impl DocumentId {
+    /// Returns the ID of a lesson's own text.
+    pub const fn of_lesson(lesson: SignalId) -> Self {
+        Self { lesson, hash: lesson }
+    }
+
+    /// Returns the ID of a lesson with a tenant's task.
+    pub fn of_task(lesson: SignalId, tenant: u128, task: &str) -> Self {
+        let hash = SignalId::of_parts(&[lesson.as_bytes(), &tenant.to_le_bytes(), task.as_bytes()]);
+        Self { lesson, hash }
+    }
 }
 
 impl Index {
-    /// An empty index.
-    pub fn new(params: &Params) -> Self {
-        Self::tuned(params, Tuning::default())
-    }
-
-    /// An empty index that ranks in its own way.
-    pub fn tuned(params: &Params, tuning: Tuning) -> Self {
+    /// Creates an empty index.
+    pub const fn new(params: &Params) -> Self {
         Self {
-            tuning,
             relevance_min: params.relevance_min,
             similarity_min: params.similarity_min,
-            entries: Vec::new(),
-            gates: Vec::new(),
-            scopes: BTreeMap::new(),
-            texts: BTreeSet::new(),
-            authors: BTreeSet::new(),
-            free: BTreeSet::new(),
-            places: HashMap::new(),
             actions: BTreeMap::new(),
-            words: Postings::new(tuning.word_saturation()),
-            grams: Postings::new(tuning.gram_saturation()),
+            lessons: BTreeMap::new(),
         }
     }
 
-    /// Ranks in another way from now on; nothing is indexed anew.
-    pub fn retune(&mut self, tuning: Tuning) {
-        self.words.saturate(tuning.word_saturation());
-        self.grams.saturate(tuning.gram_saturation());
-        self.tuning = tuning;
-    }
-
-    /// Takes a signal in. One that is held already is replaced, for its author and share may have changed; its vector
-    /// stays.
-    pub fn insert(&mut self, signal: &Arc<Signal>) {
-        let mut vector = None;
-        if let Some(entry) = self.entry_mut(signal.id) {
-            if entry.signal.scope == signal.scope && entry.signal.trigger == signal.trigger {
-                entry.signal = Arc::clone(signal);
-                self.set_gate(signal);
-                return;
+    /// Adds or updates a signal. A task sees it if it sees its author or one of `others`. Its tasks and embeddings stay.
+    pub fn insert(&mut self, signal: &Arc<Signal>, others: Box<[(Origin, Visibility)]>) {
+        if self.holds(signal, &others) {
+            return;
+        }
+        let entry = Entry {
+            signal: Arc::clone(signal),
+            others,
+        };
+        let scope = signal.scope.clone();
+        match signal.body {
+            SignalBody::Text { .. } => Arc::make_mut(self.lessons.entry(scope).or_default()).put(entry),
+            SignalBody::Action { .. } => {
+                drop(self.actions.entry(scope).or_default().insert(signal.id, entry))
             }
-            vector = entry.vector.take();
-            self.remove(signal.id);
         }
-        let free = self.free.pop_first();
-        let Some(slot) = free.or_else(|| place_after(self.entries.len())) else {
-            // Memory is long full before; what does not fit is not found.
+    }
+
+    /// Replaces the tasks by which a lesson is found. Each counts only for the tenant beside it.
+    pub fn set_tasks<'a>(&mut self, lesson: &Signal, tasks: impl Iterator<Item = (u128, &'a str)>) {
+        let (Some(corpus), Some(text)) = (self.lessons.get_mut(&lesson.scope), lesson.body.text()) else {
             return;
         };
-        if slot as usize == self.entries.len() {
-            self.entries.push(None);
-            self.gates.push(Gate::CLOSED);
+        // A lesson that quotes its task is found by it already.
+        let tasks = tasks.filter(|(_, task)| !text.contains(task));
+        let mut wanted: BTreeMap<_, _> = tasks
+            .map(|task| (DocumentId::of_task(lesson.id, task.0, task.1), task))
+            .collect();
+        let held = corpus
+            .of_lesson(lesson.id)
+            .filter(|document| document.task.is_some());
+        let stale: Vec<_> = held
+            .map(|document| document.id)
+            .filter(|id| wanted.remove(id).is_none())
+            .collect();
+        for id in stale {
+            Arc::make_mut(corpus).remove(id);
         }
-        let place = (self.number(&signal.scope), slot);
-        let mut terms = signal.trigger.terms.clone();
-        match &signal.body {
-            SignalBody::Text { text } => {
-                let indexed = Indexed::of(text, &signal.trigger.terms);
-                terms.clone_from(&indexed.words);
-                self.grams.insert(place, indexed.grams.len(), indexed.grams);
-                self.words.insert(place, indexed.length, indexed.terms);
-            }
-            SignalBody::Action { .. } => {
-                let of_scope = self.actions.entry(signal.scope.clone()).or_default();
-                of_scope.insert(signal.id);
-            }
+        for (id, (tenant, task)) in wanted {
+            Arc::make_mut(corpus).add_task(id, tenant, task);
         }
-        terms.sort_unstable();
-        terms.dedup();
-        self.places.insert(signal.id, slot);
-        self.entries[slot as usize] = Some(Entry {
-            signal: Arc::clone(signal),
-            others: Box::default(),
-            terms: terms.into(),
-            vector,
+    }
+
+    /// Removes a signal with its tasks.
+    pub fn remove(&mut self, id: SignalId) {
+        self.actions.retain(|_, actions| {
+            actions.remove(&id);
+            !actions.is_empty()
         });
-        self.set_gate(signal);
-    }
-
-    /// Says who has said a signal beside its author, and how far each of them shares it. A task may be shown it that sees
-    /// one of them.
-    pub fn set_others(&mut self, id: SignalId, others: Box<[(Origin, Visibility)]>) {
-        if let Some(entry) = self.entry_mut(id)
-            && entry.others != others
-        {
-            entry.others = others;
-            let signal = Arc::clone(&entry.signal);
-            self.set_gate(&signal);
-        }
-    }
-
-    fn number(&mut self, scope: &ScopePath) -> u32 {
-        let next = u32::try_from(self.scopes.len()).unwrap_or(u32::MAX);
-        match self.scopes.get(scope) {
-            Some(number) => *number,
-            None => *self.scopes.entry(scope.clone()).or_insert(next),
-        }
-    }
-
-    fn set_gate(&mut self, signal: &Signal) {
-        let scope = self.number(&signal.scope);
-        let (slot, is_text) = (
-            self.places[&signal.id],
-            matches!(signal.body, SignalBody::Text { .. }),
-        );
-        self.texts.extend(is_text.then_some((scope, slot)));
-        self.authors.insert((signal.author, signal.share));
-        self.gates[slot as usize] = Gate {
-            id: signal.id,
-            scope,
-            author: signal.author,
-            share: signal.share,
-            is_common: self
-                .entry(signal.id)
-                .is_some_and(|entry| !entry.others.is_empty()),
-            requires: !signal.trigger.require.is_empty(),
-            is_text,
-        };
-    }
-
-    /// Returns, by place, the texts that do not exist for this query: hidden ones, and those that its audience may not see. They
-    /// count for no statistic either. Empty if there are none.
-    fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<bool> {
-        let sees = |(author, share): &(Origin, Visibility)| is_seen(*author, *share, query);
-        if hidden.signals.is_empty() && self.authors.iter().all(sees) {
-            return Vec::new();
-        }
-        let is_unseen = |(gate, entry): (&Gate, &Option<Entry>)| {
-            gate.is_text
-                && !is_seen(gate.author, gate.share, query)
-                && !(gate.is_common && entry.as_ref().is_some_and(|entry| entry.is_seen(query)))
-        };
-        let mut absent: Vec<bool> = self.gates.iter().zip(&self.entries).map(is_unseen).collect();
-        for place in hidden.signals.iter().filter_map(|id| self.places.get(id)) {
-            absent[*place as usize] = self.gates[*place as usize].is_text;
-        }
-        if absent.contains(&true) {
-            absent
-        } else {
-            Vec::new()
-        }
-    }
-
-    /// Returns the numbers of the task's scope and of those above it.
-    fn lineage(&self, query: &Query<'_>) -> impl Iterator<Item = u32> {
-        query
-            .scope
-            .lineage()
-            .filter_map(|scope| self.scopes.get(&scope).copied())
-    }
-
-    /// Returns the places of the texts that may be shown for this task, in order.
-    fn open(&self, query: &Query<'_>, absent: &[bool]) -> Vec<u32> {
-        let texts = self
-            .lineage(query)
-            .flat_map(|scope| self.texts.range((scope, 0)..=(scope, u32::MAX)));
-        let is_open = |slot: &u32| {
-            let place = *slot as usize;
-            absent.get(place) != Some(&true)
-                && (!self.gates[place].requires
-                    || self.entries[place]
-                        .as_ref()
-                        .is_some_and(|entry| requirements_hold(&entry.signal, query.state)))
-        };
-        let mut open: Vec<u32> = texts.map(|(_, slot)| *slot).filter(is_open).collect();
-        open.sort_unstable();
-        open
-    }
-
-    /// Takes a signal out; whether it was held.
-    pub fn remove(&mut self, id: SignalId) -> bool {
-        let Some(slot) = self.places.remove(&id) else {
-            return false;
-        };
-        let entry = self.entries[slot as usize].take();
-        let gate = std::mem::replace(&mut self.gates[slot as usize], Gate::CLOSED);
-        self.texts.remove(&(gate.scope, slot));
-        self.free.insert(slot);
-        let signal = entry.expect("a place that an id points to is taken").signal;
-        match &signal.body {
-            SignalBody::Text { text } => {
-                let indexed = Indexed::of(text, &signal.trigger.terms);
-                self.grams.remove(slot, indexed.grams);
-                self.words.remove(slot, indexed.terms);
+        self.lessons.retain(|_, corpus| {
+            for id in corpus
+                .of_lesson(id)
+                .map(|document| document.id)
+                .collect::<Vec<_>>()
+            {
+                Arc::make_mut(corpus).remove(id);
             }
-            SignalBody::Action { .. } => {
-                if let Some(of_scope) = self.actions.get_mut(&signal.scope) {
-                    of_scope.remove(&id);
-                    if of_scope.is_empty() {
-                        self.actions.remove(&signal.scope);
-                    }
-                }
-            }
-        }
-        true
-    }
-
-    /// Whether a signal is held as it is said here.
-    pub fn holds(&self, signal: &Arc<Signal>) -> bool {
-        let entry = self.entry(signal.id);
-        entry.is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal))
-    }
-
-    /// Gives a signal its embedding; whether the signal is held.
-    pub fn set_vector(&mut self, id: SignalId, vector: Vector) -> bool {
-        let entry = self.entry_mut(id);
-        entry.map(|entry| entry.vector = Some(vector)).is_some()
+            corpus.len() > 0
+        });
     }
 
     /// Returns whether a signal is held exactly like this, with these other claims.
-    pub fn holds_with(&self, signal: &Arc<Signal>, others: &[(Origin, Visibility)]) -> bool {
-        self.holds(signal)
-            && self
-                .entry(signal.id)
-                .is_some_and(|entry| *entry.others == *others)
+    pub fn holds(&self, signal: &Arc<Signal>, others: &[(Origin, Visibility)]) -> bool {
+        self.entry(signal)
+            .is_some_and(|entry| Arc::ptr_eq(&entry.signal, signal) && *entry.others == *others)
     }
 
     /// Returns whether a signal is held with another trigger or audience.
     pub fn matches_differently(&self, signal: &Signal) -> bool {
-        self.entry(signal.id).is_some_and(|Entry { signal: held, .. }| {
+        self.entry(signal).is_some_and(|Entry { signal: held, .. }| {
             (&held.trigger, held.share, held.author.tenant)
                 != (&signal.trigger, signal.share, signal.author.tenant)
         })
     }
 
     /// Returns whether a signal is held.
-    pub fn contains(&self, id: SignalId) -> bool {
-        self.places.contains_key(&id)
+    pub fn contains(&self, signal: &Signal) -> bool {
+        self.entry(signal).is_some()
     }
 
-    /// Returns whether a signal is a text without an embedding.
-    pub fn lacks_vector(&self, id: SignalId) -> bool {
-        let is_text = |entry: &Entry| matches!(entry.signal.body, SignalBody::Text { .. });
-        self.entry(id)
-            .is_some_and(|entry| entry.vector.is_none() && is_text(entry))
-    }
-
-    /// Returns the texts that have no embedding, in no order.
-    pub fn without_vector(&self) -> impl Iterator<Item = SignalId> {
-        self.places.keys().copied().filter(|id| self.lacks_vector(*id))
-    }
-
-    /// How many signals are held.
-    pub fn len(&self) -> usize {
-        self.places.len()
-    }
-
-    /// Whether none is.
+    /// Returns whether no signal is held.
     pub fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.actions.is_empty() && self.lessons.is_empty()
     }
 
-    /// The hashed words of a held signal, sorted; nothing for an action. By these two signals are compared when they are
-    /// packed.
-    pub fn terms(&self, id: SignalId) -> &[u32] {
-        self.entry(id).map_or(&[], |entry| &entry.terms)
+    /// Sets a document's embedding, and returns whether the document is held.
+    pub fn set_vector(&mut self, scope: &ScopePath, id: DocumentId, vector: Vector) -> bool {
+        self.lessons
+            .get_mut(scope)
+            .is_some_and(|corpus| Arc::make_mut(corpus).set_vector(id, vector))
     }
 
-    /// Tokens of every signal that is held, in no order.
-    pub fn sizes(&self) -> impl Iterator<Item = (SignalId, u32)> {
-        let signals = self.entries.iter().flatten().map(|entry| &entry.signal);
-        signals.map(|signal| (signal.id, u32::from(signal.tokens)))
+    /// Returns the documents of a lesson that have no embedding.
+    pub fn without_vector(&self, lesson: &Signal) -> BTreeSet<DocumentId> {
+        let documents = self
+            .lessons
+            .get(&lesson.scope)
+            .into_iter()
+            .flat_map(|corpus| corpus.of_lesson(lesson.id));
+        documents
+            .filter(|document| document.vector.is_none())
+            .map(|document| document.id)
+            .collect()
     }
 
-    fn entry(&self, id: SignalId) -> Option<&Entry> {
-        self.entries[*self.places.get(&id)? as usize].as_ref()
+    /// Returns a document's text.
+    pub fn text(&self, scope: &ScopePath, id: DocumentId) -> Option<String> {
+        self.lessons.get(scope)?.get(id).map(Document::text)
     }
 
-    fn entry_mut(&mut self, id: SignalId) -> Option<&mut Entry> {
-        self.entries[*self.places.get(&id)? as usize].as_mut()
+    /// Returns the lessons of exactly this scope that fit a task whatever its words, by ID from `start` and around.
+    pub fn lessons_from<'a>(
+        &'a self,
+        scope: &ScopePath,
+        start: SignalId,
+        query: &'a Query<'a>,
+    ) -> impl Iterator<Item = SignalId> + use<'a> {
+        let lessons = self
+            .lessons
+            .get(scope)
+            .into_iter()
+            .flat_map(move |corpus| corpus.lessons_from(start));
+        lessons
+            .filter(|lesson| query.admits(&lesson.entry))
+            .map(|lesson| lesson.id.lesson)
     }
-}
 
-/// What of a text goes into the lists; the length is that of its words alone.
-struct Indexed {
-    length: usize,
-    words: Vec<u32>,
-    /// Words and pairs.
-    terms: Vec<u32>,
-    grams: Vec<u32>,
-}
-
-impl Indexed {
-    fn of(text: &str, trigger: &[u32]) -> Self {
-        let words = words::words(text);
-        let mut terms = words.clone();
-        terms.extend(words::pairs(&words));
-        terms.extend(trigger);
-        let length = words.len();
-        let words = [&words, trigger].concat();
-        Self {
-            length,
-            words,
-            terms,
-            grams: words::grams(text),
+    fn entry(&self, signal: &Signal) -> Option<&Entry> {
+        match signal.body {
+            SignalBody::Text { .. } => Some(
+                &self
+                    .lessons
+                    .get(&signal.scope)?
+                    .get(DocumentId::of_lesson(signal.id))?
+                    .entry,
+            ),
+            SignalBody::Action { .. } => self.actions.get(&signal.scope)?.get(&signal.id),
         }
     }
 }

@@ -1,15 +1,11 @@
-//! What makes two signals the same: a canonical form that is hashed into the id, and a search for near-duplicates.
+//! The identity of a signal. Case and punctuation count, because a correction may change nothing else.
 //!
-//! Evidence pools by itself where two agents say the same in the same words, so the canonical form forgives what carries
-//! no meaning: case, spaces, sentence punctuation, the order of JSON keys. It keeps what does: numbers, operators, flags,
-//! dots and slashes inside names, and the `not` in `don't`. Rejected: stemming and dropping stop words here, which would
-//! give `use no cache` and `use caches` one id, and an id cannot be taken back. What is merely alike becomes an
-//! [`crate::facts::fact::Alias`], which can be ignored again; see [`near`].
+//! Up to knowledge format 3, a lesson's ID was the hash of its [`canonical_text`]. Such IDs remain valid.
 
 pub mod near;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Polarity, SignalBody};
+use anthill_contracts::knowledge::signal::{Polarity, Signal, SignalBody};
 use anthill_contracts::ports::tool::canonical_json;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde_json::Value;
@@ -17,8 +13,28 @@ use serde_json::Value;
 /// Symbols that stand for an operation or a unit, and so are words of their own.
 const OPERATORS: &str = "<>=+*%&|/\\~^$@#°€£±×÷≤≥≠";
 
-/// The id of a signal: the hash of its scope, its polarity and its canonical body.
+/// Returns the ID of a new signal: the hash of its scope, its polarity and its body.
 pub fn signal_id(scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
+    let Some(text) = body.text() else {
+        return legacy_id(scope, polarity, body);
+    };
+    let visible: String = text.chars().filter(|c| !is_invisible(*c)).collect();
+    let text = ComposingNormalizerBorrowed::new_nfc().normalize(visible.trim());
+    SignalId::of_parts(&[scope.as_str(), polarity.as_str(), "exact text", &text].map(str::as_bytes))
+}
+
+/// Returns whether a signal's ID is the hash of its content.
+pub fn has_valid_id(signal: &Signal) -> bool {
+    !has_legacy_id(signal) || signal.id == legacy_id(&signal.scope, signal.polarity, &signal.body)
+}
+
+/// Returns whether a valid signal is a lesson from knowledge format 3 or earlier.
+pub fn has_legacy_id(signal: &Signal) -> bool {
+    signal.id != signal_id(&signal.scope, signal.polarity, &signal.body)
+}
+
+/// Returns the ID that knowledge format 3 gave a signal.
+pub fn legacy_id(scope: &ScopePath, polarity: Polarity, body: &SignalBody) -> SignalId {
     let kind: &[u8] = match body {
         SignalBody::Text { .. } => b"text",
         SignalBody::Action { .. } => b"action",

@@ -32,6 +32,12 @@ pub const fn is_reserved(origin: Origin) -> bool {
 pub struct ScopeId(pub u64);
 
 impl ScopeId {
+    /// Stands for the tasks that a lesson matched, in the key of its comparison. No path has this number.
+    pub const MATCHED: Self = Self(1);
+
+    /// The same for the tasks that it did not match.
+    pub const UNMATCHED: Self = Self(2);
+
     /// The number of this path.
     pub fn of(path: &ScopePath) -> Self {
         Self::of_text(path.as_str())
@@ -113,6 +119,36 @@ impl Sums {
             y: u32::try_from(sum).unwrap_or(u32::MAX),
             adv: self.adv.saturating_add(adv),
         }
+    }
+
+    /// Adds a share of a run.
+    #[must_use]
+    pub fn with_weight(self, weight: f64, y: f64, adv: f64) -> Self {
+        let [n, y, adv] = [1.0, y, adv].map(|value| fixed::from_f64(weight * value));
+        Self::clamped(
+            i64::from(self.n) + n,
+            i64::from(self.y) + y,
+            self.adv.saturating_add(adv),
+        )
+    }
+
+    /// Adds a share of a run to sums that remember about the last five runs.
+    #[must_use]
+    pub fn with_recent(self, weight: f64, y: f64, adv: f64) -> Self {
+        self.scaled(1.0 - weight / 5.0).with_weight(weight, y, adv)
+    }
+
+    /// Multiplies the sums by a factor from 0 to 1.
+    #[must_use]
+    pub fn scaled(self, factor: f64) -> Self {
+        let [n, y, adv] =
+            [self.n.into(), self.y.into(), self.adv].map(|sum| fixed::from_f64(factor * fixed::to_f64(sum)));
+        Self::clamped(n, y, adv)
+    }
+
+    fn clamped(n: i64, y: i64, adv: i64) -> Self {
+        let [n, y] = [n, y.clamp(0, n)].map(|sum| u32::try_from(sum).unwrap_or(u32::MAX));
+        Self { n, y, adv }
     }
 
     /// The sums without some of their runs. Nothing is left if a change of regime has cut them to fewer.

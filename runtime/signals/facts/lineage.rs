@@ -149,19 +149,5 @@ pub fn aliases(replica: &Replica, signal: SignalId) -> Vec<SignalId> {
     same.into_iter().collect()
 }
 
-/// Returns, for each signal, the one that represents all signals that say the same: the smallest ID among them.
-pub fn representatives(replica: &Replica, signals: impl Iterator<Item = SignalId>) -> Vec<SignalId> {
-    let mut known: BTreeMap<SignalId, SignalId> = BTreeMap::new();
-    let representative = |signal: SignalId| {
-        known.get(&signal).copied().unwrap_or_else(|| {
-            let others = aliases(replica, signal);
-            let least = others.first().map_or(signal, |other| signal.min(*other));
-            known.extend(others.into_iter().map(|other| (other, least)));
-            least
-        })
-    };
-    signals.map(representative).collect()
-}
-
 #[cfg(test)]
 mod tests;

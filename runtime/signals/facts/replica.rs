@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
 use cells::Cells;
 use changes::Changes;
@@ -28,7 +28,7 @@ pub use cells::ORIGINS_PER_KEY_MAX;
 pub use history::{Earlier, History, RecordKey, Subject};
 pub use log::{Proof, STREAMS_MAX};
 pub use others::{OTHER_BYTES_MAX, OTHER_BYTES_PER_ORIGIN_MAX};
-pub use take::{CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, Fading, PARKED_MAX, SIGNALS_PER_TREE_MAX};
+pub use take::{ACTIONS_PER_TREE_MAX, CLAIMS_MAX, ENTRIES_PER_STREAM_MAX, FUTURE_MS_MAX, Fading, PARKED_MAX};
 
 pub use crate::facts::fact::Stream;
 
@@ -110,6 +110,8 @@ pub struct Replica {
     trees: BTreeSet<(ScopeId, SignalId)>,
     /// The signals whose body is an action.
     actions: BTreeSet<SignalId>,
+    /// The signals that each job proposed. Copies for reports lack it.
+    born: BTreeSet<(JobId, SignalId)>,
     /// The keys of `aliases` in reverse: the larger ID first.
     followers: BTreeSet<(SignalId, SignalId)>,
     history: History,
@@ -195,6 +197,34 @@ impl Replica {
             let exists = claims.any(|(origin, _)| self.history.has(Entry::Alias(alias, *origin)));
             exists.then_some(other)
         })
+    }
+
+    /// Returns whether an alias links two signals directly.
+    pub fn are_linked(&self, one: SignalId, other: SignalId) -> bool {
+        let alias = Alias {
+            stands: one.min(other),
+            follows: one.max(other),
+        };
+        let claims = self.aliases.get(&alias).map_or(&[][..], Claims::all);
+        claims
+            .iter()
+            .any(|(origin, _)| self.history.has(Entry::Alias(alias, *origin)))
+    }
+
+    /// Returns the signals that a job proposed.
+    pub fn born_in(&self, job: JobId) -> impl Iterator<Item = SignalId> {
+        self.born
+            .range((job, FIRST_ID)..=(job, LAST_ID))
+            .map(|(_, id)| *id)
+    }
+
+    /// Returns a signal's runs, summed over all its keys.
+    pub fn run_count(&self, signal: SignalId) -> u64 {
+        let cells = self
+            .cells
+            .slots_of(signal)
+            .flat_map(|slot| self.cells(self.cells.key_of(slot)));
+        cells.map(|(_, cell)| u64::from(cell.total)).sum()
     }
 
     /// Whether a signal is shown to no run: a tombstone stands on it, or on everybody who has proposed it.

@@ -113,7 +113,9 @@ impl Audience<'_> {
 fn has_helped(replica: &Replica, signal: &Signal) -> bool {
     let (home, tenant) = (ScopeId::of(&signal.scope), signal.author.tenant);
     let keys = replica.keys_of(signal.id);
-    let at_home = keys.iter().filter(|key| key.scope == home);
+    let at_home = keys
+        .iter()
+        .filter(|key| [home, ScopeId::UNMATCHED].contains(&key.scope));
     let cells = at_home.flat_map(|key| replica.cells(key));
     let inside = cells.filter(|(origin, _)| origin.tenant == tenant);
     let outcomes: u64 = inside.map(|(_, cell)| u64::from(cell.slow.y)).sum();

@@ -439,6 +439,7 @@ pub fn receipt(task_id: TaskId) -> Receipt {
         tokens: 12,
         polarity: Polarity::Do,
         body,
+        credit_milli: None,
         mean_micro: 52_000,
     };
     let text = SignalBody::Text {
@@ -461,6 +462,7 @@ pub fn receipt(task_id: TaskId) -> Receipt {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     }
 }
 

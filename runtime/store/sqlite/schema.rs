@@ -113,6 +113,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 8, and bundles may have cards, delegation and compaction.
 ",
+    "
+    -- Frames may have event format 9.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -30,6 +30,7 @@ fn open(number: usize) -> ReceiptRow {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     };
     ReceiptRow {
         receipt_id: receipt.receipt_id,

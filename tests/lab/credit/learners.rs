@@ -286,6 +286,7 @@ impl Learner for Ours {
                 mean: candidate.posterior.mean,
                 kept: draw::uniform(*b"keep", task.id, candidate.signal) > self.params.audit_share,
                 own: false,
+                lesson: None,
             })
             .collect();
         let kept = chosen.iter().zip(&self.shown).filter(|(_, shown)| shown.kept);

@@ -107,6 +107,7 @@ impl Node {
             mean: choice.mean,
             kept: true,
             own: false,
+            lesson: None,
         }];
         let run = Run {
             scope: turn.scope,

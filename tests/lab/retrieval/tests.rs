@@ -59,14 +59,12 @@ fn the_experiment_finds_pages_by_their_lines() {
         (5.0, 5.0),
         "the twin is left out"
     );
-    assert_eq!((figures["recall_at_1"], figures["recall_at_10_bm25"]), (1.0, 1.0));
+    assert_eq!((figures["recall_at_1"], figures["recall_at_10"]), (1.0, 1.0));
     assert!(figures["ndcg_at_10"] > 0.8 && figures["ndcg_at_10"] <= 1.0);
     assert!(
         (figures["p99_ms"] - 0.25).abs() < 1e-9,
         "each question takes one tick"
     );
-    assert!(figures["cap_exceeded"] < 0.5);
-    assert!((0.9..=1.0 + 1e-9).contains(&figures["packing_over_exact"]));
     assert!(report.targets.keys().all(|name| figures.contains_key(name)));
 }
 
@@ -88,14 +86,16 @@ fn long_texts_are_judged_by_what_is_no_signal() {
     let mut report = Report::new("retrieval", WorldPatch::default(), 1);
     Cut::of(&pages, 10_000).long_texts(&pages, &mut report);
     assert!(report.figures.is_empty(), "every text has become a signal");
-    let mut cut = Cut::of(&pages, 5);
+    let cut = Cut::of(&pages, 5);
     for page in &pages {
         let (signals, rest) = &cut.pages[page.name.as_str()];
-        assert_eq!((signals.len(), cut.index.len()), (1, 5));
+        assert_eq!(signals.len(), 1);
         assert!(page.body.ends_with(rest) && rest.len() < page.body.len());
     }
     cut.long_texts(&pages, &mut report);
-    for name in ["ndcg_long_at_10", "ndcg_long_at_10_unbounded"] {
-        assert!((report.figures[name] - 1.0).abs() < 1e-12, "{:?}", report.figures);
-    }
+    assert!(
+        (report.figures["ndcg_long_at_10"] - 1.0).abs() < 1e-12,
+        "{:?}",
+        report.figures
+    );
 }

@@ -222,6 +222,7 @@ fn report(number: usize, run: &Run, wall: u64) -> RunReport {
         tokens: 4,
         polarity: Polarity::Do,
         body: SignalBody::Text { text: String::new() },
+        credit_milli: None,
         mean_micro: 0,
     };
     let receipt = Receipt {
@@ -237,6 +238,7 @@ fn report(number: usize, run: &Run, wall: u64) -> RunReport {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     };
     let outcome = Outcome {
         receipt_id,

@@ -31,7 +31,7 @@ impl ExternalCalls<'_> {
         let scope = query.kind.clone().or_else(|| DEFAULT_KIND.parse().ok());
         let scope = scope.expect("the default kind is a scope");
         let tenant = self.caller.acting_tenant();
-        let task = self.arguments.params.stores_tasks.then(|| TaskExcerpt {
+        let task = Some(TaskExcerpt {
             text: excerpt(&query.task),
             digest: Digest::of_parts([tenant.as_str(), scope.as_str(), &query.task].map(str::as_bytes)),
         });

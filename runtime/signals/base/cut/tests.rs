@@ -346,7 +346,10 @@ fn a_snapshot_reads_the_same_after_every_kind_of_change_and_after_a_restart() {
         "Look for what caused the outage in the timeline first of the report.",
     );
     say(&mut live, ours, "Ask what caused the earlier outage.");
-    assert!(live.set_vector(early, Vector::new(vec![-1, -2, -3]).expect("a vector")));
+    assert!(live.set_vector(
+        crate::choice::retrieval::DocumentId::of_lesson(early),
+        Vector::new(vec![-1, -2, -3]).expect("a vector")
+    ));
     let third = live.snapshot(NOW + 2);
     assert_ne!(third.view, first.view, "many changes renew the estimates");
     assert_eq!(considered(&mut live, &third)[0].len(), expected[0][0].len() + 2);
@@ -362,7 +365,10 @@ fn a_snapshot_reads_the_same_after_every_kind_of_change_and_after_a_restart() {
         now: NOW,
         ..Opening::default()
     });
-    restarted.set_vector(early, Vector::new(vec![-1, -2, -3]).expect("a vector"));
+    restarted.set_vector(
+        crate::choice::retrieval::DocumentId::of_lesson(early),
+        Vector::new(vec![-1, -2, -3]).expect("a vector"),
+    );
     restarted.pin(&second);
     let stored = live.history().take_unsaved().into_iter();
     restarted.history().restore(

@@ -57,7 +57,7 @@ fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
     }
 }
 
-fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
+pub(in crate::base) fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
     let (at, outcome) = (receipt.at, outcome(&receipt, succeeded));
     let report = RunReport {
         receipt,
@@ -118,7 +118,7 @@ fn a_pin_overrides_evidence_and_outlasts_it_but_not_a_revocation() {
     assert!(times(&work(&mut base, 200..300, fails_with_it), lesson) > 90);
     let state =
         |base: &KnowledgeBase, tenant, now| base.show(lesson, tenant, now).expect("it is known").row.state;
-    assert_eq!(state(&base, tenant() + 1, NOW), SignalState::Quarantined);
+    assert_eq!(state(&base, tenant() + 1, NOW), SignalState::Probation);
 
     base.pin_lesson(tenant(), lesson, false, NOW)
         .expect("it is a lesson");
@@ -193,24 +193,26 @@ fn a_proven_lesson_without_the_words_of_the_task_is_found_among_hundreds() {
     base.tick(NOW + crate::base::VIEW_MS);
     let shown = work(&mut base, 60..160, |shown| shown.contains(&lesson));
     assert!(times(&shown, lesson) > 80, "{}", times(&shown, lesson));
-    let tried: std::collections::BTreeSet<_> = shown.iter().flatten().collect();
-    assert!(tried.len() > 200, "{}", tried.len());
+    assert!(
+        shown.iter().flatten().count() < 150,
+        "lessons that match nothing are rarely tried"
+    );
 }
 
 #[test]
-fn options_have_a_limit() {
+fn a_further_option_evicts_the_least_used() {
     let mut base = base(1);
-    for number in 0..=OPTIONS_MAX {
-        let query = RecallQuery {
-            options: vec![number.to_string()],
-            ..RecallQuery::default()
-        };
-        let recall = ExternalRecall::new(query, scope(), TenantId::default(), "key", 0);
-        assert_eq!(
-            base.add_options(&recall, &mut Vec::new(), NOW).is_ok(),
-            number < OPTIONS_MAX
-        );
+    let (receipt, _) = recall(&mut base, &["used"], 0, NOW);
+    conclude(&mut base, receipt, true);
+    for number in 1..2 * OPTIONS_MAX as u64 {
+        recall(&mut base, &[&number.to_string()], number.into(), NOW + number);
     }
+    assert_eq!(base.replica().actions().count(), OPTIONS_MAX);
+    assert!(
+        base.replica()
+            .actions()
+            .any(|option| option.body == action("used"))
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Search structures, one set per scope tree, so that a task pays only for the signals of its own tree.
 //!
-//! A tree's index and its near-duplicate finder are built from the replica on first use, and maintained from then on.
+//! A tree's index is built from the replica on first use, and maintained from then on.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,23 +8,22 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use anthill_contracts::id::{ScopePath, SignalId};
-use anthill_contracts::knowledge::signal::{Signal, SignalBody};
+use anthill_contracts::knowledge::signal::{Origin, Signal};
 
 use super::Holdings;
-use crate::choice::retrieval::{Hidden, Index, Query, Vector};
+use crate::choice::retrieval::{DocumentId, Hidden, Index, Query, Vector};
 use crate::choice::{hygiene, route};
-use crate::facts::dedup::near::NearDuplicates;
-use crate::facts::fact::{Alias, ScopeId};
-use crate::facts::replica::{Earlier, Subject};
+use crate::facts::dedup::near::says_the_same;
+use crate::facts::fact::{Alias, Fact, Other, ScopeId};
+use crate::facts::notes;
+use crate::facts::replica::{Earlier, Replica, Subject};
 
 /// The search structures of the trees that have been used.
 #[derive(Default)]
 pub(super) struct Search {
-    /// Shared with copies for reports; a change copies an index only while a report holds it.
-    indexes: BTreeMap<ScopeId, Arc<Index>>,
-    near: BTreeMap<ScopeId, NearDuplicates>,
+    indexes: BTreeMap<ScopeId, Index>,
     /// Indexed texts without an embedding; `None` until embeddings are asked for.
-    unembedded: Option<BTreeSet<SignalId>>,
+    unembedded: Option<BTreeSet<DocumentId>>,
     /// The number of embeddings that were set.
     pub(super) embeddings: u64,
 }
@@ -33,7 +32,7 @@ impl Search {
     /// Returns a copy that can only answer queries of this scope.
     pub(super) fn for_reading(&self, scope: Option<&ScopePath>) -> Self {
         let tree = scope.map(ScopeId::tree_of);
-        let index = tree.and_then(|tree| Some((tree, Arc::clone(self.indexes.get(&tree)?))));
+        let index = tree.and_then(|tree| Some((tree, self.indexes.get(&tree)?.clone())));
         Self {
             indexes: index.into_iter().collect(),
             ..Self::default()
@@ -49,57 +48,90 @@ impl Holdings {
             return;
         }
         let mut index = Index::new(&self.params);
-        let mut signals: Vec<_> = self.replica.tree(tree).collect();
-        // In this order every posting is appended to its list.
-        signals.sort_by_key(|signal| &signal.scope);
-        for signal in signals.into_iter().filter(|signal| self.is_searchable(signal)) {
-            index.insert(signal);
-            index.set_others(signal.id, self.replica.other_tenants(signal));
+        for signal in self
+            .replica
+            .tree(tree)
+            .filter(|signal| self.is_searchable(signal))
+        {
+            insert(&mut index, &self.replica, signal);
         }
         // Callers can name any number of scopes without signals.
         if !index.is_empty() {
-            self.search.indexes.insert(tree, Arc::new(index));
+            self.search.indexes.insert(tree, index);
         }
     }
 
     /// Returns the signals that fit a task, in the version being read. The task's tree must be indexed.
-    pub(in crate::base) fn candidates(&self, query: &Query<'_>) -> Vec<(SignalId, f64)> {
+    pub(in crate::base) fn candidates(&self, query: &Query<'_>, tenant: u128) -> Vec<(SignalId, f64)> {
         let tree = ScopeId::tree_of(query.scope);
         let (mut signals, vectors) = self.replica.history().added_to(tree);
         let was_visible = |id: SignalId| {
             let mut claims = self.replica.claims(id);
             claims.any(|claim| query.audience.sees(claim.author, claim.share))
         };
-        let Some(mut index) = self
-            .search
-            .indexes
-            .get(&tree)
-            .map(|index| Cow::Borrowed(&**index))
-        else {
+        let Some(mut index) = self.search.indexes.get(&tree).map(Cow::Borrowed) else {
             return Vec::new();
         };
         // Rarely, a claim that arrived later has replaced the one that this version has.
         for signal in signals.iter().filter_map(|id| self.replica.signal(*id)) {
             if index.matches_differently(signal) {
-                let index = index.to_mut();
-                index.insert(signal);
-                index.set_others(signal.id, self.replica.other_tenants(signal));
+                index.to_mut().insert(signal, self.replica.other_tenants(signal));
             }
         }
         signals.retain(|id| !was_visible(*id));
-        index.candidates_without(query, &Hidden { signals, vectors })
+        index.candidates(query, &Hidden { signals, vectors }, &|id| {
+            self.is_in_use(id, tenant)
+        })
     }
 
-    /// Returns texts that a task could be shown whatever its words, as [`Index::sample`] does.
-    pub(in crate::base) fn sample(&self, query: &Query<'_>, start: f64, max: usize) -> Vec<SignalId> {
-        let index = self.search.indexes.get(&ScopeId::tree_of(query.scope));
-        index.map_or_else(Vec::new, |index| index.sample(query, start, max))
+    /// Returns the lessons of a scope that a task could be shown whatever its words, by ID from `start` and around.
+    pub(in crate::base) fn lessons_from<'a>(
+        &'a self,
+        scope: &'a ScopePath,
+        start: SignalId,
+        query: &'a Query<'a>,
+    ) -> impl Iterator<Item = SignalId> {
+        let index = self.search.indexes.get(&ScopeId::tree_of(scope));
+        let lessons = index
+            .into_iter()
+            .flat_map(move |index| index.lessons_from(scope, start, query));
+        lessons.filter(|id| {
+            query
+                .audience
+                .tenants
+                .iter()
+                .all(|tenant| self.is_in_use(*id, *tenant))
+        })
     }
 
-    /// Returns the hashed words of an indexed signal.
-    pub(in crate::base) fn terms(&self, signal: &Signal) -> &[u32] {
-        let index = self.search.indexes.get(&ScopeId::tree_of(&signal.scope));
-        index.map_or(&[], |index| index.terms(signal.id))
+    /// Returns a lesson if a task could be shown it whatever its words.
+    pub(in crate::base) fn usable_lesson(&self, id: SignalId, query: &Query<'_>) -> Option<&Arc<Signal>> {
+        let lesson = self
+            .replica
+            .signal(id)
+            .filter(|signal| signal.body.text().is_some() && query.fits(signal))?;
+        let is_indexed = self
+            .search
+            .indexes
+            .get(&ScopeId::tree_of(&lesson.scope))?
+            .contains(lesson);
+        (is_indexed && query.audience.tenants.iter().all(|tenant| self.has(*tenant, id))).then_some(lesson)
+    }
+
+    /// Keeps running jobs from finding a lesson by the task in a note. Call it before the note enters the replica.
+    pub(in crate::base) fn hide_from_snapshots(&mut self, note: &Other, origin: Origin) {
+        let lesson = note.about.and_then(|id| self.replica.signal(id));
+        let Some((lesson, (_, task))) = lesson.zip(notes::task(note)) else {
+            return;
+        };
+        if !notes::of(&self.replica, notes::TASK, lesson.id, origin.tenant)
+            .filter_map(notes::task)
+            .any(|(_, known)| known == task)
+        {
+            let document = DocumentId::of_task(lesson.id, origin.tenant, task);
+            let subject = Subject::Signal(ScopeId::tree_of(&lesson.scope), document.hash, origin);
+            self.replica.history_mut().record(subject, Earlier::Absent);
+        }
     }
 
     /// Makes a signal searchable and returns its near duplicates; `None` if its text may not be shown to agents.
@@ -107,77 +139,48 @@ impl Holdings {
     /// Such a signal came from a node that does not check its contributions. The fact is kept and passed on, because versions
     /// differ in what they check, and replicas must not differ.
     pub(in crate::base) fn admit(&mut self, id: SignalId) -> Option<Vec<Alias>> {
-        let signal = self.replica.signal(id).filter(|signal| !is_internal(signal));
-        let Some(signal) = signal.cloned() else {
+        self.reindex(id);
+        let Some(signal) = self.replica.signal(id).filter(|signal| !is_internal(signal)) else {
             return Some(Vec::new());
         };
-        if !self.is_searchable(&signal) {
-            // Another node may have claimed it earlier in acceptable words.
-            self.unindex(id);
-            return None;
-        }
-        let tree = ScopeId::tree_of(&signal.scope);
-        if self.search.unembedded.is_some() {
-            self.index_tree(&signal.scope);
-        }
-        if let Some(index) = self.search.indexes.get_mut(&tree) {
-            let others = self.replica.other_tenants(&signal);
-            if !index.holds_with(&signal, &others) {
-                let index = Arc::make_mut(index);
-                index.insert(&signal);
-                index.set_others(id, others);
-            }
-            if let Some(unembedded) = self.search.unembedded.as_mut().filter(|_| index.lacks_vector(id)) {
-                unembedded.insert(id);
-            }
-        }
-        // Actions have no near duplicates.
-        let near = self.search.near.get_mut(&tree);
-        Some(near.map_or_else(Vec::new, |near| near.insert(&signal)))
-    }
-
-    /// Builds the near-duplicate finder of a text's tree unless it exists. Call it before the text enters the replica.
-    pub(in crate::base) fn prepare_for(&mut self, signal: &Signal) {
-        let tree = ScopeId::tree_of(&signal.scope);
-        if matches!(signal.body, SignalBody::Action { .. }) || self.search.near.contains_key(&tree) {
-            return;
-        }
-        let mut near = NearDuplicates::default();
-        for signal in self
-            .replica
-            .tree(tree)
-            .filter(|signal| self.is_searchable(signal))
-        {
-            near.insert(signal);
-        }
-        self.search.near.insert(tree, near);
-    }
-
-    /// Removes a signal from all search structures.
-    pub(in crate::base) fn unindex(&mut self, id: SignalId) {
-        for index in self
+        let index = self
             .search
             .indexes
-            .values_mut()
-            .filter(|index| index.contains(id))
-        {
-            Arc::make_mut(index).remove(id);
-        }
-        self.search.indexes.retain(|_, index| !index.is_empty());
-        for near in self.search.near.values_mut() {
-            near.remove(id);
-        }
-        if let Some(unembedded) = &mut self.search.unembedded {
-            unembedded.remove(&id);
-        }
+            .get(&ScopeId::tree_of(&signal.scope))
+            .filter(|index| index.contains(signal))?;
+        let near = index
+            .neighbours(signal)
+            .into_iter()
+            .filter(|other| says_the_same(signal, other));
+        Some(
+            near.map(|other| Alias {
+                stands: id.min(other.id),
+                follows: id.max(other.id),
+            })
+            .collect(),
+        )
     }
 
-    /// Updates the index after a claim of a signal was removed.
+    /// Updates the index after a signal's claims or tasks have changed.
     pub(in crate::base) fn reindex(&mut self, id: SignalId) {
-        if self.replica.signal(id).is_some() {
-            self.admit(id);
-        } else {
-            self.unindex(id);
+        let Some(signal) = self
+            .replica
+            .signal(id)
+            .filter(|signal| self.is_searchable(signal))
+            .cloned()
+        else {
+            self.search.indexes.retain(|_, index| {
+                index.remove(id);
+                !index.is_empty()
+            });
+            return;
+        };
+        self.index_tree(&signal.scope);
+        if let Some(index) = self.search.indexes.get_mut(&ScopeId::tree_of(&signal.scope)) {
+            insert(index, &self.replica, &signal);
+            if let Some(unembedded) = &mut self.search.unembedded {
+                unembedded.extend(index.without_vector(&signal));
+            }
         }
     }
 
@@ -185,12 +188,11 @@ impl Holdings {
     pub(in crate::base) fn readmit(&mut self) {
         let mut stale = Vec::new();
         for (tree, index) in &self.search.indexes {
-            let is_stale =
-                |signal: &&Arc<Signal>| !index.holds_with(signal, &self.replica.other_tenants(signal));
+            let is_stale = |signal: &&Arc<Signal>| !index.holds(signal, &self.replica.other_tenants(signal));
             stale.extend(self.replica.tree(*tree).filter(is_stale).map(|signal| signal.id));
         }
         for id in stale {
-            self.admit(id);
+            self.reindex(id);
         }
     }
 
@@ -199,47 +201,56 @@ impl Holdings {
     pub(in crate::base) fn without_vector(
         &mut self,
         max: usize,
-        after: Option<SignalId>,
-    ) -> Vec<(SignalId, String)> {
+        after: Option<DocumentId>,
+    ) -> Vec<(DocumentId, String)> {
         if self.search.unembedded.is_none() {
-            let scopes: BTreeSet<ScopePath> = self
+            self.search.unembedded = Some(BTreeSet::new());
+            let lessons = self
                 .replica
                 .signals()
-                .map(|signal| signal.scope.clone())
-                .collect();
-            for scope in &scopes {
-                self.index_tree(scope);
+                .filter(|signal| signal.body.text().is_some());
+            for id in lessons.map(|lesson| lesson.id).collect::<Vec<_>>() {
+                self.reindex(id);
             }
-            let texts = self
-                .search
-                .indexes
-                .values()
-                .flat_map(|index| index.without_vector());
-            self.search.unembedded = Some(texts.collect());
         }
-        let ids = self.search.unembedded.iter();
-        let ids = ids.flat_map(|ids| ids.range((after.map_or(Unbounded, Excluded), Unbounded)));
-        let texts = ids.filter_map(|id| match &self.replica.signal(*id)?.body {
-            SignalBody::Text { text } => Some((*id, text.clone())),
-            SignalBody::Action { .. } => None,
-        });
-        texts.take(max).collect()
+        let mut unembedded = self.search.unembedded.take().unwrap_or_default();
+        let mut texts = Vec::new();
+        let mut from = after.map_or(Unbounded, Excluded);
+        while let Some(id) = unembedded
+            .range((from, Unbounded))
+            .next()
+            .copied()
+            .filter(|_| texts.len() < max)
+        {
+            let scope = self.replica.signal(id.lesson).map(|lesson| &lesson.scope);
+            match scope.and_then(|scope| self.search.indexes.get(&ScopeId::tree_of(scope))?.text(scope, id)) {
+                Some(text) => texts.push((id, text)),
+                None => drop(unembedded.remove(&id)),
+            }
+            from = Excluded(id);
+        }
+        self.search.unembedded = Some(unembedded);
+        texts
     }
 
-    /// Sets a signal's embedding. Returns whether the signal is searchable.
-    pub(in crate::base) fn set_vector(&mut self, id: SignalId, vector: Vector) -> bool {
-        let Some(scope) = self.replica.signal(id).map(|signal| signal.scope.clone()) else {
+    /// Sets a document's embedding. Returns whether the document is searchable.
+    pub(in crate::base) fn set_vector(&mut self, id: DocumentId, vector: Vector) -> bool {
+        let Some(scope) = self.replica.signal(id.lesson).map(|signal| signal.scope.clone()) else {
             return false;
         };
         self.index_tree(&scope);
         let tree = ScopeId::tree_of(&scope);
-        let index = self.search.indexes.get_mut(&tree);
-        if !index.is_some_and(|index| Arc::make_mut(index).set_vector(id, vector)) {
+        if !self
+            .search
+            .indexes
+            .get_mut(&tree)
+            .is_some_and(|index| index.set_vector(&scope, id, vector))
+        {
             return false;
         }
         self.replica
             .history_mut()
-            .record(Subject::Embedding(tree, id), Earlier::Absent);
+            .record(Subject::Embedding(tree, id.hash), Earlier::Absent);
         self.search.embeddings += 1;
         if let Some(unembedded) = &mut self.search.unembedded {
             unembedded.remove(&id);
@@ -256,4 +267,22 @@ impl Holdings {
 /// Returns whether a signal is a model choice or an outage, neither of which is searched for or shown to agents.
 fn is_internal(signal: &Signal) -> bool {
     route::is_choice(&signal.body) || signal.body.is_outage()
+}
+
+/// Returns the signal whose entry in the index depends on a fact.
+pub(in crate::base) fn indexed_signal(fact: &Fact) -> Option<SignalId> {
+    match fact {
+        Fact::Signal { signal, .. } => Some(signal.id),
+        Fact::Other { other, .. } if [notes::TASK, notes::EVICTION].contains(&other.kind) => other.about,
+        _ => None,
+    }
+}
+
+fn insert(index: &mut Index, replica: &Replica, signal: &Arc<Signal>) {
+    index.insert(signal, replica.other_tenants(signal));
+    let links = replica.others_about(signal.id, notes::TASK);
+    index.set_tasks(
+        signal,
+        links.filter_map(|(origin, note)| Some((origin.tenant, notes::task(note)?.1))),
+    );
 }

@@ -1,6 +1,6 @@
 //! A survey must lead to what a tick does, whatever happens while it runs.
 
-use anthill_contracts::knowledge::signal::Polarity;
+use anthill_contracts::id::SignalId;
 
 use super::*;
 use crate::base::external::tests::{NOW, base, teach, tenant, work};
@@ -24,20 +24,12 @@ fn surveyed(base: &mut KnowledgeBase, now: u64) -> Vec<Fact> {
     facts
 }
 
-fn has_warning(base: &KnowledgeBase) -> bool {
-    base.replica()
-        .signals()
-        .any(|signal| signal.polarity == Polarity::Avoid)
-}
-
 #[test]
-fn a_survey_mirrors_and_forgets_as_a_tick_does() {
-    let [(mut ticking, _), (mut surveying, [good, _])] = [learned(), learned()];
+fn a_survey_forgets_as_a_tick_does() {
+    let [(mut ticking, _), (mut surveying, _)] = [learned(), learned()];
     let soon = NOW + VIEW_MS;
     assert_eq!(surveyed(&mut surveying, soon), ticking.tick(soon).facts);
-    assert!(has_warning(&surveying));
     assert_eq!(surveying.views.get(tenant()), ticking.views.get(tenant()));
-    assert_eq!(surveying.proven.values().flatten().collect::<Vec<_>>(), [&good]);
     assert_eq!(
         surveying.survey(soon).node_stats().signals,
         ticking.node_stats(soon).signals
@@ -91,5 +83,5 @@ fn a_revocation_during_a_survey_voids_its_findings() {
     let mut findings = base.survey(NOW).run();
     base.revoke(&Revocation::Signal(bad), Why::Erasure, tenant(), NOW);
     assert_eq!(base.adopt(&mut findings, NOW), []);
-    assert!(!has_warning(&base) && base.views.get(tenant()).is_none());
+    assert!(base.views.get(tenant()).is_none());
 }

@@ -55,6 +55,7 @@ impl Fleet {
                     mean: 0.3,
                     kept: self.random.f64() >= 0.1,
                     own: false,
+                    lesson: None,
                 })
                 .collect();
             let added: f64 = kind

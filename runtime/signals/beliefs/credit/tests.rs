@@ -19,6 +19,7 @@ fn shown(number: u8, mean: f64) -> Shown {
         mean,
         kept: true,
         own: false,
+        lesson: None,
     }
 }
 

@@ -26,8 +26,9 @@ fn signal(name: &str, parents: Vec<SignalId>) -> Signal {
         id: SignalId::of_parts(&[name.as_bytes()]),
         scope: "read/html".parse().expect("a path"),
         polarity: Polarity::Do,
-        body: SignalBody::Text {
-            text: name.to_owned(),
+        body: SignalBody::Action {
+            schema: name.to_owned(),
+            args: "{}".to_owned(),
         },
         tokens: 10,
         trigger: Trigger::default(),
@@ -244,35 +245,6 @@ fn a_tombstone_quarantines_whatever_the_evidence_says() {
         (standing.state, standing.reasons[0]),
         (SignalState::Quarantined, Reason::Revoked)
     );
-}
-
-#[test]
-fn advice_that_harms_becomes_a_warning_once() {
-    let mut stage = Stage::new();
-    let twin_of = |stage: &Stage| {
-        let view = BeliefCache::of(&stage.replica, node(1, 1), NOW, &stage.params);
-        twin(&stage.replica, &view, stage.signal.id, NOW, &stage.params)
-    };
-    stage.works(node(1, 2), 20);
-    stage.used(node(1, 1), 20, -0.4, 0);
-    assert_eq!(twin_of(&stage), None, "it is not confirmed yet");
-    stage.used(node(1, 2), 2, -0.4, 0);
-    let proposal = twin_of(&stage).expect("two origins have seen it harm");
-    assert_eq!(proposal.polarity, Polarity::Avoid);
-    assert_eq!(proposal.parents, [stage.signal.id]);
-    let warning = Signal {
-        polarity: Polarity::Avoid,
-        ..signal("warning", vec![stage.signal.id])
-    };
-    let stamp = stage.stamp();
-    stage.replica.merge(
-        Fact::Signal {
-            stamp,
-            signal: Box::new(warning),
-        },
-        NOW,
-    );
-    assert_eq!(twin_of(&stage), None, "there is one already");
 }
 
 #[test]

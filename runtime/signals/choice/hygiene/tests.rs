@@ -7,6 +7,7 @@ use anthill_contracts::ports::clock::Timestamp;
 use proptest::prelude::*;
 
 use super::*;
+use crate::facts::dedup::signal_id;
 use crate::facts::redact::redact;
 
 fn text(text: &str) -> SignalBody {
@@ -43,6 +44,7 @@ fn exposure(polarity: Polarity, body: SignalBody) -> Exposure {
         tokens: 10,
         polarity,
         body,
+        credit_milli: None,
         mean_micro: 0,
     }
 }

@@ -1,233 +1,333 @@
-//! Ranks the signals that the gate lets through: actions by their scopes, texts by two votes that are fused.
+//! Ranks lessons by their similarity to a task, on a scale from 0 to 1 that allows a threshold.
 //!
-//! Words that fit are cheap, so one node could fill every rank with texts that were made for that. Of each node the best few come
-//! first, and the rest of what it has said behind those of all others. Rejected: to rank by trust, of which a new text has as much as
-//! its node; by then it would have taken the place of what others have learned.
+//! Keyword similarity is the mean of two cosines, over word stems and over character 4-grams. Only the task's terms are weighted
+//! by inverse document frequency (as in the SMART scheme `lnc.ltc`). With embeddings, their cosine counts as much again. A first
+//! pass estimates the similarity from the task's rarest terms, and the best documents are then scored exactly.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::Signal;
 
-use super::asked::{Asked, Hidden, Query};
-use super::postings::full;
-use super::{ACTIONS_MAX, CANDIDATES_MAX, Entry, Gate, Index, Vector};
+use super::asked::beginning;
+use super::corpus::{Corpus, Document};
+use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, words};
 
-/// Texts of one node that come before the rest of what it has said.
-const FIRST_OF_NODE: usize = CANDIDATES_MAX / 4;
+/// Most lessons that a query returns.
+pub const CANDIDATES_MAX: usize = 32;
 
-/// What a text scores, and its place.
-type Scored = (f32, u32);
+/// Most candidates from one source on one node, and from one node. Matching words are cheap, so a writer could fill all ranks.
+const PER_WRITER_MAX: usize = CANDIDATES_MAX / 2;
+const PER_NODE_MAX: usize = CANDIDATES_MAX * 3 / 4;
 
-/// The largest scores of those that were noted, and some more.
-#[derive(Default)]
-struct Best {
-    found: Vec<Scored>,
-    least: f32,
+/// Most documents of one lesson that are scored exactly, and most lessons that are returned although they are out of use.
+const PER_LESSON_MAX: usize = 4;
+const UNUSABLE_MAX: usize = 4;
+
+/// Most postings that the first pass visits for a task, and for the duplicates of a lesson.
+const VISITS_MAX: usize = 100_000;
+const DUPLICATE_VISITS_MAX: usize = 2_000;
+
+/// Imagined documents without a term. Otherwise the words of a kind's only lesson would all look common.
+const SMOOTHING: f32 = 50.0;
+
+/// A task with more words has a lower threshold for its best few lessons, since a short rule can match only a part of it.
+const SHORT_TASK_WORDS: f64 = 16.0;
+const PARTIAL_MATCHES_MAX: usize = 2;
+
+/// A corpus, and by slot the documents that do not exist for the query.
+struct VisibleCorpus<'a> {
+    corpus: &'a Corpus,
+    absent: Vec<bool>,
 }
 
-impl Best {
-    /// Notes a text, where it may be one of the best `max`.
-    fn note(&mut self, scored: Scored, max: usize, order: impl Fn(&Scored, &Scored) -> Ordering) {
-        if scored.0 < self.least {
-            return;
-        }
-        self.found.push(scored);
-        if self.found.len() == 4 * max {
-            self.keep(max, order);
-        }
-    }
-
-    /// Keeps only the best `max`. What is below them never comes back.
-    fn keep(&mut self, max: usize, order: impl Fn(&Scored, &Scored) -> Ordering) {
-        if self.found.len() > max {
-            let (_, worst, _) = self.found.select_nth_unstable_by(max - 1, order);
-            self.least = worst.0;
-            self.found.truncate(max);
-        }
-    }
+/// A task's terms that occur in a corpus.
+struct WeightedTerms {
+    /// Sorted by term, and scaled so that the words and the 4-grams each have length 1.
+    weights: Vec<(u32, f32)>,
+    /// The rarest of them, which the first pass uses.
+    rarest: Vec<(u32, f32)>,
 }
 
 impl Index {
-    /// The signals that fit a task, the most relevant first, with their relevance from 0 to 1: every action that fits
-    /// with 1, and at most [`CANDIDATES_MAX`] texts, a quarter of them from one node where others have said enough.
-    pub fn candidates(&self, query: &Query<'_>) -> Vec<(SignalId, f64)> {
-        self.candidates_without(query, &Hidden::default())
-    }
-
-    /// Returns the candidates of an index that lacks the hidden parts.
-    pub fn candidates_without(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
-        let absent = self.absent(query, hidden);
-        let asked = Asked::of(self, query, &absent);
-        let mut found = self.fitting_actions(query, &asked, hidden);
+    /// Returns the signals that fit a task, with their relevance: the actions with 1, then the lessons, best first. Lessons that
+    /// are not `is_usable` take no place from the others.
+    pub fn candidates(
+        &self,
+        query: &Query<'_>,
+        hidden: &Hidden,
+        is_usable: &dyn Fn(SignalId) -> bool,
+    ) -> Vec<(SignalId, f64)> {
+        let terms = words::terms(beginning(query.text), &[]);
+        let is_triggered =
+            |wanted: &[u32]| wanted.is_empty() || wanted.iter().any(|word| words::contains(&terms, *word));
+        let actions = query
+            .scope
+            .lineage()
+            .filter_map(|scope| self.actions.get(&scope))
+            .flatten();
+        let actions = actions.filter(|(id, entry)| {
+            !hidden.signals.contains(id) && query.admits(entry) && is_triggered(&entry.signal.trigger.terms)
+        });
+        let mut found: Vec<_> = actions.map(|(id, _)| (*id, 1.0)).take(ACTIONS_MAX).collect();
         if query.reads_text {
-            found.extend(self.fitting_texts(query, &asked, &self.open(query, &absent), hidden));
+            found.extend(self.matches(query, &terms, hidden, is_usable));
         }
         found
     }
 
-    /// Returns at most `max` texts that pass the gate, in a row from the place that `start`, from 0 to 1, selects.
-    pub fn sample(&self, query: &Query<'_>, start: f64, max: usize) -> Vec<SignalId> {
-        let open = self.open(query, &self.absent(query, &Hidden::default()));
-        let before = start * open.len() as f64;
-        let first = (0..open.len()).take_while(|nth| (*nth as f64) < before).count();
-        let slots = open[first..].iter().chain(&open[..first]);
-        slots
-            .take(max)
-            .map(|slot| self.gates[*slot as usize].id)
-            .collect()
-    }
-
-    fn fitting_actions(&self, query: &Query<'_>, asked: &Asked<'_>, hidden: &Hidden) -> Vec<(SignalId, f64)> {
-        let of_lineage = query.scope.lineage().filter_map(|scope| self.actions.get(&scope));
-        let ids = of_lineage.flatten().filter(|id| !hidden.signals.contains(id));
-        ids.filter_map(|id| self.entry(*id))
-            .filter(|entry| query.admits(entry) && asked.has_any_of(&entry.terms))
-            .map(|entry| (entry.signal.id, 1.0))
-            .take(ACTIONS_MAX)
-            .collect()
-    }
-
-    fn fitting_texts(
-        &self,
-        query: &Query<'_>,
-        asked: &Asked<'_>,
-        open: &[u32],
-        hidden: &Hidden,
-    ) -> Vec<(SignalId, f64)> {
-        if asked.all.is_empty() && query.vector.is_none() {
-            return self.admitted_texts(open);
-        }
-        let scopes: Vec<u32> = self.lineage(query).collect();
-        let word_scores = asked.word_corpus.scores(&asked.words, &scopes);
-        let gram_scores = asked.gram_corpus.scores(&asked.grams, &scopes);
-        let first = self.ranked(&word_scores, open);
-        let second = self.second_vote(&gram_scores, open, query.vector, hidden);
-        let weight = self.tuning.second_weight;
-        let mut fused: BTreeMap<u32, f32> = BTreeMap::new();
-        for (weight, ranking) in [(1.0, &first), (weight, &second)] {
-            for (rank, slot) in (1_u16..).zip(ranking) {
-                *fused.entry(*slot).or_default() += weight / (self.tuning.rank_offset + f32::from(rank));
-            }
-        }
-        let best = (1.0 + weight) / (self.tuning.rank_offset + 1.0);
-        let gate = |slot: u32| &self.gates[slot as usize];
-        let mut found: Vec<Scored> = fused
-            .into_iter()
-            .map(|(slot, score)| (score / best, slot))
+    /// Returns the lessons of a lesson's scope that share most of its rare terms.
+    pub fn neighbours(&self, lesson: &Signal) -> Vec<&Signal> {
+        let corpus = self.lessons.get(&lesson.scope);
+        let Some((corpus, own)) =
+            corpus.and_then(|corpus| Some((corpus, corpus.get(DocumentId::of_lesson(lesson.id))?)))
+        else {
+            return Vec::new();
+        };
+        let mut lists: Vec<&[u32]> = words::split(&own.terms)[0]
+            .iter()
+            .map(|term| corpus.postings(*term))
             .collect();
-        found.sort_unstable_by(|a, b| self.order(*a, *b));
-        let gram_full = full(&asked.grams).max(f32::MIN_POSITIVE);
-        let fits = |place: usize| {
-            let Some(entry) = &self.entries[place] else {
-                return false;
-            };
-            let grams = gram_scores.get(place).map_or(0.0, |score| score / gram_full);
-            let nearness = query
-                .vector
-                .and_then(|vector| self.nearness(entry, vector, hidden))
-                .unwrap_or(0.0);
-            f64::from(grams.max(nearness)) >= self.relevance_min
-                || asked.match_with(entry) >= self.relevance_min
-        };
-        in_turn(found, |(_, slot)| gate(*slot).author.node)
-            .filter(|(_, slot)| fits(*slot as usize))
-            .take(CANDIDATES_MAX)
-            .map(|(score, slot)| (gate(slot).id, f64::from(score.min(1.0))))
-            .collect()
-    }
-
-    /// How near an embedding is to that of a task; nothing where the signal has none, or one of another model.
-    fn nearness(&self, entry: &Entry, vector: &Vector, hidden: &Hidden) -> Option<f32> {
-        let held = entry
-            .vector
-            .as_ref()
-            .filter(|_| !hidden.vectors.contains(&entry.signal.id));
-        held?.similarity(vector, self.similarity_min)
-    }
-
-    /// Every text that the gate lets through, for a task without words.
-    fn admitted_texts(&self, open: &[u32]) -> Vec<(SignalId, f64)> {
-        let mut found: Vec<&Gate> = open.iter().map(|slot| &self.gates[*slot as usize]).collect();
-        found.sort_unstable_by_key(|gate| gate.id);
-        in_turn(found, |gate| gate.author.node)
-            .take(CANDIDATES_MAX)
-            .map(|gate| (gate.id, 1.0))
-            .collect()
-    }
-
-    /// Runs of characters rank what has no embedding; embeddings the rest. A text has a rank in one of the two only.
-    fn second_vote(
-        &self,
-        gram_scores: &[f32],
-        open: &[u32],
-        vector: Option<&Vector>,
-        hidden: &Hidden,
-    ) -> Vec<u32> {
-        let Some(vector) = vector else {
-            return self.ranked(gram_scores, open);
-        };
-        let mut cosines = vec![0.0_f32; self.entries.len()];
-        let mut without = gram_scores.to_vec();
-        without.resize(self.entries.len(), 0.0);
-        for place in open.iter().map(|slot| *slot as usize) {
-            if let Some(nearness) = self.entries[place]
-                .as_ref()
-                .and_then(|entry| self.nearness(entry, vector, hidden))
-            {
-                cosines[place] = nearness;
-                without[place] = 0.0;
-            }
-        }
-        let (near, alike) = (self.ranked(&cosines, open), self.ranked(&without, open));
-        let rounds = near.len().max(alike.len());
-        (0..rounds)
-            .flat_map(|rank| [near.get(rank), alike.get(rank)])
+        lists.sort_by_key(|list| list.len());
+        let mut slots: Vec<u32> = lists
+            .into_iter()
             .flatten()
             .copied()
-            .collect()
+            .take(DUPLICATE_VISITS_MAX)
+            .collect();
+        slots.sort_unstable();
+        let mut best: BinaryHeap<_> = slots.chunk_by(u32::eq).map(|run| (run.len(), run[0])).collect();
+        let documents = std::iter::from_fn(|| best.pop()).filter_map(|(_, slot)| corpus.at(slot));
+        let others = documents.filter(|document| document.task.is_none() && document.id != own.id);
+        others.take(8).map(|document| &*document.entry.signal).collect()
     }
 
-    /// The larger score first; equal scores by ID.
-    fn order(&self, a: Scored, b: Scored) -> Ordering {
-        let id = |slot: u32| self.gates[slot as usize].id;
-        b.0.total_cmp(&a.0).then_with(|| id(a.1).cmp(&id(b.1)))
-    }
-
-    /// The open places with the largest scores, in order.
-    fn ranked(&self, scores: &[f32], open: &[u32]) -> Vec<u32> {
-        let depth = self.tuning.depth;
-        let order = |a: &Scored, b: &Scored| self.order(*a, *b);
-        let node = |slot: u32| self.gates[slot as usize].author.node;
-        let (mut best, mut of_nodes) = (Best::default(), BTreeMap::<u64, Best>::new());
-        for slot in open.iter().copied() {
-            let score = scores[slot as usize];
-            if score > 0.0 {
-                best.note((score, slot), depth, order);
-                let of_node = of_nodes.entry(node(slot)).or_default();
-                of_node.note((score, slot), FIRST_OF_NODE, order);
+    fn matches(
+        &self,
+        query: &Query<'_>,
+        terms: &[u32],
+        hidden: &Hidden,
+        is_usable: &dyn Fn(SignalId) -> bool,
+    ) -> Vec<(SignalId, f64)> {
+        let corpora = query.scope.lineage().filter_map(|scope| self.lessons.get(&scope));
+        let corpora: Vec<_> = corpora
+            .map(|corpus| VisibleCorpus {
+                corpus,
+                absent: corpus.absent(query, hidden),
+            })
+            .collect();
+        let weighted = WeightedTerms::new(terms, &corpora);
+        let estimates = corpora
+            .iter()
+            .flat_map(|visible| visible.estimates(&weighted, query, hidden));
+        let partial_min = (SHORT_TASK_WORDS / words::split(terms)[0].len() as f64)
+            .sqrt()
+            .min(1.0);
+        let mut scored = Vec::new();
+        for document in best(estimates.collect(), query, is_usable) {
+            let keywords = if query.is_blank() {
+                1.0
+            } else {
+                weighted.similarity(document)
+            };
+            let (relevance, threshold) = match cosine(document, query, hidden) {
+                Some(cosine) => (f64::from(keywords.midpoint(cosine)), self.similarity_min / 2.0),
+                None => (f64::from(keywords), self.relevance_min),
+            };
+            // A lesson that requires attributes of the task concerns it, whatever its words.
+            let least = if document.entry.signal.trigger.require.is_empty() {
+                0.0
+            } else {
+                threshold
+            };
+            scored.push((document.id.lesson, relevance.clamp(least, 1.0), threshold));
+        }
+        scored.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
+        let mut found: Vec<(SignalId, f64)> = Vec::new();
+        for (lesson, relevance, threshold) in scored {
+            let share = if found.len() < PARTIAL_MATCHES_MAX {
+                partial_min
+            } else {
+                1.0
+            };
+            if relevance >= threshold * share && found.iter().all(|(known, _)| *known != lesson) {
+                found.push((lesson, relevance));
             }
         }
-        best.keep(depth, order);
-        let mut ranked = best.found;
-        for mut of_node in of_nodes.into_values() {
-            of_node.keep(FIRST_OF_NODE, order);
-            ranked.extend(of_node.found);
-        }
-        ranked.sort_unstable_by(order);
-        ranked.dedup();
-        let ranked = in_turn(ranked, |(_, slot)| node(*slot)).take(depth);
-        ranked.map(|(_, slot)| slot).collect()
+        found
     }
 }
 
-/// What is ranked, with the first [`FIRST_OF_NODE`] of each node before the rest.
-fn in_turn<T>(ranked: Vec<T>, node: impl Fn(&T) -> u64) -> impl Iterator<Item = T> {
-    let mut counts: BTreeMap<u64, usize> = BTreeMap::new();
-    let (first, rest): (Vec<T>, Vec<T>) = ranked.into_iter().partition(|one| {
-        let count = counts.entry(node(one)).or_default();
-        *count += 1;
-        *count <= FIRST_OF_NODE
-    });
-    first.into_iter().chain(rest)
+impl<'a> VisibleCorpus<'a> {
+    fn len(&self) -> usize {
+        self.corpus.len() - self.absent.iter().filter(|is_absent| **is_absent).count()
+    }
+
+    fn frequency(&self, term: u32) -> usize {
+        let list = self.corpus.postings(term);
+        if self.absent.is_empty() {
+            return list.len();
+        }
+        list.iter().filter(|slot| !self.absent[**slot as usize]).count()
+    }
+
+    /// Returns the documents that may match, each with an estimate of its similarity.
+    fn estimates(
+        &self,
+        terms: &WeightedTerms,
+        query: &Query<'_>,
+        hidden: &Hidden,
+    ) -> Vec<(f32, &'a Document)> {
+        let corpus = self.corpus;
+        let mut scores = vec![f32::from(query.is_blank()); corpus.scales.len()];
+        for (term, weight) in &terms.rarest {
+            for slot in corpus.postings(*term) {
+                scores[*slot as usize] += weight;
+            }
+        }
+        for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
+            *score *= scale;
+        }
+        if query.vector.is_some() {
+            for (score, document) in scores.iter_mut().zip(&corpus.documents) {
+                *score += document
+                    .as_ref()
+                    .and_then(|document| cosine(document, query, hidden))
+                    .unwrap_or(*score);
+            }
+        }
+        for (score, _) in scores
+            .iter_mut()
+            .zip(&self.absent)
+            .filter(|(_, is_absent)| **is_absent)
+        {
+            *score = f32::NEG_INFINITY;
+        }
+        let least = (scores.iter().copied().fold(0.0, f32::max) / 4.0).min(0.1);
+        for slot in &corpus.conditional {
+            scores[*slot as usize] += least + f32::EPSILON;
+        }
+        let likely = scores
+            .into_iter()
+            .zip(&corpus.documents)
+            .filter(|(score, _)| *score > least);
+        likely
+            .filter_map(|(score, document)| Some((score, document.as_ref()?)))
+            .collect()
+    }
+}
+
+impl WeightedTerms {
+    fn new(terms: &[u32], corpora: &[VisibleCorpus<'_>]) -> Self {
+        let documents = corpora.iter().map(VisibleCorpus::len).sum::<usize>() as f32 + SMOOTHING;
+        let mut weights = Vec::new();
+        let mut by_frequency = Vec::new();
+        // A text has about four 4-grams for each word. These factors make up for the first pass's single document length.
+        for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
+            let weigh = |run: &[u32]| {
+                let frequency: usize = corpora.iter().map(|corpus| corpus.frequency(run[0])).sum();
+                (
+                    frequency,
+                    run[0],
+                    (run.len() as f32).sqrt() * (documents / (frequency as f32 + 0.5)).ln(),
+                )
+            };
+            let weighed: Vec<_> = terms.chunk_by(u32::eq).map(weigh).collect();
+            let length = weighed
+                .iter()
+                .map(|(_, _, weight)| weight * weight)
+                .sum::<f32>()
+                .sqrt();
+            for (frequency, term, weight) in weighed.into_iter().filter(|(frequency, ..)| *frequency > 0) {
+                weights.push((term, weight / length));
+                by_frequency.push((frequency, term, factor * weight / length));
+            }
+        }
+        by_frequency.sort_unstable_by_key(|(frequency, term, _)| (*frequency, *term));
+        let mut visits = 0;
+        let rarest = by_frequency.into_iter().take_while(|(frequency, ..)| {
+            visits += frequency;
+            visits - frequency < VISITS_MAX
+        });
+        Self {
+            weights,
+            rarest: rarest.map(|(_, term, weight)| (term, weight)).collect(),
+        }
+    }
+
+    fn similarity(&self, document: &Document) -> f32 {
+        let mut next = 0;
+        let mut sum = 0.0;
+        for terms in words::split(&document.terms) {
+            for run in terms.chunk_by(u32::eq) {
+                while self.weights.get(next).is_some_and(|(term, _)| *term < run[0]) {
+                    next += 1;
+                }
+                if let Some((_, weight)) = self.weights.get(next).filter(|(term, _)| *term == run[0]) {
+                    sum += weight * (run.len() as f32 / terms.len() as f32).sqrt();
+                }
+            }
+        }
+        sum / 2.0
+    }
+}
+
+/// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.
+fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
+    let held = document
+        .vector
+        .as_ref()
+        .filter(|_| !hidden.vectors.contains(&document.id.hash));
+    Some(held?.cosine(query.vector?)?.max(0.0))
+}
+
+/// Returns the documents with the best estimates, within the limits for each lesson, writer and node.
+fn best<'a>(
+    mut pool: Vec<(f32, &'a Document)>,
+    query: &Query<'_>,
+    is_usable: &dyn Fn(SignalId) -> bool,
+) -> Vec<&'a Document> {
+    let order =
+        |a: &(f32, &Document), b: &(f32, &Document)| a.0.total_cmp(&b.0).then_with(|| a.1.id.cmp(&b.1.id));
+    let mut taken = Vec::new();
+    let mut lessons = BTreeMap::<SignalId, usize>::new();
+    let mut writers = BTreeMap::<(u64, Option<u32>), usize>::new();
+    let mut unusable = 0;
+    let mut batch = CANDIDATES_MAX;
+    while !pool.is_empty() {
+        let start = pool.len().saturating_sub(batch);
+        pool.select_nth_unstable_by(start, order);
+        let mut next = pool.split_off(start);
+        next.sort_unstable_by(order);
+        while let Some((_, document)) = next.pop() {
+            let lesson = document.id.lesson;
+            if let Some(count) = lessons.get_mut(&lesson) {
+                *count += 1;
+                taken.extend((*count <= PER_LESSON_MAX).then_some(document));
+            } else if query.fits(&document.entry.signal) && is_usable(lesson) {
+                taken.push(document);
+                lessons.insert(lesson, 1);
+                if lessons.len() == CANDIDATES_MAX {
+                    return taken;
+                }
+                for (source, most) in [(Some(document.source), PER_WRITER_MAX), (None, PER_NODE_MAX)] {
+                    let count = writers.entry((document.node, source)).or_default();
+                    *count += 1;
+                    if *count == most {
+                        for rest in [&mut next, &mut pool] {
+                            rest.retain(|(_, other)| {
+                                other.node != document.node
+                                    || source.is_some_and(|source| other.source != source)
+                            });
+                        }
+                    }
+                }
+            } else if query.fits(&document.entry.signal) && unusable < UNUSABLE_MAX {
+                unusable += 1;
+                taken.push(document);
+            }
+        }
+        batch *= 2;
+    }
+    taken
 }

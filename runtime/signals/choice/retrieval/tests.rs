@@ -1,10 +1,10 @@
-//! The gate, the two rankings and their fusion, and an index that is the same however it came to be.
+//! The gate, the ranking, and an index that is the same however it came to be.
 
 use anthill_contracts::knowledge::signal::{BundleClass, Polarity, Trigger};
 use anthill_contracts::ports::clock::Timestamp;
 use proptest::prelude::*;
 
-use super::asked::{Asked, beginning};
+use super::asked::beginning;
 use super::*;
 use crate::facts::dedup::signal_id;
 use crate::facts::visibility::Audience;
@@ -57,7 +57,7 @@ fn action(path: &str, args: &str) -> Signal {
 fn index(signals: &[Signal]) -> Index {
     let mut index = Index::new(&Params::default());
     for signal in signals {
-        index.insert(&Arc::new(signal.clone()));
+        index.insert(&Arc::new(signal.clone()), Box::default());
     }
     index
 }
@@ -107,24 +107,13 @@ impl<'a> Task<'a> {
     }
 
     fn ask(&self, index: &Index) -> Vec<(SignalId, f64)> {
-        index.candidates(&self.query())
+        index.candidates(&self.query(), &Hidden::default(), &|_| true)
     }
 
     fn finds(&self, signal: &Signal) -> bool {
         let found = self.ask(&index(std::slice::from_ref(signal)));
         found.iter().any(|(id, _)| *id == signal.id)
     }
-}
-
-#[test]
-fn stop_words_are_in_order_for_the_search() {
-    assert!(words::words("the and of a you not only which one").is_empty());
-    assert_eq!(words::words("Caching caches, cached!").len(), 3);
-    assert!(
-        words::words("Caching caches, cached!")
-            .iter()
-            .all(|word| *word == term("cache"))
-    );
 }
 
 #[test]
@@ -238,9 +227,9 @@ fn no_node_crowds_out_what_others_have_said() {
         "Sum the columns of invoices after you have read the caption above each table",
     );
     let index = index(&planted.chain([learned.clone()]).collect::<Vec<_>>());
-    for words in ["sum columns invoices", " ?! "] {
+    for words in ["sum columns invoices", " "] {
         let found = Task::new("read", words).ask(&index);
-        assert_eq!(found.len(), CANDIDATES_MAX);
+        assert_eq!(found.len(), CANDIDATES_MAX / 2 + 1);
         assert!(found.iter().any(|(id, _)| *id == learned.id), "{words}");
     }
 }
@@ -259,21 +248,20 @@ fn a_task_without_words_is_shown_what_its_scope_holds() {
         text("write", "Quote headings whole"),
     ];
     assert_eq!(
-        Task::new("read", " ?! ").ask(&index(&signals)),
+        Task::new("read", " ").ask(&index(&signals)),
         [(signals[0].id, 1.0)]
     );
 }
 
 #[test]
-fn embeddings_take_the_second_vote() {
+fn embeddings_find_what_words_do_not() {
     let (near, far) = (text("read", "Sum the columns"), text("read", "Sum the lines"));
     let mut index = index(&[near.clone(), far.clone()]);
     let vector = |numbers: [i8; 3]| Vector::new(numbers.to_vec()).expect("a direction");
-    assert_eq!(index.without_vector().count(), 2);
     assert!(
-        index.set_vector(near.id, vector([127, 10, 0])) && index.set_vector(far.id, vector([0, 10, 127]))
+        index.set_vector(&near.scope, DocumentId::of_lesson(near.id), vector([127, 10, 0]))
+            && index.set_vector(&far.scope, DocumentId::of_lesson(far.id), vector([0, 10, 127]))
     );
-    assert_eq!(index.without_vector().count(), 0);
     for (asked, first) in [([100, 0, 1], near.id), ([1, 0, 100], far.id)] {
         // Words and their characters say nothing of it.
         let mut task = Task::new("read", "xyz");
@@ -303,8 +291,12 @@ fn embeddings_that_are_only_a_little_alike_say_nothing() {
             ..Params::default()
         };
         let mut index = Index::new(&params);
-        index.insert(&Arc::new(signal.clone()));
-        index.set_vector(signal.id, Vector::new(numbers.to_vec()).expect("a direction"));
+        index.insert(&Arc::new(signal.clone()), Box::default());
+        index.set_vector(
+            &signal.scope,
+            DocumentId::of_lesson(signal.id),
+            Vector::new(numbers.to_vec()).expect("a direction"),
+        );
         let mut task = Task::new("read", "xyz");
         task.vector = Vector::new(vec![127, 0]);
         let found = task.ask(&index);
@@ -327,12 +319,12 @@ fn a_changed_author_or_share_is_taken_over() {
     (task.node, task.tenants) = (9, BTreeSet::from([9]));
     assert!(task.ask(&index).is_empty());
     signal.share = Visibility::Public;
-    index.insert(&Arc::new(signal.clone()));
-    assert_eq!((task.ask(&index).len(), index.len()), (1, 1));
+    index.insert(&Arc::new(signal.clone()), Box::default());
+    assert_eq!(task.ask(&index).len(), 1);
     signal.trigger.terms = vec![term("invoice")];
-    index.insert(&Arc::new(signal));
+    index.insert(&Arc::new(signal), Box::default());
     task.text = "an invoice";
-    assert_eq!((task.ask(&index).len(), index.len()), (1, 1));
+    assert_eq!(task.ask(&index).len(), 1);
 }
 
 /// Words of four letters, of which no two begin alike.
@@ -344,96 +336,11 @@ fn vocabulary() -> Vec<String> {
         .collect()
 }
 
-/// An index in which every word of the vocabulary stands in many texts.
-fn crowded(tuning: Tuning) -> Index {
-    let (words, mut random) = (vocabulary(), fastrand::Rng::with_seed(7));
-    let mut index = Index::tuned(&Params::default(), tuning);
-    for _ in 0..1000 {
-        let of_text: Vec<&str> = (0..100)
-            .map(|_| words[random.usize(..words.len())].as_str())
-            .collect();
-        index.insert(&Arc::new(text("read", &of_text.join(" "))));
-    }
-    index
-}
-
-/// Runs of characters that are looked for, and the postings that the two votes visit.
-fn work(index: &Index, text: &str) -> (usize, usize, usize) {
-    let task = Task::new("read", text);
-    let asked = Asked::of(index, &task.query(), &[]);
-    let visits = |terms: &[postings::Found<'_>]| terms.iter().map(postings::Found::visits).sum();
-    (asked.grams.len(), visits(&asked.words), visits(&asked.grams))
-}
-
 #[test]
-fn no_text_makes_unbounded_work() {
-    const BYTES: usize = 64 * 1024;
-    let bounds = Tuning::default();
-    // Each bound is asked alone, for either hides what the other lets through.
-    let of_runs = Tuning {
-        visits_max: usize::MAX,
-        ..bounds
-    };
-    let mut index = crowded(bounds);
-    let unknown: Vec<String> = (0..BYTES / 8).map(|n| format!("{n:07x}")).collect();
-    let bytes: String = (0..BYTES / 2)
-        .map(|n| if n % 3 == 0 { "z " } else { "7 " })
-        .collect();
-    let texts = [
-        vocabulary().join(" ").repeat(20),
-        "abba ".repeat(BYTES / 5),
-        "?! ".repeat(BYTES / 3),
-        "abba_".repeat(BYTES / 5),
-        "abba".repeat(BYTES / 4),
-        "\u{df}\u{130} ".repeat(BYTES / 5),
-        unknown.join(" "),
-        bytes,
-    ];
-    for text in texts {
-        let start: String = text.chars().take(8).collect();
-        index.retune(of_runs);
-        let (grams, ..) = work(&index, &text);
-        assert!(grams <= bounds.grams_max, "{grams} runs of characters of {start}");
-        index.retune(bounds);
-        let (_, of_words, of_grams) = work(&index, &text);
-        let visits = of_words.max(of_grams);
-        assert!(visits <= bounds.visits_max, "{visits} for {start}");
-        let found = Task::new("read", &text).ask(&index);
-        assert!(found.len() <= CANDIDATES_MAX, "{} for {start}", found.len());
-    }
-}
-
-/// The bounds are no accident of the texts that are asked.
-#[test]
-fn without_bounds_a_long_text_makes_much_work() {
-    let bounds = Tuning::default();
-    let index = crowded(Tuning {
-        grams_max: usize::MAX,
-        visits_max: usize::MAX,
-        ..bounds
-    });
-    let (grams, of_words, of_grams) = work(&index, &vocabulary().join(" "));
-    assert!(grams > bounds.grams_max, "{grams}");
-    assert!(
-        of_words > bounds.visits_max && of_grams > bounds.visits_max,
-        "{of_words}, {of_grams}"
-    );
-}
-
-#[test]
-fn a_usual_text_is_looked_for_whole() {
-    let task = "Compare the yearly reports of all subsidiaries, convert what they state in other currencies, and tell \
-        which of the headings differ from those of the year before; quote each of them with its page";
-    let whole = words::grams(task).into_iter().collect::<BTreeSet<u32>>();
-    assert_eq!(work(&index(&[text("read", task)]), task).0, whole.len());
-}
-
-#[test]
-fn a_rare_word_of_a_long_text_is_found_by_its_characters() {
+fn a_short_rule_is_found_by_two_words_of_a_long_text() {
     let wanted = text("read", "Decompression bombs hide in nested archives");
-    let mut index = crowded(Tuning::default());
-    index.insert(&Arc::new(wanted.clone()));
-    let long = format!("{} decompressible archivefiles", vocabulary()[..400].join(" "));
+    let index = index(std::slice::from_ref(&wanted));
+    let long = format!("{} decompressible archives", vocabulary()[..400].join(" "));
     let asked = Task::new("read", &long);
     let ranking = Task::ask(&asked, &index);
     assert!(ranking.iter().any(|(id, _)| *id == wanted.id));
@@ -465,12 +372,10 @@ proptest! {
         }
         for signal in &kept {
             // Into the places that have become free.
-            prop_assert!(!is_kept(signal) || grown.remove(signal.id) || !grown.places.contains_key(&signal.id));
-            grown.insert(&Arc::new(signal.clone()));
+            grown.remove(signal.id);
+            grown.insert(&Arc::new(signal.clone()), Box::default());
         }
         let fresh = index(&kept);
-        prop_assert_eq!(grown.words.held(), fresh.words.held());
-        prop_assert_eq!(grown.grams.held(), fresh.grams.held());
         for words in ["sum a column of the table", "no 3 invoices", "skip_nav captions"] {
             let task = Task::new("read", words);
             prop_assert_eq!(task.ask(&grown), task.ask(&fresh));
@@ -488,7 +393,7 @@ fn actions_above_the_bound_are_left_out_beginning_with_the_widest_scope() {
     let task = Task::new("read/html", "tables");
     assert_eq!(task.ask(&index).len(), ACTIONS_MAX);
     let far = action("read", &args(ACTIONS_MAX));
-    index.insert(&Arc::new(far.clone()));
+    index.insert(&Arc::new(far.clone()), Box::default());
     let found = task.ask(&index);
     assert_eq!(found.len(), ACTIONS_MAX);
     assert!(found.iter().all(|(id, _)| *id != far.id));
@@ -511,4 +416,24 @@ fn a_vector_above_the_bound_of_dimensions_is_refused() {
     for count in [DIMENSIONS_MAX + 1, 64 * DIMENSIONS_MAX] {
         assert_eq!(Vector::new(vec![i8::MIN; count]), None);
     }
+}
+
+#[test]
+fn scripts_without_spaces_are_searched() {
+    let lesson = text("read", "退款申请必须在三十天之内提交给财务部门处理");
+    assert!(Task::new("read", "客户想知道怎样提交退款申请才能够拿回货款").finds(&lesson));
+    assert!(!Task::new("read", "明日北京会不会下雨以及气温大概有多少度呢").finds(&lesson));
+}
+
+#[test]
+fn a_lesson_whose_requirement_holds_matches_without_common_words() {
+    let mut lesson = text("read", "Reply in French");
+    lesson
+        .trigger
+        .require
+        .insert("customer".to_owned(), "acme".to_owned());
+    let mut task = Task::new("read", "tables");
+    assert!(!task.finds(&lesson));
+    task.state.clone_from(&lesson.trigger.require);
+    assert!(task.finds(&lesson));
 }

@@ -1,6 +1,4 @@
-//! Embeddings as a second vote: eight bits per number, compared by their angle.
-//!
-//! They come from outside, for this crate asks no model; a signal without one is voted on by its runs of characters.
+//! Embeddings with eight bits per number, compared by their angle. They come from outside: this crate calls no model.
 
 /// Most numbers of a vector.
 pub const DIMENSIONS_MAX: usize = 4096;
@@ -39,13 +37,6 @@ impl Vector {
             let norms = f32::from_bits(self.norm_bits) * f32::from_bits(other.norm_bits);
             dot(&self.numbers, &other.numbers) as f32 / norms
         })
-    }
-
-    /// How much two vectors say the same: their cosine, and nothing where that is below `least`; `None` as for
-    /// [`Vector::cosine`]. Models give texts that have nothing in common cosines well above zero, each its own.
-    pub fn similarity(&self, other: &Self, least: f64) -> Option<f32> {
-        let cosine = self.cosine(other)?;
-        Some(if f64::from(cosine) >= least { cosine } else { 0.0 })
     }
 }
 

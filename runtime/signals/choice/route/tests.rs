@@ -309,6 +309,7 @@ fn agreed(spent: Option<Spent>) -> (Replica, Vec<Origin>) {
                     mean: 0.0,
                     kept: true,
                     own: false,
+                    lesson: None,
                 }],
                 harm: false,
                 now: NOW,

@@ -82,7 +82,7 @@ fn check_signal(signal: &Signal) -> Result<(), Flaw> {
     if !is_short(signal) || !texts_fit {
         return Err(Flaw::TooLarge);
     }
-    if dedup::signal_id(&signal.scope, signal.polarity, &signal.body) != signal.id {
+    if !dedup::has_valid_id(signal) {
         return Err(Flaw::NotItself);
     }
     if signal.id.is_measure() {

@@ -177,7 +177,7 @@ pub(super) fn signal(random: &mut fastrand::Rng, author: Origin) -> Signal {
         }
     };
     Signal {
-        id: dedup::signal_id(&scope, polarity, &body),
+        id: dedup::legacy_id(&scope, polarity, &body),
         scope,
         polarity,
         body,

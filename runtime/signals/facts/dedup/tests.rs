@@ -24,7 +24,28 @@ fn action(schema: &str, args: &str) -> SignalId {
 }
 
 #[test]
-fn spelling_alone_makes_no_other_signal() {
+fn case_and_punctuation_count_but_encoding_does_not() {
+    for [one, other] in [
+        ["Separate with \",\".", "Separate with \";\"."],
+        ["git branch -d", "git branch -D"],
+        ["userId", "UserID"],
+    ] {
+        assert_ne!(id(one), id(other));
+    }
+    assert_eq!(id("café"), id(" caf\u{200b}e\u{301}\n"));
+}
+
+#[test]
+fn legacy_ids_ignore_spelling() {
+    let id = |text: &str| {
+        legacy_id(
+            &"read".parse().expect("a scope"),
+            Polarity::Do,
+            &SignalBody::Text {
+                text: text.to_owned(),
+            },
+        )
+    };
     let plain = id("don't skip the first 3 headings of café.html");
     for same in [
         "  Don't   skip the first 3 headings\nof café.html. ",

@@ -138,6 +138,7 @@ fn credits_fairly(bug: Option<SeededBug>, seed: u64) -> bool {
 fn chosen(dice: &mut Dice) -> Vec<Shown> {
     let picked = (0..6).filter(|_| dice.below(2) == 0).collect::<Vec<u64>>();
     let shown = picked.into_iter().map(|number| Shown {
+        lesson: None,
         signal: signal_id(number),
         mean: dice.below(200) as f64 / 1_000.0 - 0.1,
         kept: dice.below(4) > 0,

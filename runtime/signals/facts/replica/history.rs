@@ -11,7 +11,8 @@ use anthill_contracts::knowledge::signal::Origin;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, FIRST_ID, Replica};
-use crate::facts::fact::{Cell, Fact, ScopeCell, ScopeId};
+use crate::facts::fact::{Cell, Fact, Other, ScopeCell, ScopeId};
+use crate::facts::notes::SHORTLIST;
 
 /// The thing whose earlier value is recorded. Signals and embeddings are ordered by their scope tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub enum Subject {
     Entry(Entry),
 }
 
-/// The value of a subject before a change. Only evidence is overwritten; everything else is either present or absent.
+/// The value of a subject before a change. Only evidence and shortlists are overwritten; everything else is either present or absent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Earlier {
     /// The subject did not exist.
@@ -33,6 +34,8 @@ pub enum Earlier {
     Cell(Cell),
     /// Evidence of a scope.
     ScopeCell((Origin, ScopeCell)),
+    /// A shortlist of conventions.
+    Shortlist(Box<Other>),
 }
 
 /// A subject, and the newest version for which its record applies.
@@ -234,6 +237,7 @@ impl Earlier {
             None => Some(Self::Absent),
             Some(Fact::Cell { cell, .. }) => Some(Self::Cell(*cell)),
             Some(Fact::ScopeCell { origin, cell, .. }) => Some(Self::ScopeCell((*origin, cell.clone()))),
+            Some(Fact::Other { other, .. }) => Some(Self::Shortlist(other.clone())),
             Some(_) => None,
         }
     }
@@ -252,7 +256,9 @@ impl Replica {
 
     /// Returns the record to make if this fact turns out to change its entry.
     pub(super) fn undo_for(&self, fact: &Fact) -> Option<(Subject, Earlier)> {
-        if self.history.pins.is_empty() || matches!(fact, Fact::Tomb { .. } | Fact::Other { .. }) {
+        let applies_at_once = matches!(fact, Fact::Tomb { .. })
+            || matches!(fact, Fact::Other { other, .. } if other.kind != SHORTLIST);
+        if self.history.pins.is_empty() || applies_at_once {
             return None;
         }
         let subject = Subject::of(fact);

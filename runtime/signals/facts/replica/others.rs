@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anthill_contracts::id::SignalId;
+use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::Origin;
 
 use super::Entry;
 use super::claims::{Claims, Order, Stamped};
 use crate::facts::fact::{Other, OtherId, Stamp};
+use crate::facts::notes;
 use crate::params::Params;
 
 /// Most bytes that facts of unknown kinds take in one replica, all together.
@@ -24,8 +25,15 @@ pub const OTHER_BYTES_PER_ORIGIN_MAX: usize = OTHER_BYTES_MAX / 4;
 /// What a fact counts beside its key and its content: its name, its writer and its place in the stream.
 const ENTRY_BYTES: usize = 128;
 
-const fn bytes_of(other: &Other) -> usize {
-    ENTRY_BYTES + other.key.len() + other.content.len()
+fn bytes_of(other: &Other) -> usize {
+    // Notes are about as large as signals, and like them are limited by the entries of a stream.
+    let is_note = notes::KINDS.contains(&other.kind)
+        && other.content.len() <= size_of::<JobId>() + notes::TASK_BYTES_MAX;
+    if is_note {
+        0
+    } else {
+        ENTRY_BYTES + other.key.len() + other.content.len()
+    }
 }
 
 /// A value with its place in the order of its origin.
@@ -52,18 +60,22 @@ impl Others {
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (OtherId, Origin, &Carried)> {
-        self.claims.iter().flat_map(|(id, claims)| {
+        self.starting_at(OtherId {
+            kind: 0,
+            hash: [0; 16],
+        })
+    }
+
+    pub(super) fn starting_at(&self, first: OtherId) -> impl Iterator<Item = (OtherId, Origin, &Carried)> {
+        self.claims.range(first..).flat_map(|(id, claims)| {
             let claims = claims.all().iter();
             claims.map(|(origin, carried)| (*id, *origin, carried))
         })
     }
 
-    /// What was said of a signal.
-    pub(super) fn about(&self, signal: SignalId) -> impl Iterator<Item = Entry> + '_ {
-        let least = OtherId {
-            kind: 0,
-            hash: [0; 16],
-        };
+    /// Returns the entries about a signal, in order from a kind on.
+    pub(super) fn about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = Entry> + '_ {
+        let least = OtherId { kind, hash: [0; 16] };
         let from = (signal, least, Origin::default());
         let about = self.by_signal.range(from..);
         about

@@ -8,12 +8,13 @@ use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody};
 
 use super::claims::{Claims, Order, Stamped, content_hash};
-use super::{Entry, Item, Merged, Proof, Proposed, Replica, Stream};
+use super::{Earlier, Entry, Item, Merged, Proof, Proposed, Replica, Stream, Subject};
 use crate::facts::codec::is_short;
 use crate::facts::fact::{
     Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, Target, Tomb, VOTES_MAX, Why,
 };
 use crate::facts::fixed::HALF_LIVES_MAX;
+use crate::facts::notes;
 use crate::facts::replica::OtherId;
 
 /// Evidence and signals that may have faded.
@@ -24,7 +25,7 @@ pub struct Fading {
 }
 
 /// Most living entries of one stream.
-pub const ENTRIES_PER_STREAM_MAX: usize = 262_144;
+pub const ENTRIES_PER_STREAM_MAX: usize = 1 << 21;
 
 /// Most origins that stand as finders of one signal; the earliest do.
 pub const CLAIMS_MAX: usize = 16;
@@ -98,7 +99,7 @@ impl Replica {
         if source == Source::Elsewhere && is_ahead(fact, now) {
             return self.park(fact.clone());
         }
-        if self.is_faded(fact, now) {
+        if self.is_faded(fact, now) || self.is_evicted(fact) {
             return Merged::Expired;
         }
         if let Some(target) = self.cover(fact, now) {
@@ -132,6 +133,7 @@ impl Replica {
                 if matches!(signal.body, SignalBody::Action { .. }) {
                     self.actions.insert(signal.id);
                 }
+                self.born.extend(signal.born_in.map(|job| (job, signal.id)));
                 let held = self.signals.get_or_default(signal.id);
                 held.seen = held.seen.max(now);
                 held.claims.settle(origin, value)
@@ -169,6 +171,7 @@ impl Replica {
         match fact {
             Fact::Signal { .. } => self.keep_earliest(entry),
             Fact::Tomb { tomb, .. } => self.apply_tombstone(tomb),
+            Fact::Other { other, .. } if other.kind == notes::EVICTION => self.apply_eviction(other),
             _ => {}
         }
         merged
@@ -287,17 +290,11 @@ impl Replica {
             return None;
         }
         let origin = fact.origin();
-        let about = match fact {
-            Fact::Signal { signal, .. } => Some(signal.id),
-            Fact::Cell { key, .. } => Some(key.signal),
-            Fact::Other { other, .. } => other.about,
-            _ => None,
-        };
         let falls = fact.is_evidence() || matches!(fact, Fact::Other { .. });
         [
             Some(Target::Tenant(origin.tenant)),
             Some(Target::Origin(origin)),
-            about.map(Target::Signal),
+            subject(fact).map(Target::Signal),
         ]
         .into_iter()
         .flatten()
@@ -338,15 +335,7 @@ impl Replica {
     fn apply_tombstone(&mut self, tomb: &Tomb) {
         let is_erasure = tomb.why == Why::Erasure;
         let covered: Vec<Entry> = match tomb.target {
-            Target::Signal(id) if is_erasure => {
-                let keys = self.cells.keys_of(id);
-                let cells = keys
-                    .iter()
-                    .flat_map(|key| self.cells(key).map(|(origin, _)| Entry::Cell(*key, origin)));
-                let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
-                let signals = claims.iter().map(|(origin, _)| Entry::Signal(id, *origin));
-                cells.chain(signals).chain(self.others.about(id)).collect()
-            }
+            Target::Signal(id) if is_erasure => self.entries_about(id),
             Target::Signal(_) => return,
             Target::Origin(origin) => {
                 let mut written = self.written_by(|stream| stream.origin == origin);
@@ -366,6 +355,45 @@ impl Replica {
                     inc: stamp.inc,
                 };
                 self.record_exclusion(tomb.target, stream, stamp.seq);
+            }
+        }
+    }
+
+    fn entries_about(&self, id: SignalId) -> Vec<Entry> {
+        let keys = self.cells.keys_of(id);
+        let cells = keys
+            .iter()
+            .flat_map(|key| self.cells(key).map(|(origin, _)| Entry::Cell(*key, origin)));
+        let claims = self.signals.get(id).map_or(&[][..], |held| held.claims.all());
+        let signals = claims.iter().map(|(origin, _)| Entry::Signal(id, *origin));
+        cells.chain(signals).chain(self.others.about(id, 0)).collect()
+    }
+
+    /// Returns whether a fact's tenant has evicted its signal since the fact was written.
+    fn is_evicted(&self, fact: &Fact) -> bool {
+        let is_eviction = matches!(fact, Fact::Other { other, .. } if other.kind == notes::EVICTION);
+        let evicted_at = subject(fact).and_then(|id| self.evicted_at(id, fact.origin().tenant));
+        !is_eviction && evicted_at >= Some(fact.at())
+    }
+
+    /// Returns whether an origin should leave the rest of its stream to evidence and tombstones.
+    pub fn is_nearly_full(&self, origin: Origin) -> bool {
+        self.logs
+            .iter()
+            .any(|log| log.stream.origin == origin && log.len() >= ENTRIES_PER_STREAM_MAX / 8 * 7)
+    }
+
+    /// Returns when a tenant last evicted a signal.
+    pub fn evicted_at(&self, id: SignalId, tenant: u128) -> Option<u64> {
+        notes::of(self, notes::EVICTION, id, tenant)
+            .map(|note| note.at)
+            .max()
+    }
+
+    fn apply_eviction(&mut self, note: &Other) {
+        for entry in note.about.map(|id| self.entries_about(id)).unwrap_or_default() {
+            if self.fact(entry).is_some_and(|fact| self.is_evicted(&fact)) {
+                self.remove(entry);
             }
         }
     }
@@ -405,6 +433,11 @@ impl Replica {
             Entry::Other(id, _) => self.others.remove(id, origin),
         };
         self.forget(origin, stamp, Item::Entry(entry));
+        if let Fact::Signal { signal, .. } = &fact
+            && let Some(job) = signal.born_in
+        {
+            self.born.remove(&(job, signal.id));
+        }
         match &fact {
             Fact::Signal { signal, .. } if self.signals.get(signal.id).is_none() => {
                 self.trees.remove(&(ScopeId::tree_of(&signal.scope), signal.id));
@@ -417,6 +450,16 @@ impl Replica {
         }
         self.track_removal(fact);
         stamp
+    }
+}
+
+/// Returns the signal that a fact is, or is about.
+const fn subject(fact: &Fact) -> Option<SignalId> {
+    match fact {
+        Fact::Signal { signal, .. } => Some(signal.id),
+        Fact::Cell { key, .. } => Some(key.signal),
+        Fact::Other { other, .. } => other.about,
+        _ => None,
     }
 }
 
@@ -472,8 +515,8 @@ fn is_past(signal: &Signal, now: u64) -> bool {
     signal.body.is_outage() && now.saturating_sub(signal.created.0) > OUTAGE_KEPT_MS
 }
 
-/// Most living signals of one tenant below one top scope from which on agents may propose no other one.
-pub const SIGNALS_PER_TREE_MAX: usize = 4_096;
+/// Most living actions of one tenant below one top scope from which on agents may propose no other one.
+pub const ACTIONS_PER_TREE_MAX: usize = 4_096;
 
 impl Replica {
     /// Age at which nothing is left of any number; never where nothing fades.
@@ -501,18 +544,20 @@ impl Replica {
         now.saturating_sub(tomb.at) > self.horizon_ms().saturating_add(2 * FUTURE_MS_MAX)
     }
 
-    /// Whether a signal is old, and has neither evidence nor a pin left.
+    /// Whether a signal is old and unused, and has neither evidence nor a pin left.
     pub fn is_retired(&self, id: SignalId, now: u64) -> bool {
         let Some(held) = self.signals.get(id) else {
             return true;
         };
         let latest = held.claims.all().iter().map(|(_, (_, signal))| signal.created.0);
         let age = now.saturating_sub(latest.max().unwrap_or(0));
-        let has_pin = || {
-            self.others_about(id)
-                .any(|(_, other)| other.kind == PIN_KIND && !other.is_faded(now, &self.params))
+        let is_kept = || {
+            let mut marks = [PIN_KIND, notes::IN_USE]
+                .into_iter()
+                .flat_map(|kind| self.others_about(id, kind));
+            marks.any(|(_, mark)| !mark.is_faded(now, &self.params))
         };
-        age > self.horizon_ms() && !self.has_evidence(id, now) && !has_pin()
+        age > self.horizon_ms() && !self.has_evidence(id, now) && !is_kept()
     }
 
     /// Whether anything is left of what runs have shown of a signal.
@@ -629,31 +674,53 @@ impl Replica {
         due
     }
 
-    /// Whether a tenant has [`SIGNALS_PER_TREE_MAX`] signals below the top of a scope that are neither revoked nor faded.
+    /// Whether a tenant has [`ACTIONS_PER_TREE_MAX`] actions below the top of a scope that are neither revoked nor faded.
     /// Who writes one more asks this; what arrives from elsewhere is merged all the same, so that replicas stay equal.
     pub fn is_tree_full(&self, tenant: u128, scope: &ScopePath, now: u64) -> bool {
-        if self.signals.len() < SIGNALS_PER_TREE_MAX {
+        if self.actions.len() < ACTIONS_PER_TREE_MAX {
             return false;
         }
         let lives = |signal: &&Arc<Signal>| !self.is_dead(signal.id) && !self.is_retired(signal.id, now);
-        let of_tree = self.tree(ScopeId::tree_of(scope));
+        let of_tree = self
+            .actions()
+            .filter(|signal| ScopeId::tree_of(&signal.scope) == ScopeId::tree_of(scope));
         let of_tenant = of_tree.filter(|signal| signal.author.tenant == tenant);
-        of_tenant.filter(lives).take(SIGNALS_PER_TREE_MAX).count() == SIGNALS_PER_TREE_MAX
+        of_tenant.filter(lives).take(ACTIONS_PER_TREE_MAX).count() == ACTIONS_PER_TREE_MAX
     }
 }
 
 impl Replica {
     /// The facts of a kind of its own, in order of their names and origins; for those who know the kind.
     pub fn others(&self, kind: u8) -> impl Iterator<Item = (Origin, &Other)> + '_ {
-        let of_kind = self.others.all().filter(move |(id, _, _)| id.kind == kind);
+        let of_kind = self
+            .others
+            .starting_at(OtherId { kind, hash: [0; 16] })
+            .take_while(move |(id, _, _)| id.kind == kind);
         of_kind.map(|(_, origin, (_, other))| (origin, &**other))
     }
 
-    /// Returns the facts of their own kinds that are about a signal.
-    pub fn others_about(&self, signal: SignalId) -> impl Iterator<Item = (Origin, &Other)> + '_ {
-        self.others.about(signal).filter_map(|entry| match entry {
-            Entry::Other(id, origin) => Some((origin, self.other(id, origin)?)),
-            _ => None,
+    /// Returns the facts of one such kind that are about a signal.
+    pub fn others_about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = (Origin, &Other)> + '_ {
+        self.others
+            .about(signal, kind)
+            .map_while(move |entry| match entry {
+                Entry::Other(id, origin) if id.kind == kind => Some((origin, self.other(id, origin)?)),
+                _ => None,
+            })
+    }
+
+    /// Returns each origin's value of a name, in the version being read.
+    pub fn others_named(&self, id: OtherId) -> impl Iterator<Item = (Origin, &Other)> + '_ {
+        let values = self
+            .others
+            .starting_at(id)
+            .take_while(move |(name, ..)| *name == id);
+        values.filter_map(|(id, origin, (_, other))| {
+            match self.history.earlier(|| Subject::Entry(Entry::Other(id, origin))) {
+                None => Some((origin, &**other)),
+                Some(Earlier::Shortlist(earlier)) => Some((origin, &**earlier)),
+                Some(_) => None,
+            }
         })
     }
 
@@ -664,6 +731,9 @@ impl Replica {
 
     /// How many facts of kinds of their own it holds: those of newer programs.
     pub fn other_count(&self) -> usize {
-        self.others.all().count()
+        self.others
+            .all()
+            .filter(|(id, ..)| id.kind != PIN_KIND && !notes::KINDS.contains(&id.kind))
+            .count()
     }
 }

@@ -70,7 +70,8 @@ fn make_tables(conn: &mut Connection) -> rusqlite::Result<()> {
 }
 
 /// All formats have the same tables. Programs of format 1 would change facts without recording them in the undo log, and those of
-/// format 2 cannot read the receipts of external agents.
+/// format 2 cannot read the receipts of external agents. Those of format 3 know neither the exact IDs of lessons nor the
+/// credit in receipts.
 fn upgrade(conn: &Connection) -> rusqlite::Result<()> {
     conn.execute_batch(&format!(
         "CREATE INDEX IF NOT EXISTS open_receipts ON receipts (at) WHERE {IS_OPEN}"

@@ -162,6 +162,7 @@ pub(super) fn receipt(key: AgentKey) -> Receipt {
         body: SignalBody::Text {
             text: "Look twice.".to_owned(),
         },
+        credit_milli: None,
         mean_micro: 1,
     };
     Receipt {
@@ -177,6 +178,7 @@ pub(super) fn receipt(key: AgentKey) -> Receipt {
         model: None,
         weighed: Vec::new(),
         external: None,
+        task: None,
     }
 }
 

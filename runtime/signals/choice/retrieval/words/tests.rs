@@ -2,11 +2,21 @@
 
 use super::*;
 
+fn words(text: &str) -> Vec<u32> {
+    split(&terms(text, &[]))[0].to_vec()
+}
+
+#[test]
+fn stop_words_are_dropped_and_the_others_stemmed() {
+    assert!(STOP_WORDS.is_sorted() && words("the and of a you not only which one").is_empty());
+    assert_eq!(words("Caching caches, cached!"), [term("cache") & !GRAM; 3]);
+}
+
 #[test]
 fn a_word_above_the_bound_is_not_indexed() {
     let (longest, longer) = ("x".repeat(WORD_BYTES_MAX), "x".repeat(WORD_BYTES_MAX + 1));
     assert_eq!((words(&longest).len(), words(&longer).len()), (1, 0));
-    assert!(!grams(&longest).is_empty() && grams(&longer).is_empty());
+    assert!(terms(&longer, &[]).is_empty());
     // A name in two parts counts as a whole, too, where that is short enough.
     let name = |length: usize| format!("read_{}", "x".repeat(length - "read_".len()));
     assert_eq!(words(&name(WORD_BYTES_MAX)).len(), 3);

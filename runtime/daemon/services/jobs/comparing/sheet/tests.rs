@@ -87,6 +87,7 @@ fn taught(lesson: &str) -> JobEvent {
         body: SignalBody::Text {
             text: text.to_owned(),
         },
+        credit_milli: None,
         mean_micro: 1,
     };
     let receipt = Box::new(Receipt {
@@ -102,6 +103,7 @@ fn taught(lesson: &str) -> JobEvent {
         model: Some("cloud/small".parse().expect("a model")),
         weighed: Vec::new(),
         external: None,
+        task: None,
     });
     JobEvent::SignalExposed { task_id, receipt }
 }

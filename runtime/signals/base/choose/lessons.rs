@@ -1,0 +1,375 @@
+//! Selects the lessons of a run.
+//!
+//! Matches rank by relevance, adjusted by their recent success. A few slots go to conventions, which help the tasks of a kind
+//! without resembling them. A lesson in doubt is withheld from some runs, which measures its effect (see [`Contrast`]).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::external::DEFAULT_KIND;
+use anthill_contracts::knowledge::report::{Considered, Verdict};
+use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState};
+
+use super::{Choice, Room, Selection};
+use crate::base::conventions::SHORTLIST_MAX;
+use crate::base::holdings::Holdings;
+use crate::beliefs::contrast::{Contrast, MARGIN, Role};
+use crate::beliefs::evidence::Evidence;
+use crate::beliefs::lifecycle::{self, Reason};
+use crate::beliefs::view::Reading;
+use crate::beliefs::{credit, pins, writers};
+use crate::choice::draw::{self, Lot, chance};
+use crate::choice::retrieval::Query;
+use crate::facts::fact::ScopeId;
+use crate::facts::notes;
+
+/// The power of the success rate by which relevance is multiplied. Larger values let luck outrank closer matches.
+const EVIDENCE_POWER: f64 = 0.2;
+
+/// The relevance from which a task counts fully for the lesson that came first.
+const FULL_CREDIT_RELEVANCE: f64 = 0.4;
+
+/// A smaller share of an outcome is not recorded.
+const CREDIT_MIN: f64 = 0.1;
+
+/// A match is shown to at least this share of its tasks until it is quarantined.
+const MATCH_SHARE_MIN: f64 = 0.25;
+
+/// A match with this many runs is withheld more often until its effect is measured.
+const BUSY_RUNS: f64 = 12.0;
+
+/// Slots that conventions can take from matches.
+const CONVENTION_SLOTS: u32 = 3;
+
+/// In a named kind with no more lessons than this, each of them may be a convention.
+const SMALL_KIND_MAX: usize = 16;
+
+/// Selects the lessons of one run.
+pub(super) struct LessonSelector<'a> {
+    pub(super) held: &'a Holdings,
+    pub(super) reading: Reading<'a>,
+    pub(super) query: &'a Query<'a>,
+    pub(super) lot: Lot,
+    pub(super) banned: &'a BTreeSet<SignalId>,
+    pub(super) choice: &'a mut Choice,
+    pub(super) room: Room,
+    /// Whether each writer that was met so far is discredited.
+    pub(super) writers: BTreeMap<(u64, &'a str), bool>,
+}
+
+/// A lesson that may be selected.
+#[derive(Clone, Copy)]
+struct Candidate {
+    /// Its position in the choice.
+    place: usize,
+    role: Role,
+    score: f64,
+    /// The probability that it is shown if it is selected.
+    propensity: f64,
+    priority: Priority,
+}
+
+/// The order in which candidates get room.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    Pinned,
+    Proven,
+    Unproven,
+}
+
+impl<'a> LessonSelector<'a> {
+    /// Adds lessons to the choice: the matches, best first, and then the conventions.
+    pub(super) fn select(mut self, found: &[(&'a Arc<Signal>, f64)]) {
+        let mut matches: Vec<Candidate> = found
+            .iter()
+            .filter_map(|(lesson, relevance)| self.weigh_match(lesson, *relevance))
+            .collect();
+        self.rank(&mut matches);
+        let mut conventions = self.conventions(&matches);
+        self.rank(&mut conventions);
+        conventions.sort_by_key(|one| one.priority);
+        let pinned = conventions.partition_point(|one| one.priority == Priority::Pinned);
+        let reserved = CONVENTION_SLOTS.min(self.room.slots.div_ceil(2)) as usize;
+        let (first, rest) = conventions.split_at(conventions.len().min(pinned + reserved));
+        let order = matches
+            .iter()
+            .chain(first)
+            .filter(|one| one.priority == Priority::Pinned);
+        let mut order: Vec<Candidate> = order.chain(matches.first()).copied().collect();
+        order.extend(first.iter().filter(|one| one.priority == Priority::Proven));
+        let fair = self.in_turn(&matches);
+        order.extend(fair.iter().take(reserved).chain(first).chain(&fair));
+        order.extend(rest.iter().filter(|one| one.priority == Priority::Proven));
+        let mut taken = BTreeSet::new();
+        for candidate in order {
+            self.take(candidate, &mut taken);
+        }
+        let mut best = None;
+        for candidate in matches
+            .iter()
+            .chain(&conventions)
+            .filter(|one| taken.remove(&one.place))
+        {
+            self.expose(candidate, &mut best);
+        }
+    }
+
+    /// Adds a lesson to the considered ones. Returns it as a candidate if it may be shown.
+    fn consider(&mut self, lesson: &'a Arc<Signal>, relevance: f64, role: Role) -> Option<Candidate> {
+        let by = self.reading.by;
+        let status = lifecycle::state(&self.held.replica, by.view, lesson.id, by.now, by.params);
+        let verdict = match status.state {
+            _ if self.banned.contains(&lesson.id) => Verdict::Quarantined,
+            SignalState::Quarantined => Verdict::Quarantined,
+            SignalState::Retired => Verdict::Retired,
+            SignalState::Probation if !self.is_within_reach(lesson) => Verdict::TriedElsewhere,
+            SignalState::Probation | SignalState::Active => Verdict::NoRoom,
+        };
+        self.choice.signals.push(Arc::clone(lesson));
+        self.choice.considered.push(Considered {
+            signal: lesson.id,
+            relevance,
+            state: status.state,
+            mean: status.posterior.mean,
+            sd: status.posterior.sd,
+            runs: status.posterior.runs,
+            shipped: 0,
+            draw: 0.0,
+            tokens: lesson.tokens,
+            verdict,
+        });
+        (verdict == Verdict::NoRoom).then(|| Candidate {
+            place: self.choice.signals.len() - 1,
+            role,
+            score: relevance,
+            propensity: 1.0 - by.params.audit_share,
+            priority: if status.reasons.first() == Some(&Reason::Pinned) {
+                Priority::Pinned
+            } else {
+                Priority::Unproven
+            },
+        })
+    }
+
+    /// One sample decides for all lessons of a run, so a writer gains no reach by writing more of them.
+    fn is_within_reach(&mut self, lesson: &'a Signal) -> bool {
+        let writer = self.writers.entry((lesson.author.node, &lesson.source));
+        let reach = if *writer.or_insert_with(|| writers::is_discredited(&self.reading, lesson)) {
+            self.held.params.probation_share
+        } else {
+            writers::reach(&self.reading, lesson)
+        };
+        reach >= 1.0 || self.chance(b"reach") < reach
+    }
+
+    fn weigh_match(&mut self, lesson: &'a Arc<Signal>, relevance: f64) -> Option<Candidate> {
+        let mut candidate = self.consider(lesson, relevance, Role::Match)?;
+        let mut success = 0.5;
+        if candidate.priority == Priority::Pinned {
+            success = 1.0;
+        } else if self.choice.considered[candidate.place].runs > 0.0 {
+            let toward = |prior: f64, seen: Evidence| (seen.y + 2.0 * prior) / (seen.n + 2.0);
+            let all = self.reading.slow(lesson.id, ScopeId::of(&lesson.scope));
+            let recent = self.reading.fast(lesson.id, ScopeId::of(self.query.scope));
+            success = toward(toward(success, all), recent);
+            let contrast = Contrast {
+                recent,
+                ..Contrast::of(&self.reading, lesson.id, Role::Match)
+            };
+            // A single failure may be the fault of the task or of the checker.
+            let doubt = (1.0 - success).powi(2) * ((all.n - 1.0) / 2.0).clamp(0.0, 1.0);
+            let curiosity = if all.n >= BUSY_RUNS && !contrast.is_measured() {
+                0.1
+            } else {
+                0.0
+            };
+            let withheld = contrast.withheld_share(doubt.max(curiosity), 0.0, &self.held.params);
+            candidate.propensity = candidate.propensity.min(1.0 - withheld).max(MATCH_SHARE_MIN);
+        }
+        let factor = success.powf(EVIDENCE_POWER);
+        self.choice.considered[candidate.place].draw = factor;
+        candidate.score *= factor;
+        Some(candidate)
+    }
+
+    /// Returns the pinned lessons, and the conventions of the task's kind and of the kinds above it.
+    fn conventions(&mut self, matches: &[Candidate]) -> Vec<Candidate> {
+        let pinned = pins::all(&self.held.replica, self.reading.by.view.own().tenant);
+        let mut conventions: Vec<Candidate> = pinned
+            .into_iter()
+            .filter_map(|id| self.weigh_convention(id, 0.0, matches))
+            .collect();
+        let start = SignalId::of_parts(&[self.lot.as_bytes()]);
+        for scope in self.query.scope.lineage() {
+            let lessons = self.held.lessons_from(&scope, start, self.query);
+            let sample: Vec<SignalId> = lessons.take(SMALL_KIND_MAX + 1).collect();
+            if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
+                conventions.extend(
+                    sample
+                        .into_iter()
+                        .filter_map(|id| self.weigh_convention(id, 0.0, matches)),
+                );
+            } else {
+                conventions.extend(self.search_conventions(&scope, &sample, matches));
+            }
+        }
+        conventions
+    }
+
+    /// Returns the proven conventions of a large kind. The more of its tasks fail, the more often it adds one more lesson from
+    /// the shortlist and one from the sample.
+    fn search_conventions(
+        &mut self,
+        scope: &ScopePath,
+        sample: &[SignalId],
+        matches: &[Candidate],
+    ) -> Vec<Candidate> {
+        let replica = &self.held.replica;
+        let view = self.reading.by.view;
+        let scope = ScopeId::of(scope);
+        let lists = notes::shortlists(replica, scope)
+            .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
+        let listed: BTreeSet<SignalId> = lists
+            .flat_map(|(_, list)| notes::ids(&list.content).take(SHORTLIST_MAX))
+            .collect();
+        let weighed = listed
+            .iter()
+            .filter_map(|id| self.weigh_convention(*id, MARGIN, matches));
+        let (unproven, mut conventions): (Vec<_>, Vec<_>) =
+            weighed.partition(|one| one.priority == Priority::Unproven);
+        let runs = credit::outcomes(&self.reading, scope);
+        let failures = ((runs.n - runs.y) / (runs.n + 2.0)).max(self.held.params.probation_share);
+        // A task that nothing matches may not belong to the kind at all.
+        let share = if matches.is_empty() {
+            failures / 3.0
+        } else {
+            failures
+        };
+        let retry = unproven.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
+        conventions.extend(retry.filter(|one| one.propensity > 0.7 || self.chance(b"retry") < share));
+        if self.chance(b"sample") < share {
+            // Other lessons gather runs as matches, so a convention is among those with the fewest.
+            let new = sample
+                .iter()
+                .filter(|id| !self.choice.considered.iter().any(|known| known.signal == **id));
+            let least = new.min_by_key(|id| replica.run_count(**id)).copied();
+            let sampled = least.and_then(|id| self.weigh_convention(id, MARGIN, matches));
+            conventions.extend(sampled.map(|one| Candidate {
+                propensity: 1.0,
+                ..one
+            }));
+        }
+        conventions
+    }
+
+    /// Weighs a lesson that must gain more than `margin` to be a convention.
+    fn weigh_convention(&mut self, id: SignalId, margin: f64, matches: &[Candidate]) -> Option<Candidate> {
+        let params = &self.held.params;
+        let contrast = Contrast::of(&self.reading, id, Role::Convention);
+        let priority = if contrast.helps(margin, params) {
+            Priority::Proven
+        } else {
+            Priority::Unproven
+        };
+        if let Some(place) = self.choice.signals.iter().position(|known| known.id == id) {
+            // A convention keeps its slot when it happens to be a weak match too.
+            let known = matches
+                .iter()
+                .find(|one| one.place == place && priority == Priority::Proven);
+            return known.map(|one| Candidate { priority, ..*one });
+        }
+        let mut candidate = self.consider(self.held.usable_lesson(id, self.query)?, 0.0, Role::Convention)?;
+        if candidate.priority == Priority::Pinned {
+            return Some(candidate);
+        }
+        // Nothing can be measured before outcomes arrive.
+        let odds = if margin > 0.0 {
+            0.5
+        } else {
+            f64::from(contrast.shown.min(2)) / 6.0
+        };
+        candidate.propensity = candidate
+            .propensity
+            .min(1.0 - contrast.withheld_share(odds, margin, params));
+        candidate.score = draw::normal(self.lot, id, &contrast.gain(params));
+        candidate.priority = priority;
+        let known = &mut self.choice.considered[candidate.place];
+        known.draw = candidate.score;
+        if contrast.harms(params) || candidate.propensity < 0.02 {
+            known.verdict = Verdict::BelowZero;
+            return None;
+        }
+        Some(candidate)
+    }
+
+    /// Sorts by score. Among equals the newer lesson comes first, since it may correct the older.
+    fn rank(&self, candidates: &mut [Candidate]) {
+        let created = |one: &Candidate| self.choice.signals[one.place].created;
+        candidates.sort_by(|a, b| b.score.total_cmp(&a.score).then(created(b).cmp(&created(a))));
+    }
+
+    /// Returns the matches in an order in which one writer takes more than half of the slots only if no other needs them.
+    fn in_turn(&self, matches: &[Candidate]) -> Vec<Candidate> {
+        let mut counts = BTreeMap::<_, u32>::new();
+        let (first, rest): (Vec<Candidate>, Vec<Candidate>) = matches.iter().partition(|one| {
+            let lesson = &self.choice.signals[one.place];
+            let count = counts.entry((lesson.author.node, &lesson.source)).or_default();
+            *count += 1;
+            *count <= self.room.slots.div_ceil(2)
+        });
+        [first, rest].concat()
+    }
+
+    fn take(&mut self, candidate: Candidate, taken: &mut BTreeSet<usize>) {
+        let known = &mut self.choice.considered[candidate.place];
+        if known.verdict != Verdict::NoRoom || !self.room.fits(known.tokens) {
+            return;
+        }
+        let is_duplicate = |other: &usize| {
+            self.held
+                .replica
+                .are_linked(known.signal, self.choice.signals[*other].id)
+        };
+        if candidate.priority != Priority::Pinned && taken.iter().any(is_duplicate) {
+            known.verdict = Verdict::SaidAlready;
+            return;
+        }
+        taken.insert(candidate.place);
+        if draw::uniform(*b"show", self.lot, known.signal) > candidate.propensity {
+            known.verdict = Verdict::Withheld;
+            return;
+        }
+        self.room.take(known.tokens);
+        let is_trial = candidate.role == Role::Convention && candidate.priority == Priority::Unproven;
+        known.verdict = if is_trial {
+            Verdict::Probation
+        } else {
+            Verdict::Drawn
+        };
+    }
+
+    /// Appends a lesson to the selection. `best` is the score of the first match that is shown.
+    fn expose(&mut self, candidate: &Candidate, best: &mut Option<f64>) {
+        let known = &self.choice.considered[candidate.place];
+        // An agent most likely followed the first match, or one that is almost as close.
+        let rank = best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4));
+        let credit = rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0);
+        if known.verdict != Verdict::Withheld {
+            best.get_or_insert(candidate.score);
+        }
+        self.choice.lessons.push(Selection {
+            place: candidate.place,
+            propensity: candidate.propensity,
+            credit: Some(if credit >= CREDIT_MIN { credit } else { 0.0 }),
+            reason: match candidate.role {
+                Role::Match => SelectionReason::Drawn,
+                Role::Convention => SelectionReason::Convention,
+            },
+        });
+    }
+
+    fn chance(&self, purpose: &[u8]) -> f64 {
+        chance(&[self.lot.as_bytes(), purpose])
+    }
+}

@@ -1,0 +1,103 @@
+//! Maintains the shortlist of lessons that may be conventions of their kind.
+//!
+//! A recall cannot weigh every lesson of a large kind. A lesson is listed when a task that it did not match went well with it, or
+//! when several tasks taught it, and stays while its measured effect is among the best.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::SignalState;
+
+use super::KnowledgeBase;
+use super::holdings::Holdings;
+use crate::beliefs::contrast::{Contrast, MARGIN, Role};
+use crate::beliefs::lifecycle;
+use crate::beliefs::view::BeliefCache;
+use crate::facts::fact::{Fact, ScopeId, Sums};
+use crate::facts::{dedup, notes};
+
+/// Most lessons on one origin's list for a scope.
+pub(super) const SHORTLIST_MAX: usize = 8;
+
+/// A lesson that is less likely to help leaves the list.
+const PROMISING_FROM: f64 = 0.15;
+
+/// Lists a lesson if it is more promising than a listed one, and drops those that have failed.
+pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId, now: u64) -> Option<Fact> {
+    let scope = ScopeId::of(&held.replica.signal(lesson)?.scope);
+    let stored = held.replica.other(notes::shortlist(scope, &[]).id(), view.own());
+    let listed: Vec<SignalId> = stored
+        .into_iter()
+        .flat_map(|list| notes::ids(&list.content))
+        .collect();
+    let reading = held.reading(view, now);
+    let all = listed
+        .iter()
+        .copied()
+        .chain((!listed.contains(&lesson)).then_some(lesson));
+    let all = all.filter(|id| held.is_in_use(*id, view.own().tenant));
+    let mut ranked: Vec<_> = all
+        .map(|id| {
+            (
+                Contrast::of(&reading, id, Role::Convention)
+                    .gain(&held.params)
+                    .above(MARGIN),
+                id,
+            )
+        })
+        .collect();
+    ranked.retain(|(helps, _)| *helps >= PROMISING_FROM);
+    ranked.sort_by(|a, b| b.0.total_cmp(&a.0).then((b.1 == lesson).cmp(&(a.1 == lesson))));
+    let mut best: Vec<SignalId> = ranked.into_iter().take(SHORTLIST_MAX).map(|(_, id)| id).collect();
+    best.sort_unstable();
+    if best == listed && !stored.is_some_and(|list| held.needs_renewal(list.at, now)) {
+        return None;
+    }
+    held.note(view.own().tenant, notes::shortlist(scope, &best), now)
+}
+
+impl KnowledgeBase {
+    /// Converts the evidence of lessons that were active in knowledge format 3, which showed them to every task of their kind,
+    /// into evidence as conventions. Returns the facts to store. It does so once for each tenant.
+    pub fn upgrade_conventions(&mut self, now: u64) -> Vec<Fact> {
+        let held = &mut self.held;
+        let marker = notes::shortlist(ScopeId::UNMATCHED, &[]);
+        let mut used = BTreeMap::<u128, BTreeSet<SignalId>>::new();
+        for key in held.replica.signal_keys() {
+            let is_old = || {
+                held.replica
+                    .signal(key.signal)
+                    .is_some_and(|signal| dedup::has_legacy_id(signal))
+            };
+            for (origin, _) in held.replica.cells(key) {
+                if origin.node == held.node && held.replica.other(marker.id(), origin).is_none() && is_old() {
+                    used.entry(origin.tenant).or_default().insert(key.signal);
+                }
+            }
+        }
+        let mut facts = Vec::new();
+        for (tenant, lessons) in used {
+            let view = held.view(tenant, now);
+            for lesson in lessons {
+                let status = lifecycle::state(&held.replica, &view, lesson, now, &held.params);
+                let key = Role::Convention.key(lesson);
+                if status.state != SignalState::Active || held.replica.cells(&key).next().is_some() {
+                    continue;
+                }
+                let group = |y: f64| Sums::NONE.with_weight(status.posterior.runs.min(64.0), y, 0.0);
+                let (writer, replica) = held.writer_for(tenant);
+                facts.push(writer.cell(replica, key, now, |cell| {
+                    cell.slow = group(1.0);
+                    Sums {
+                        n: cell.held_n,
+                        y: cell.held_y,
+                        ..
+                    } = group(1.0 - status.posterior.mean);
+                }));
+                facts.extend(nominate(held, &view, lesson, now));
+            }
+            facts.extend(held.note(tenant, marker.clone(), now));
+        }
+        facts
+    }
+}

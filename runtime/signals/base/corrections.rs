@@ -1,0 +1,224 @@
+//! Records where a lesson comes from: the tasks that taught it, whether a checker saw them, and the lesson that it replaces.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::id::{JobId, SignalId};
+
+use super::learn::Learner;
+use super::{KnowledgeBase, Refusal, conventions};
+use crate::beliefs::pins;
+use crate::facts::fact::{Fact, Other};
+use crate::facts::notes::{self, TASK, TASK_BYTES_MAX};
+
+/// Most tasks of one lesson on one node. A further one replaces the oldest.
+const TASKS_MAX: usize = 2048;
+
+impl Learner<'_> {
+    pub(super) fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Option<Fact> {
+        if !notes::is_unchecked(&self.held.replica, lesson, tenant) {
+            return None;
+        }
+        self.held
+            .note(tenant, notes::about(notes::UNCHECKED, lesson, Vec::new()), now)
+    }
+
+    pub(super) fn link_task(
+        &mut self,
+        lesson: SignalId,
+        tenant: u128,
+        job: JobId,
+        task: &str,
+        now: u64,
+    ) -> Vec<Fact> {
+        let task = clipped(task);
+        let replica = &self.held.replica;
+        let is_lesson = replica
+            .signal(lesson)
+            .is_some_and(|signal| signal.body.text().is_some());
+        let own = replica
+            .others_about(lesson, TASK)
+            .filter(|(origin, _)| *origin == self.held.origin(tenant));
+        let own: Vec<&Other> = own.map(|(_, note)| note).collect();
+        if !is_lesson
+            || task.is_empty()
+            || replica.is_dead(lesson)
+            || own.iter().any(|note| is_about(note, task))
+        {
+            return Vec::new();
+        }
+        let is_repeated = !own.is_empty();
+        let oldest = own.iter().min_by_key(|note| (!note.content.is_empty(), note.at));
+        let key = match oldest.filter(|note| note.content.is_empty() || own.len() >= TASKS_MAX) {
+            Some(note) => note.key.clone(),
+            None => blake3::hash(&[&now.to_le_bytes(), task.as_bytes()].concat()).as_bytes()[..8].to_vec(),
+        };
+        let note = Other {
+            key,
+            ..notes::about(TASK, lesson, [job.as_bytes(), task.as_bytes()].concat())
+        };
+        self.held.hide_from_snapshots(&note, self.held.origin(tenant));
+        let mut facts = Vec::from_iter(self.held.note(tenant, note, now));
+        self.held.reindex(lesson);
+        if let Some(view) = self.views.get(tenant).filter(|_| is_repeated) {
+            facts.extend(conventions::nominate(self.held, view, lesson, now));
+        }
+        facts
+    }
+}
+
+impl KnowledgeBase {
+    /// Makes a lesson findable, for one tenant, by a masked task that taught it. Returns the facts to store.
+    pub fn link_task(
+        &mut self,
+        lesson: SignalId,
+        tenant: u128,
+        job: JobId,
+        task: &str,
+        now: u64,
+    ) -> Vec<Fact> {
+        self.learner().link_task(lesson, tenant, job, task, now)
+    }
+
+    /// Undoes [`Self::link_task`] of this node.
+    pub fn unlink_task(&mut self, lesson: SignalId, tenant: u128, task: &str, now: u64) -> Vec<Fact> {
+        let own = self.held.origin(tenant);
+        let link = self
+            .held
+            .replica
+            .others_about(lesson, TASK)
+            .find(|(origin, note)| *origin == own && is_about(note, clipped(task)));
+        let withdrawn = link.map(|(_, note)| Other {
+            content: Vec::new(),
+            ..note.clone()
+        });
+        let fact = withdrawn.and_then(|note| self.held.note(tenant, note, now));
+        self.held.reindex(lesson);
+        Vec::from_iter(fact)
+    }
+
+    /// Returns the number of a tenant's tasks that taught a lesson.
+    pub fn task_count(&self, lesson: SignalId, tenant: u128) -> usize {
+        notes::of(&self.held.replica, TASK, lesson, tenant)
+            .filter_map(notes::task)
+            .count()
+    }
+
+    /// Makes a lesson findable by the tasks of another.
+    pub(super) fn inherit_tasks(
+        &mut self,
+        from: SignalId,
+        to: SignalId,
+        tenant: u128,
+        now: u64,
+    ) -> Vec<Fact> {
+        let links = notes::of(&self.held.replica, TASK, from, tenant).filter(|note| !note.content.is_empty());
+        let copies: Vec<Other> = links
+            .take(TASKS_MAX)
+            .map(|note| Other {
+                about: Some(to),
+                ..note.clone()
+            })
+            .collect();
+        let mut facts = Vec::new();
+        for note in copies {
+            self.held.hide_from_snapshots(&note, self.held.origin(tenant));
+            facts.extend(self.held.note(tenant, note, now));
+        }
+        self.held.reindex(to);
+        facts
+    }
+
+    /// Limits the reach of a lesson that an agent proposed without a checker, until a run succeeds with it.
+    pub fn mark_unchecked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
+        Vec::from_iter(
+            self.held
+                .note(tenant, notes::about(notes::UNCHECKED, lesson, vec![1]), now),
+        )
+    }
+
+    /// Lifts that limit.
+    pub fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
+        Vec::from_iter(self.learner().mark_checked(lesson, tenant, now))
+    }
+
+    /// Retires `old` for a tenant while `new` is not revoked. The new lesson is found by the tasks of the old one.
+    pub fn supersede(
+        &mut self,
+        old: SignalId,
+        new: SignalId,
+        tenant: u128,
+        now: u64,
+    ) -> Result<Vec<Fact>, Refusal> {
+        let replica = &self.held.replica;
+        let is_lesson = |id: &SignalId| {
+            self.held.has(tenant, *id)
+                && replica
+                    .signal(*id)
+                    .is_some_and(|signal| signal.body.text().is_some())
+        };
+        if let Some(id) = [old, new].into_iter().find(|id| !is_lesson(id)) {
+            return Err(Refusal::because(format!("no such lesson `{id}`")));
+        }
+        if old == new || replica.is_dead(new) {
+            return Err(Refusal::because(format!(
+                "`{old}` cannot be superseded by its own text or a revoked one; use another text"
+            )));
+        }
+        if pins::is_pinned(replica, tenant, old) {
+            return Err(Refusal::because(format!(
+                "`{old}` is pinned; unpin it before superseding it"
+            )));
+        }
+        let mut facts = self.inherit_tasks(old, new, tenant, now);
+        // The new lesson may be one that was superseded earlier.
+        for (lesson, successor) in [(old, &new.as_bytes()[..]), (new, &[])] {
+            let earlier = notes::succession(&self.held.replica, lesson, tenant);
+            if lesson == old || earlier.is_some() {
+                let at = earlier.map_or(now, |(at, _)| now.max(at + 1));
+                let note = notes::about(notes::SUCCESSOR, lesson, [&at.to_be_bytes(), successor].concat());
+                facts.extend(self.held.note(tenant, note, at));
+            }
+        }
+        if let Some(view) = self.views.get(tenant) {
+            facts.extend(conventions::nominate(&mut self.held, view, new, now));
+        }
+        Ok(facts)
+    }
+
+    /// Writes this node's aging notes on stored lessons again, and notes which old lessons were shown, so that none expires.
+    pub(super) fn renew_notes(&mut self, now: u64) -> Vec<Fact> {
+        let held = &self.held;
+        let is_recent = |note: &Other| !held.needs_renewal(note.at, now);
+        let mut shown: BTreeSet<_> = std::mem::take(&mut self.aging);
+        shown.retain(|(tenant, lesson)| {
+            !notes::of(&held.replica, notes::IN_USE, *lesson, *tenant).any(is_recent)
+        });
+        let mut due: Vec<_> = shown
+            .into_iter()
+            .map(|(tenant, lesson)| (tenant, notes::about(notes::IN_USE, lesson, vec![1])))
+            .collect();
+        if now.abs_diff(self.renewed_at) >= held.params.slow_half_life_ms / 8 {
+            self.renewed_at = now;
+            let all = [TASK, notes::SUCCESSOR, notes::UNCHECKED]
+                .into_iter()
+                .flat_map(|kind| held.replica.others(kind));
+            let aging = all.filter(|(origin, note)| origin.node == held.node && !is_recent(note));
+            let needed = aging.filter(|(_, note)| {
+                note.about
+                    .is_some_and(|lesson| held.replica.signal(lesson).is_some())
+            });
+            due.extend(needed.map(|(origin, note)| (origin.tenant, note.clone())));
+        }
+        due.into_iter()
+            .filter_map(|(tenant, note)| self.held.note(tenant, note, now))
+            .collect()
+    }
+}
+
+fn clipped(task: &str) -> &str {
+    task[..task.floor_char_boundary(TASK_BYTES_MAX)].trim()
+}
+
+fn is_about(note: &Other, task: &str) -> bool {
+    notes::task(note).is_some_and(|(_, known)| known == task)
+}

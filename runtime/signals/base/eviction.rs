@@ -1,0 +1,79 @@
+//! Makes room in a full kind by evicting its least useful learned lessons.
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::Signal;
+
+use super::holdings::Holdings;
+use crate::beliefs::pins;
+use crate::facts::fact::{Fact, ScopeId};
+use crate::facts::{fixed, notes};
+
+/// One in this many lessons is evicted at once, because finding them reads the whole kind.
+const BATCH_DIVISOR: usize = 500;
+
+impl Holdings {
+    /// Makes room for one more lesson of a tenant in a scope tree. Lessons that a person added or pinned stay, even beyond the
+    /// limit.
+    pub(super) fn make_room(&mut self, tenant: u128, tree: ScopeId, now: u64) -> Vec<Fact> {
+        if let Some(room @ 1..) = self.room.get_mut(&(tenant, tree)) {
+            *room -= 1;
+            return Vec::new();
+        }
+        let replica = &self.replica;
+        let own = replica.tree(tree).filter_map(|signal| {
+            replica
+                .claims(signal.id)
+                .find(|claim| claim.author.tenant == tenant)
+        });
+        let lessons: Vec<_> = own
+            .filter(|signal| signal.body.text().is_some() && !replica.is_dead(signal.id))
+            .collect();
+        let Some(excess) = lessons.len().checked_sub(self.params.lessons_max) else {
+            self.room
+                .insert((tenant, tree), self.params.lessons_max - lessons.len() - 1);
+            return Vec::new();
+        };
+        let learned = lessons
+            .into_iter()
+            .filter(|lesson| lesson.born_in.is_some() && !pins::is_pinned(replica, tenant, lesson.id));
+        let mut ranked: Vec<_> = learned
+            .map(|lesson| (self.usefulness(lesson, tenant, now), lesson.created, lesson.id))
+            .collect();
+        ranked.sort_unstable();
+        let spare = self.params.lessons_max / BATCH_DIVISOR;
+        self.room.insert((tenant, tree), spare);
+        ranked
+            .into_iter()
+            .take(excess + spare + 1)
+            .filter_map(|(.., id)| self.evict(id, tenant, now))
+            .collect()
+    }
+
+    /// Removes a signal for a tenant, on all its nodes.
+    pub(super) fn evict(&mut self, id: SignalId, tenant: u128, now: u64) -> Option<Fact> {
+        let at = self
+            .replica
+            .claims(id)
+            .map(|claim| claim.created.0)
+            .fold(now, u64::max);
+        let fact = self.note(tenant, notes::about(notes::EVICTION, id, vec![1]), at);
+        self.reindex(id);
+        fact
+    }
+
+    /// Returns a lesson's successes less a quarter of its runs, in Q16.16, so that an unused one ranks above one that fails.
+    fn usefulness(&self, lesson: &Signal, tenant: u128, now: u64) -> i64 {
+        if !self.is_in_use(lesson.id, tenant) {
+            return i64::MIN;
+        }
+        let keys = self.replica.keys_of(lesson.id);
+        let cells = keys
+            .iter()
+            .flat_map(|key| self.replica.cells(key))
+            .filter(|(origin, _)| origin.tenant == tenant);
+        let sums = cells.map(|(_, cell)| cell.slow_at(now, &self.params));
+        let evidence: i64 = sums.map(|sums| i64::from(sums.y) - i64::from(sums.n) / 4).sum();
+        // An agent without a checker cannot displace the lessons of others.
+        evidence - fixed::ONE * i64::from(notes::is_unchecked(&self.replica, lesson.id, tenant))
+    }
+}

@@ -1,0 +1,395 @@
+//! Selection, credit and corrections of lessons, as an outside agent meets them.
+
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::knowledge::external::RecallQuery;
+use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, Trigger, Visibility};
+
+use super::external::tests::{NOW, base, conclude, tenant};
+use super::*;
+use crate::choice::draw::chance;
+use crate::facts::{codec, dedup};
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+const TASK: &str = "My parcel never reached the warehouse.";
+const RULE: &str = "Ask logistics first.";
+
+/// A node, and an agent that works on one kind of task.
+struct Agent {
+    base: KnowledgeBase,
+    tenant: TenantId,
+    runs: u128,
+    now: u64,
+}
+
+/// Returns four made-up words that no other topic shares.
+fn topic(number: usize) -> String {
+    let mut random = fastrand::Rng::with_seed(number as u64);
+    [(); 4]
+        .map(|()| (0..7).map(|_| random.lowercase()).collect::<String>())
+        .join(" ")
+}
+
+impl Agent {
+    fn new(node: u64) -> Self {
+        Self {
+            base: base(node),
+            tenant: TenantId::default(),
+            runs: u128::from(node) << 32,
+            now: NOW,
+        }
+    }
+
+    /// Returns an agent with a lesson for each of 200 topics, and those lessons.
+    fn experienced(node: u64) -> (Self, Vec<SignalId>) {
+        let mut agent = Self::new(node);
+        let lessons = (0..200)
+            .map(|number| agent.teach(&format!("Mind {}.", topic(number))))
+            .collect();
+        (agent, lessons)
+    }
+
+    fn contribute(&mut self, text: &str, change: impl FnOnce(&mut Contribution)) -> Contributed {
+        self.now += 1;
+        let mut contribution = Contribution {
+            scope: "work".parse().expect("a scope"),
+            proposal: Proposal {
+                polarity: Polarity::Do,
+                body: SignalBody::Text {
+                    text: text.to_owned(),
+                },
+                trigger: Trigger::default(),
+                parents: Vec::new(),
+                source: "key".to_owned(),
+            },
+            tenant: Origin::tenant_number(&self.tenant),
+            share: Visibility::Tenant,
+            born_in: Some(JobId::new(1, 1)),
+            bundle: BundleClass::default(),
+        };
+        change(&mut contribution);
+        self.base
+            .contribute(&contribution, self.now)
+            .expect("the lesson is valid")
+    }
+
+    fn teach(&mut self, text: &str) -> SignalId {
+        self.contribute(text, |_| {}).signal
+    }
+
+    fn link(&mut self, lesson: SignalId, task: &str) {
+        self.base
+            .link_task(lesson, tenant(), JobId::new(1, 1), task, self.now);
+    }
+
+    fn request(&mut self, task: &str) -> ExternalRecall {
+        self.runs += 1;
+        let query = RecallQuery {
+            task: task.to_owned(),
+            ..RecallQuery::default()
+        };
+        ExternalRecall::new(
+            query,
+            "work".parse().expect("a scope"),
+            self.tenant.clone(),
+            "key",
+            self.runs,
+        )
+    }
+
+    fn recall(&mut self, task: &str) -> Receipt {
+        let request = self.request(task);
+        self.base.recall_external(request, None, self.now)
+    }
+
+    /// Runs a task that succeeds with the probability that `success` gives its lessons.
+    fn run(&mut self, task: &str, success: impl Fn(&[SignalId]) -> f64) -> bool {
+        let receipt = self.recall(task);
+        let succeeded = chance(&[&self.runs.to_le_bytes()]) < success(&shown(&receipt));
+        conclude(&mut self.base, receipt, succeeded);
+        succeeded
+    }
+
+    /// Returns how many of 100 recalls show a lesson. None gets an outcome.
+    fn reach(&mut self, task: &str, lesson: SignalId) -> usize {
+        (0..100)
+            .filter(|_| shown(&self.recall(task)).contains(&lesson))
+            .count()
+    }
+
+    fn row(&self, lesson: SignalId) -> SignalRow {
+        self.base
+            .show(lesson, tenant(), self.now)
+            .expect("it is stored")
+            .row
+    }
+
+    fn pull(&mut self, from: &Self) {
+        self.now = from.now;
+        let facts = from.base.facts();
+        assert_eq!(self.base.import(facts, self.now).refused, 0);
+    }
+}
+
+fn shown(receipt: &Receipt) -> Vec<SignalId> {
+    receipt
+        .exposures
+        .iter()
+        .filter(|one| one.kept)
+        .map(|one| one.signal)
+        .collect()
+}
+
+#[test]
+fn a_match_is_shown_without_any_outcome_for_years_and_an_unrelated_task_gets_almost_nothing() {
+    let (mut agent, lessons) = Agent::experienced(1);
+    assert!((0..100).map(|_| shown(&agent.recall(TASK)).len()).sum::<usize>() < 10);
+    agent.link(lessons[0], TASK);
+    for _ in 0..24 {
+        assert!(agent.reach(TASK, lessons[0]) > 88);
+        agent.now += 30 * DAY_MS;
+        agent.base.tick(agent.now);
+    }
+}
+
+#[test]
+fn a_lesson_is_not_blamed_for_tasks_that_it_did_not_concern() {
+    let mut agent = Agent::new(1);
+    let lesson = agent.teach("Trace a parcel in the warehouse.");
+    for number in 0..200 {
+        agent.run(&topic(number), |shown| f64::from(shown.is_empty()));
+    }
+    agent.base.tick(agent.now + VIEW_MS);
+    assert!(agent.reach(TASK, lesson) > 90 && agent.reach(&topic(0), lesson) < 5);
+    assert_eq!(agent.base.replica().signal_count(), 1, "no lesson is negated");
+}
+
+#[test]
+fn only_the_used_lessons_are_credited() {
+    let mut agent = Agent::new(1);
+    let [ignored, used] = [
+        "A parcel that never reached the warehouse is lost.",
+        "Trace the parcel.",
+    ]
+    .map(|text| agent.teach(text));
+    let mut receipt = agent.recall(TASK);
+    assert_eq!(shown(&receipt), [ignored, used]);
+    receipt.credit_only(&[used]);
+    conclude(&mut agent.base, receipt, false);
+    assert_eq!([ignored, used].map(|lesson| agent.row(lesson).exposures), [0, 1]);
+}
+
+#[test]
+fn a_misleading_match_is_quarantined_and_the_right_one_beside_it_is_not() {
+    for node in 1..=10 {
+        let mut agent = Agent::new(node);
+        let [wrong, right] = [
+            "A parcel that never reached the warehouse is lost.",
+            "Trace a parcel in the warehouse.",
+        ]
+        .map(|text| agent.teach(text));
+        for _ in 0..100 {
+            agent.run(TASK, |shown| if shown == [right] { 0.95 } else { 0.05 });
+        }
+        assert_eq!(agent.row(wrong).state, SignalState::Quarantined, "{node}");
+        assert!(agent.reach(TASK, right) > 85, "{node}");
+    }
+}
+
+#[test]
+fn a_convention_is_discovered_among_specific_lessons_and_reaches_another_node() {
+    for node in 1..=10 {
+        let (mut agent, lessons) = Agent::experienced(node);
+        let convention = agent.teach(RULE);
+        for number in (0..200).cycle().take(500) {
+            agent.run(&topic(number), |shown| {
+                0.8 * f64::from(shown.contains(&convention) && shown[0] == lessons[number])
+            });
+        }
+        let mut other = Agent::new(node + 100);
+        other.pull(&agent);
+        assert!(
+            other.reach(TASK, convention) > 55,
+            "{node}: {:?}",
+            other.row(convention)
+        );
+        assert_eq!(other.row(convention).state, SignalState::Active, "{node}");
+        assert_eq!(agent.base.stats(tenant(), agent.now).signals["quarantined"], 0);
+    }
+}
+
+#[test]
+fn a_changed_convention_replaces_the_old_one() {
+    for node in 1..=10 {
+        let mut agent = Agent::new(node);
+        for text in ["Prefer metric units.", "Prefer imperial units."] {
+            let lesson = agent.teach(text);
+            let results: Vec<bool> = (0..250)
+                .map(|_| agent.run(TASK, |shown| f64::from(shown == [lesson])))
+                .collect();
+            let late = results[150..].iter().filter(|succeeded| **succeeded).count();
+            assert!(late > 80, "{node}, {text}: {late}");
+        }
+    }
+}
+
+#[test]
+fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
+    let (mut agent, _) = Agent::experienced(1);
+    let lesson = agent
+        .contribute(RULE, |public| public.share = Visibility::Public)
+        .signal;
+    agent.link(lesson, TASK);
+    let mut other = Agent::new(2);
+    other.pull(&agent);
+    assert!(other.reach("Has the parcel reached a warehouse?", lesson) > 90);
+    other.tenant = "other".parse().expect("a tenant");
+    assert!(
+        (0..50)
+            .flat_map(|_| other.recall(TASK).exposures)
+            .all(|one| one.credit_milli == Some(0))
+    );
+    assert!(
+        (30..70).contains(&other.reach(RULE, lesson)),
+        "another tenant's new lesson has half the reach"
+    );
+    let has_task = |facts: Vec<Fact>| {
+        facts
+            .iter()
+            .any(|fact| String::from_utf8_lossy(&codec::row(fact).1).contains("parcel"))
+    };
+    assert!(has_task(agent.base.facts()) && !has_task(agent.base.shared(tenant())));
+    agent
+        .base
+        .revoke(&Revocation::Signal(lesson), Why::Erasure, tenant(), agent.now);
+    other.pull(&agent);
+    assert!(!has_task(agent.base.facts()) && !has_task(other.base.facts()));
+}
+
+#[test]
+fn a_running_job_sees_neither_later_tasks_nor_later_conventions() {
+    let (mut agent, lessons) = Agent::experienced(1);
+    let snapshot = agent.base.snapshot(agent.now);
+    let requests: Vec<_> = (0..200).map(|_| agent.request(TASK).ask).collect();
+    let receipts = |agent: &mut Agent| {
+        requests
+            .iter()
+            .map(|ask| agent.base.recall_at(&snapshot, ask, None, NOW))
+            .collect::<Vec<_>>()
+    };
+    let before = receipts(&mut agent);
+    agent.link(lessons[0], TASK);
+    agent.link(lessons[0], RULE);
+    for number in 0..100 {
+        agent.run(&topic(number), |_| 0.5);
+    }
+    assert_eq!(receipts(&mut agent), before);
+}
+
+#[test]
+fn a_correction_supersedes_a_lesson_until_it_is_reversed_or_revoked() {
+    let (mut agent, _) = Agent::experienced(1);
+    let [old, new] =
+        ["Separate fields with \",\".", "Separate fields with \";\"."].map(|text| agent.teach(text));
+    agent.link(old, TASK);
+    for [from, to] in [[old, new], [new, old], [old, new]] {
+        agent
+            .base
+            .supersede(from, to, tenant(), agent.now)
+            .expect("both are lessons");
+        assert!(agent.reach(TASK, to) > 90 && agent.reach(TASK, from) == 0);
+    }
+    agent
+        .base
+        .revoke(&Revocation::Signal(new), Why::Quarantine, tenant(), agent.now);
+    assert!(agent.reach(TASK, old) > 90);
+}
+
+#[test]
+fn an_unchecked_lesson_has_half_the_reach_and_supersedes_nothing_until_it_succeeds() {
+    let mut agent = Agent::new(1);
+    let [old, new] = [
+        "Trace the parcel.",
+        "A parcel that never reached the warehouse is lost.",
+    ]
+    .map(|text| agent.teach(text));
+    agent.base.mark_unchecked(new, tenant(), agent.now);
+    agent
+        .base
+        .supersede(old, new, tenant(), agent.now)
+        .expect("both are lessons");
+    assert!((30..70).contains(&agent.reach(TASK, new)) && agent.reach(TASK, old) > 90);
+    for _ in 0..10 {
+        agent.run(TASK, |_| 1.0);
+    }
+    assert!(agent.reach(TASK, new) > 90 && agent.reach(TASK, old) == 0);
+}
+
+#[test]
+fn a_writer_whose_lessons_fail_loses_its_reach() {
+    let (mut agent, lessons) = Agent::experienced(1);
+    for number in 50..200 {
+        agent.contribute(&topic(number), |spam| spam.proposal.source = "spammer".to_owned());
+    }
+    let failures = (0..200)
+        .filter(|number| {
+            !agent.run(&topic(*number), |shown| {
+                f64::from(shown.first() == lessons.get(*number))
+            })
+        })
+        .count();
+    assert!((10..45).contains(&failures), "{failures}");
+}
+
+#[test]
+fn a_full_kind_evicts_its_least_useful_learned_lesson_on_all_nodes() {
+    let mut agent = Agent::new(1);
+    agent.base.held.params.lessons_max = 5;
+    let by_person = agent.contribute(RULE, |manual| manual.born_in = None).signal;
+    let [pinned, good, unused, bad] = [0, 1, 2, 3].map(|number| agent.teach(&topic(number)));
+    agent
+        .base
+        .pin_lesson(tenant(), pinned, true, agent.now)
+        .expect("it is a lesson");
+    for number in [1, 3, 3, 3] {
+        agent.run(&topic(number), |_| f64::from(number == 1));
+    }
+    let mut other = Agent::new(2);
+    other.pull(&agent);
+    let has = |agent: &Agent, id| agent.base.replica().signal(id).is_some();
+    agent.teach(&topic(4));
+    assert!(!has(&agent, bad) && has(&agent, unused));
+    for number in 5..20 {
+        agent.teach(&topic(number));
+    }
+    agent.base.import(other.base.facts(), agent.now);
+    other.pull(&agent);
+    assert_eq!(agent.base.facts(), other.base.facts());
+    assert_eq!(other.base.replica().signal_count(), 5);
+    assert!([by_person, pinned, good].into_iter().all(|id| has(&other, id)));
+    assert_eq!(agent.teach(&topic(3)), bad);
+    assert!(
+        agent.reach(&topic(3), bad) > 90,
+        "an evicted lesson can be learned again"
+    );
+}
+
+#[test]
+fn a_text_of_format_3_keeps_its_id_and_its_revocation_but_not_its_variants() {
+    let mut facts = Agent::new(1).contribute("Run git branch -d.", |_| {}).facts;
+    let Some(Fact::Signal { signal, .. }) = facts.last_mut() else {
+        panic!("no signal")
+    };
+    signal.id = dedup::legacy_id(&signal.scope, signal.polarity, &signal.body);
+    let stored = signal.id;
+    let mut agent = Agent::new(2);
+    agent.base.import(facts, NOW);
+    assert_eq!(agent.teach("Run git branch -d."), stored);
+    for why in [Why::Quarantine, Why::Erasure] {
+        agent.base.revoke(&Revocation::Signal(stored), why, tenant(), NOW);
+        assert_eq!(
+            ["Run git branch -d.", "Run git branch -D."]
+                .map(|text| agent.contribute(text, |_| {}).is_revoked),
+            [true, false]
+        );
+    }
+}

@@ -1,0 +1,173 @@
+//! The effect of a lesson, from runs to which it was shown or from which it was withheld at random.
+//!
+//! The probability of showing it changes as evidence arrives, and so does the success of a kind. Each run is therefore weighted
+//! by the probability of the other choice (overlap weights), so that both groups have the same mix of early and late runs.
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::BundleClass;
+
+use super::evidence::Evidence;
+use super::posterior::{Posterior, noise};
+use super::view::Reading;
+use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
+use crate::facts::fixed;
+use crate::params::Params;
+
+/// Most runs that each group of one origin remembers, so that old evidence can be overturned.
+const WINDOW_RUNS: f64 = 128.0;
+
+/// Standard deviation of a lesson's effect before anything is known.
+const PRIOR_SD: f64 = 0.4;
+
+/// Least runs in each group of a comparison that is reported or decides a state.
+const RUNS_MIN: f64 = 2.0;
+
+/// The probability from which an effect counts as proven.
+const PROVEN_FROM: f64 = 0.97;
+
+/// A smaller effect justifies neither a slot in every prompt of a large kind nor a quarantine.
+pub const MARGIN: f64 = 0.1;
+
+/// The share of runs from which a lesson is withheld when it has suddenly stopped working.
+const RETEST_SHARE: f64 = 0.4;
+
+/// The reason why a lesson was selected. Each has its own evidence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// It resembles the task.
+    Match,
+    /// It does not, but may hold for the whole kind.
+    Convention,
+}
+
+impl Role {
+    /// Returns the key of a lesson's comparison in this role.
+    pub fn key(self, signal: SignalId) -> CellKey {
+        let scope = match self {
+            Self::Match => ScopeId::MATCHED,
+            Self::Convention => ScopeId::UNMATCHED,
+        };
+        CellKey {
+            signal,
+            scope,
+            bundle: BundleClass::default(),
+        }
+    }
+}
+
+/// The runs of one tenant with and without a lesson.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Contrast {
+    /// The weighted runs that were shown it.
+    pub with: Evidence,
+    /// The weighted runs from which it was withheld.
+    pub without: Evidence,
+    /// The last few runs that were shown it.
+    pub recent: Evidence,
+    /// The number of runs that were shown it as a convention.
+    pub shown: u32,
+}
+
+impl Contrast {
+    /// Reads a lesson's comparison.
+    pub fn of(reading: &Reading<'_>, lesson: SignalId, role: Role) -> Self {
+        let key = role.key(lesson);
+        let view = reading.by.view;
+        let mut sum = Self::default();
+        for (origin, cell) in reading
+            .replica
+            .cells(&key)
+            .filter(|(origin, _)| origin.tenant == view.own().tenant)
+        {
+            let cell = cell.brought_to(reading.by.now, reading.by.params);
+            let believed = |n: u32, y: u32| {
+                let share = if origin == view.own() {
+                    fixed::ONE
+                } else {
+                    view.bound(&key).share(origin, n)
+                };
+                let weight = fixed::to_f64(share) * fixed::to_f64(view.weight(origin));
+                let [n, y] = [n, y.min(n)].map(|sum| weight * fixed::to_f64(sum.into()));
+                Evidence { n, y, adv: 0.0 }.at_most(WINDOW_RUNS)
+            };
+            sum.with = sum.with.plus(believed(cell.slow.n, cell.slow.y));
+            sum.without = sum.without.plus(believed(cell.held_n, cell.held_y));
+            sum.recent = sum.recent.plus(believed(cell.fast.n, cell.fast.y));
+            sum.shown = sum.shown.saturating_add(cell.total);
+        }
+        sum
+    }
+
+    /// Returns the estimate of the effect.
+    pub fn gain(&self, params: &Params) -> Posterior {
+        let (difference, seen) = match (self.with.mean(), self.without.mean()) {
+            (Some(with), Some(without)) => {
+                let variance =
+                    noise(self.with, params) / self.with.n + noise(self.without, params) / self.without.n;
+                (with - without, variance.recip())
+            }
+            _ => (0.0, 0.0),
+        };
+        let precision = PRIOR_SD.powi(-2) + seen;
+        Posterior {
+            mean: difference * seen / precision,
+            sd: precision.sqrt().recip(),
+            runs: self.shown.into(),
+            seen,
+        }
+    }
+
+    /// Returns whether both groups have enough runs to compare.
+    pub fn is_measured(&self) -> bool {
+        self.with.n.min(self.without.n) >= RUNS_MIN
+    }
+
+    /// Returns whether the lesson is proven to gain more than `margin`.
+    pub fn helps(&self, margin: f64, params: &Params) -> bool {
+        self.is_measured() && self.gain(params).above(margin) >= PROVEN_FROM
+    }
+
+    /// Returns whether the lesson is proven to do harm.
+    pub fn harms(&self, params: &Params) -> bool {
+        self.is_measured() && self.gain(params).above(-MARGIN) <= 1.0 - PROVEN_FROM
+    }
+
+    /// Returns the share of runs from which to withhold the lesson. `odds` are those of withholding one that is as likely to
+    /// gain more than `margin` as not.
+    pub fn withheld_share(&self, odds: f64, margin: f64, params: &Params) -> f64 {
+        let helps = self.gain(params).above(margin);
+        let against = odds * (1.0 - helps);
+        let share = against / (against + helps).max(f64::MIN_POSITIVE);
+        let has_broken =
+            self.recent.n >= 3.0 && self.recent.mean().map(|recent| 4.0 * recent) < self.with.mean();
+        if has_broken {
+            share.max(RETEST_SHARE)
+        } else {
+            share
+        }
+    }
+}
+
+/// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson.
+pub fn record(cell: &mut Cell, is_shown: bool, propensity: f64, y: f64) {
+    let other_choice = if is_shown { 1.0 - propensity } else { propensity };
+    let weight = other_choice / propensity.max(1.0 - propensity);
+    let add = |sums: Sums| {
+        let sums = sums.with_weight(weight, y, 0.0);
+        sums.scaled((WINDOW_RUNS / fixed::to_f64(sums.n.into())).min(1.0))
+    };
+    if is_shown {
+        cell.slow = add(cell.slow);
+        cell.fast = cell.fast.with_recent(1.0, y, 0.0);
+    } else {
+        Sums {
+            n: cell.held_n,
+            y: cell.held_y,
+            ..
+        } = add(Sums {
+            n: cell.held_n,
+            y: cell.held_y,
+            adv: 0,
+        });
+    }
+}

@@ -1,0 +1,54 @@
+//! The reach of a lesson that has not proven itself: the share of recalls that may be shown it, by who wrote it.
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal};
+
+use super::evidence;
+use super::view::Reading;
+use crate::facts::fact::{CellKey, ScopeId};
+use crate::facts::{fixed, notes};
+
+/// The reach of an unchecked lesson, and of one that only another tenant has claimed.
+const LIMITED_SHARE: f64 = 0.5;
+
+/// A writer is discredited if its lessons came first in this many runs and almost never succeeded, while those of others did.
+const RUNS_MIN: f64 = 16.0;
+const OWN_SUCCESS_MAX: f64 = 0.1;
+const OTHERS_SUCCESS_MIN: f64 = 0.4;
+
+/// Returns the keys of the runs in which a lesson of this one's writer came first, and a lesson of any writer.
+pub fn keys(lesson: &Signal) -> [CellKey; 2] {
+    let all = SignalId::from_bytes([0; 16]).measure("writers");
+    let scope = ScopeId::tree_of(&lesson.scope);
+    [all.measure(&lesson.source), all].map(|signal| CellKey {
+        signal,
+        scope,
+        bundle: BundleClass::default(),
+    })
+}
+
+/// Returns whether the reader distrusts a lesson's node, or has seen the lessons of its source fail.
+pub fn is_discredited(reading: &Reading<'_>, lesson: &Signal) -> bool {
+    let by = reading.by;
+    let is_own = |origin| fixed::ONE * i64::from(origin == by.view.own());
+    let [own, all] = keys(lesson).map(|key| evidence::at(reading.replica, &key, by.now, by.params, is_own));
+    let others = all.without(own);
+    !by.view.is_trusted(lesson.author)
+        || (own.n.min(others.n) >= RUNS_MIN
+            && own.y < OWN_SUCCESS_MAX * own.n
+            && others.y >= OTHERS_SUCCESS_MIN * others.n)
+}
+
+/// Returns the reach of a lesson whose writer is not discredited.
+pub fn reach(reading: &Reading<'_>, lesson: &Signal) -> f64 {
+    let tenants = [reading.by.view.own().tenant, Origin::BUILTIN.tenant];
+    let is_foreign = !reading
+        .replica
+        .claims(lesson.id)
+        .any(|claim| tenants.contains(&claim.author.tenant));
+    if is_foreign || notes::is_unchecked(reading.replica, lesson.id, tenants[0]) {
+        LIMITED_SHARE
+    } else {
+        1.0
+    }
+}

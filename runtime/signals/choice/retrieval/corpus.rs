@@ -1,0 +1,199 @@
+//! The documents of one scope, and their inverted index.
+//!
+//! A document's weights do not depend on other documents, so adding or removing one touches only its own terms.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use anthill_contracts::id::SignalId;
+use anthill_contracts::knowledge::signal::{Origin, Visibility};
+
+use super::{DocumentId, Entry, Hidden, Query, Vector, words};
+
+/// A lesson, or a lesson with a task that taught it.
+#[derive(Debug, Clone)]
+pub(super) struct Document {
+    pub(super) id: DocumentId,
+    pub(super) entry: Entry,
+    /// The lesson's node and a hash of its source, which identify its writer.
+    pub(super) node: u64,
+    pub(super) source: u32,
+    /// The task and its tenant.
+    pub(super) task: Option<(u128, Box<str>)>,
+    /// Its terms, sorted and with repetitions.
+    pub(super) terms: Box<[u32]>,
+    pub(super) vector: Option<Vector>,
+}
+
+impl Document {
+    pub(super) fn text(&self) -> String {
+        let lesson = self.entry.signal.body.text().unwrap_or_default();
+        self.task
+            .as_ref()
+            .map_or_else(|| lesson.to_owned(), |(_, task)| format!("{task} {lesson}"))
+    }
+}
+
+/// The documents of one scope. A document's position is its slot.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Corpus {
+    pub(super) documents: Vec<Option<Document>>,
+    /// By slot, the inverse root of the number of terms. Separate from the documents, because a query reads all of them.
+    pub(super) scales: Vec<f32>,
+    /// The slots of the lessons that require attributes of a task.
+    pub(super) conditional: BTreeSet<u32>,
+    /// By term, the sorted slots of the documents that contain it.
+    postings: HashMap<u32, Vec<u32>>,
+    slots: BTreeMap<DocumentId, u32>,
+    free: Vec<u32>,
+    /// Every audience that a document has had. A reader in all of them needs no check per document.
+    audiences: BTreeSet<(Origin, Visibility)>,
+}
+
+impl Corpus {
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(super) fn get(&self, id: DocumentId) -> Option<&Document> {
+        self.at(*self.slots.get(&id)?)
+    }
+
+    pub(super) fn at(&self, slot: u32) -> Option<&Document> {
+        self.documents[slot as usize].as_ref()
+    }
+
+    pub(super) fn postings(&self, term: u32) -> &[u32] {
+        self.postings.get(&term).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn of_lesson(&self, lesson: SignalId) -> impl Iterator<Item = &Document> {
+        let slots = self.slots.range(bound(lesson, 0)..=bound(lesson, 0xff));
+        slots.filter_map(|(_, slot)| self.at(*slot))
+    }
+
+    /// Returns one document of each lesson, by ID from `start` and around.
+    pub(super) fn lessons_from(&self, start: SignalId) -> impl Iterator<Item = &Document> {
+        let next = |from| self.slots.range(from..).next().or(self.slots.first_key_value());
+        let first = next(bound(start, 0));
+        let slots = std::iter::successors(first, move |(id, _)| {
+            next(bound(id.lesson, 0xff)).filter(|next| Some(*next) != first)
+        });
+        slots.filter_map(|(_, slot)| self.at(*slot))
+    }
+
+    /// Adds a lesson, or updates all its documents.
+    pub(super) fn put(&mut self, entry: Entry) {
+        let id = DocumentId::of_lesson(entry.signal.id);
+        let held: Vec<Document> = self.of_lesson(id.lesson).cloned().collect();
+        if held.is_empty() {
+            return self.add(id, entry, None, None);
+        }
+        for document in held {
+            self.remove(document.id);
+            self.add(document.id, entry.clone(), document.task, document.vector);
+        }
+    }
+
+    pub(super) fn add_task(&mut self, id: DocumentId, tenant: u128, task: &str) {
+        if let Some(lesson) = self.get(DocumentId::of_lesson(id.lesson)) {
+            self.add(id, lesson.entry.clone(), Some((tenant, task.into())), None);
+            self.audiences
+                .insert((Origin { tenant, node: 0 }, Visibility::Tenant));
+        }
+    }
+
+    fn add(&mut self, id: DocumentId, entry: Entry, task: Option<(u128, Box<str>)>, vector: Option<Vector>) {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.documents.push(None);
+            self.scales.push(0.0);
+            u32::try_from(self.slots.len()).expect("memory is full long before")
+        });
+        let mut document = Document {
+            id,
+            node: entry.signal.author.node,
+            source: words::hash(&entry.signal.source),
+            entry,
+            task,
+            terms: Box::default(),
+            vector,
+        };
+        let signal = &document.entry.signal;
+        document.terms = words::terms(&document.text(), &signal.trigger.terms).into();
+        for term in &document.terms {
+            let list = self.postings.entry(*term).or_default();
+            if list.last() < Some(&slot) {
+                list.push(slot);
+            } else if let Err(at) = list.binary_search(&slot) {
+                list.insert(at, slot);
+            }
+        }
+        if !signal.trigger.require.is_empty() {
+            self.conditional.insert(slot);
+        }
+        self.audiences.insert((signal.author, signal.share));
+        self.slots.insert(id, slot);
+        self.scales[slot as usize] = (document.terms.len().max(1) as f32).sqrt().recip();
+        self.documents[slot as usize] = Some(document);
+    }
+
+    pub(super) fn remove(&mut self, id: DocumentId) {
+        let Some(slot) = self.slots.remove(&id) else {
+            return;
+        };
+        self.free.push(slot);
+        self.conditional.remove(&slot);
+        for term in self.documents[slot as usize]
+            .take()
+            .into_iter()
+            .flat_map(|document| document.terms)
+        {
+            if let Some(list) = self.postings.get_mut(&term)
+                && let Ok(at) = list.binary_search(&slot)
+            {
+                list.remove(at);
+                if list.is_empty() {
+                    self.postings.remove(&term);
+                }
+            }
+        }
+    }
+
+    pub(super) fn set_vector(&mut self, id: DocumentId, vector: Vector) -> bool {
+        let document = self
+            .slots
+            .get(&id)
+            .and_then(|slot| self.documents[*slot as usize].as_mut());
+        document.map(|document| document.vector = Some(vector)).is_some()
+    }
+
+    /// Returns, by slot, the documents that a query may not see. They count for no statistic either. Empty if there are none.
+    pub(super) fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<bool> {
+        let sees_all = self
+            .audiences
+            .iter()
+            .all(|(author, share)| query.audience.sees(*author, *share));
+        if sees_all && hidden.signals.is_empty() {
+            return Vec::new();
+        }
+        let is_absent = |document: &Document| {
+            let is_foreign = document
+                .task
+                .as_ref()
+                .is_some_and(|(tenant, _)| !query.audience.tenants.contains(tenant));
+            (!sees_all && (is_foreign || !document.entry.is_seen(query)))
+                || hidden.signals.contains(&document.id.lesson)
+                || hidden.signals.contains(&document.id.hash)
+        };
+        self.documents
+            .iter()
+            .map(|document| document.as_ref().is_some_and(is_absent))
+            .collect()
+    }
+}
+
+const fn bound(lesson: SignalId, byte: u8) -> DocumentId {
+    DocumentId {
+        lesson,
+        hash: SignalId::from_bytes([byte; 16]),
+    }
+}

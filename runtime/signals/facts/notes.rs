@@ -1,0 +1,113 @@
+//! Notes: what a tenant records about its lessons beside their evidence.
+//!
+//! Each is an [`Other`] fact of an evidence kind, so it never leaves the tenant, older versions forward it unread, and it is
+//! erased with its lesson. A note with empty content is withdrawn.
+
+use anthill_contracts::id::{JobId, SignalId};
+use anthill_contracts::knowledge::signal::Origin;
+
+use super::fact::{Other, ScopeId};
+use super::replica::Replica;
+
+/// A task that taught a lesson. The key is arbitrary, and the content the job's ID and the masked task.
+pub const TASK: u8 = 145;
+
+/// The lesson that supersedes this one. The content is the time of the decision and that lesson's ID, if there is one.
+pub const SUCCESSOR: u8 = 146;
+
+/// The lessons of a scope that may be conventions. The key is the scope's number, and the content their IDs.
+pub const SHORTLIST: u8 = 147;
+
+/// Marks a lesson that an agent proposed although no checker had seen its task.
+pub const UNCHECKED: u8 = 148;
+
+/// Removes what the tenant has written about a signal up to the note's time. Unlike after a tombstone, it can be learned again.
+pub const EVICTION: u8 = 149;
+
+/// Keeps a lesson from expiring that is still shown, but gets no outcomes.
+pub const IN_USE: u8 = 150;
+
+/// All kinds of notes.
+pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=IN_USE;
+
+/// Most bytes of a task in a note.
+pub const TASK_BYTES_MAX: usize = 1000;
+
+/// Returns a note about a lesson. Its writer sets the time.
+pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {
+    Other {
+        kind,
+        at: 0,
+        about: Some(lesson),
+        key: Vec::new(),
+        content,
+    }
+}
+
+/// Returns a tenant's notes of one kind about a lesson.
+pub fn of(replica: &Replica, kind: u8, lesson: SignalId, tenant: u128) -> impl Iterator<Item = &Other> {
+    let notes = replica.others_about(lesson, kind);
+    notes
+        .filter(move |(origin, _)| origin.tenant == tenant)
+        .map(|(_, note)| note)
+}
+
+/// Returns the job and the text of a note of the kind [`TASK`].
+pub fn task(note: &Other) -> Option<(JobId, &str)> {
+    let (job, text) = note.content.split_first_chunk().filter(|_| note.kind == TASK)?;
+    Some((
+        JobId::from_bytes(*job),
+        str::from_utf8(text)
+            .ok()
+            .filter(|text| text.len() <= TASK_BYTES_MAX)?,
+    ))
+}
+
+/// Returns the time of a tenant's latest decision on a lesson's successor, and that successor.
+pub fn succession(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<(u64, Option<SignalId>)> {
+    let decisions = of(replica, SUCCESSOR, lesson, tenant).filter_map(|note| {
+        let (at, successor) = note.content.split_first_chunk()?;
+        Some((u64::from_be_bytes(*at).min(note.at), ids(successor).next()))
+    });
+    decisions.max()
+}
+
+/// Returns the lesson that replaces this one for a tenant. A revoked or unchecked lesson replaces none.
+pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<SignalId> {
+    let (at, successor) = succession(replica, lesson, tenant)?;
+    // Two nodes may each have superseded the other's choice.
+    let is_reversed = |id: SignalId| {
+        succession(replica, id, tenant)
+            .is_some_and(|back| back.1 == Some(lesson) && (back.0, id) > (at, lesson))
+    };
+    successor.filter(|id| !replica.is_dead(*id) && !is_unchecked(replica, *id, tenant) && !is_reversed(*id))
+}
+
+/// Returns whether a lesson has the mark [`UNCHECKED`], and no node has withdrawn it.
+pub fn is_unchecked(replica: &Replica, lesson: SignalId, tenant: u128) -> bool {
+    of(replica, UNCHECKED, lesson, tenant)
+        .map(|mark| !mark.content.is_empty())
+        .min()
+        == Some(true)
+}
+
+/// Returns the note that lists these lessons for a scope.
+pub fn shortlist(scope: ScopeId, lessons: &[SignalId]) -> Other {
+    Other {
+        kind: SHORTLIST,
+        at: 0,
+        about: None,
+        key: scope.0.to_be_bytes().to_vec(),
+        content: lessons.iter().flat_map(SignalId::as_bytes).copied().collect(),
+    }
+}
+
+/// Returns each origin's shortlist for a scope, in the version being read.
+pub fn shortlists(replica: &Replica, scope: ScopeId) -> impl Iterator<Item = (Origin, &Other)> {
+    replica.others_named(shortlist(scope, &[]).id())
+}
+
+/// Reads a list of IDs.
+pub fn ids(content: &[u8]) -> impl Iterator<Item = SignalId> {
+    content.as_chunks().0.iter().copied().map(SignalId::from_bytes)
+}
