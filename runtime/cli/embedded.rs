@@ -60,9 +60,11 @@ impl EmbeddedNode {
         // Before anything else: once a process has listened for signals, they no longer end it by themselves.
         let signals = Signals::listen()?;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
+        let clock = boot::clock();
+        // A downloaded model is cached in the real data directory.
+        let embedder = boot::embedder(config, boot::embeddings(config, Arc::clone(&clock))?).await?;
         let mut config = config.clone();
         config.data.dir = folder.path().join("data");
-        let clock = boot::clock();
         let store = boot::open_store(&config, Arc::clone(&clock))?;
         let knowledge = boot::open_knowledge(&config)?;
         let ground = NodeDependencies {
@@ -70,7 +72,7 @@ impl EmbeddedNode {
             knowledge: Arc::clone(&knowledge) as _,
             archive: None,
             models: boot::models(&config, Arc::clone(&clock))?,
-            embeddings: boot::embeddings(&config, Arc::clone(&clock))?,
+            embedder,
             clock,
             bundles: bundles::ports(&config.data.dir),
             gate: Gate::open(),

@@ -14,6 +14,7 @@ use anthill_contracts::ports::knowledge::KnowledgeStore;
 use anthill_contracts::ports::model::{ModelError, Models, Provider};
 use anthill_contracts::ports::store::Store;
 use anthill_daemon::services::knowledge::{KnowledgeService, KnowledgeServiceArguments};
+use anthill_daemon::static_model;
 use anthill_knowledge::{KnowledgeArguments, KnowledgeHandle, claim_node_number, node_number};
 use anthill_store::KnowledgeDb;
 use tokio::task::JoinHandle;
@@ -126,8 +127,10 @@ pub(crate) struct OfflineKnowledge {
 impl OfflineKnowledge {
     /// Opens the directory and starts the actor.
     pub(crate) async fn start(config: &Config) -> Result<Self, UserError> {
+        let embedder = static_model::load(config).await?;
         let store = boot::open_knowledge(config)?;
         let arguments = KnowledgeArguments {
+            embedder,
             builtins: learning::builtins(config.knowledge.shipped).into(),
             params: config.knowledge.params(),
             groups: config.knowledge.groups.iter().copied().collect(),

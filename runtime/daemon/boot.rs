@@ -30,7 +30,7 @@ use anthill_tools::toolbox::{OwnToolPorts, StandardToolbox, http_client, post_ar
 
 use crate::config::{self, Config};
 pub use crate::entropy::random;
-use crate::{learning, notices, own_output, policy, prices};
+use crate::{learning, notices, own_output, policy, prices, static_model};
 
 pub use anthill_formats::extract_if_requested;
 pub use anthill_mcp as mcp;
@@ -142,14 +142,26 @@ pub fn models(config: &Config, clock: Arc<dyn Clock>) -> Result<Arc<Registry>, U
     Ok(Arc::new(registry))
 }
 
-/// What makes embeddings for the knowledge, with a key from the environment; `None` unless the configuration names it.
+/// Returns the client of the embedding server, with a key from the environment; `None` unless the configuration names one.
 pub fn embeddings(config: &Config, clock: Arc<dyn Clock>) -> Result<Option<Arc<Embeddings>>, UserError> {
-    let Some(embeddings) = config.knowledge.embeddings.clone() else {
+    let configured = config.knowledge.embeddings.clone();
+    let Some(embeddings) = configured.filter(|embeddings| embeddings.provider.is_some()) else {
         return Ok(None);
     };
     let keys: KeyResolver = Arc::new(config::key_from_environment);
     let client = Embeddings::new(embeddings, &config.models, &keys, clock)?;
     Ok(Some(Arc::new(client.reporting_to(notices::notice))))
+}
+
+/// Returns the embedder of a node: the client of its embedding server, or else its static model.
+pub async fn embedder(
+    config: &Config,
+    client: Option<Arc<Embeddings>>,
+) -> Result<Option<Arc<dyn Embedder>>, UserError> {
+    match client {
+        Some(client) => Ok(Some(client)),
+        None => static_model::load(config).await,
+    }
 }
 
 /// Loads the operator's policy. A rules file that is missing or invalid is an error.
@@ -167,8 +179,8 @@ pub struct NodeDependencies {
     pub archive: Option<Archive>,
     /// Who answers.
     pub models: Arc<Registry>,
-    /// What makes embeddings for the knowledge, where anything does.
-    pub embeddings: Option<Arc<Embeddings>>,
+    /// The embedding model, if one is configured.
+    pub embedder: Option<Arc<dyn Embedder>>,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Who works on jobs.
@@ -215,7 +227,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         knowledge,
         archive,
         models,
-        embeddings,
+        embedder,
         clock,
         bundles,
         gate,
@@ -239,7 +251,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         params: config.knowledge.params(),
         groups: config.knowledge.groups.iter().copied().collect(),
         guards: config.knowledge.guards,
-        embedder: embeddings.map(|embeddings| embeddings as Arc<dyn Embedder>),
+        embedder,
         toolbox: Arc::new(StandardToolbox::new().with_own(own_tools).with_workspaces(host)),
         answer_tool: post_artifact_spec(),
         open_sources: {

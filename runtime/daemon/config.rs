@@ -168,6 +168,9 @@ impl Config {
         if let Some(file) = &mut config.policy.file {
             *file = folder.join(&file);
         }
+        if let Some(embeddings) = &mut config.knowledge.embeddings {
+            embeddings.resolve_folder(folder);
+        }
         config.serve.place(folder);
         Ok(config)
     }

@@ -24,6 +24,7 @@ pub mod serve;
 pub mod services;
 mod shares;
 pub mod signals;
+pub mod static_model;
 pub mod telemetry;
 pub mod version;
 pub mod words;

@@ -87,6 +87,7 @@ impl OwnNode {
         boot::check_formats(config)?;
         let models = boot::models(config, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(config, Arc::clone(&clock))?;
+        let embedder = boot::embedder(config, embeddings.clone()).await?;
         let fleet = shared
             .as_ref()
             .map(|shared| (Arc::clone(&shared.control), Arc::clone(&shared.facts)));
@@ -124,7 +125,7 @@ impl OwnNode {
             knowledge: Arc::clone(&knowledge) as _,
             archive,
             models: Arc::clone(&models),
-            embeddings: embeddings.clone(),
+            embedder,
             clock: Arc::clone(&clock),
             bundles: BundlePorts {
                 programs: Arc::clone(&programs) as _,

@@ -8,6 +8,7 @@
 //! A daemon may be told of another address or key of the provider. The model stays the same: what it has made is kept, and
 //! cannot be compared with what another one makes.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -42,11 +43,14 @@ const DIMENSIONS_MAX: usize = 4096;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EmbeddingsConfig {
-    /// The name of a provider in `[models]` that uses the `openai` protocol.
-    pub provider: String,
-    /// The provider's name for the model.
+    /// The name of a provider in `[models]` that uses the `openai` protocol. Default: none, and the model
+    /// runs in this process.
+    #[serde(default)]
+    pub provider: Option<String>,
+    /// A static model in the `Model2Vec` format: a folder, or `OWNER/NAME` on the Hugging Face Hub. With a provider,
+    /// the provider's name for the model.
     pub model: String,
-    /// Number of dimensions to request, for models that support several. Default: the model's default.
+    /// Number of dimensions to request from a provider, for models that support several. Default: the model's default.
     #[serde(default)]
     pub dimensions: Option<u32>,
     /// Minimum cosine similarity, from 0 to 1, at which two texts are considered related. Models differ widely in how
@@ -55,8 +59,32 @@ pub struct EmbeddingsConfig {
     pub similarity_min: Option<f64>,
 }
 
+impl EmbeddingsConfig {
+    /// Returns `model` if it has the form of a name on the hub, `OWNER/NAME`.
+    pub fn hub_name(&self) -> Option<&str> {
+        let is_name = |part: &str| {
+            part.starts_with(|first: char| first.is_ascii_alphanumeric())
+                && part
+                    .chars()
+                    .all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
+        };
+        let (owner, name) = self.model.split_once('/')?;
+        (is_name(owner) && is_name(name)).then_some(&self.model)
+    }
+
+    /// Resolves a static model's folder against that of the configuration file. An existing folder takes precedence over the hub.
+    pub fn resolve_folder(&mut self, base: &Path) {
+        // The leading dot keeps a relative path from looking like a name on the hub.
+        let folder: PathBuf = Path::new(".").join(base).join(&self.model).components().collect();
+        if self.provider.is_none() && (self.hub_name().is_none() || folder.is_dir()) {
+            self.model = folder.to_string_lossy().into_owned();
+        }
+    }
+}
+
 /// A client for embeddings.
 pub struct Embeddings {
+    provider: String,
     config: EmbeddingsConfig,
     keys: KeyResolver,
     clock: Arc<dyn Clock>,
@@ -97,8 +125,10 @@ impl Embeddings {
         keys: &KeyResolver,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ModelError> {
-        let server = EmbeddingsServer::new(&config.provider, models, (keys, &clock))?;
+        let provider = config.provider.clone().unwrap_or_default();
+        let server = EmbeddingsServer::new(&provider, models, (keys, &clock))?;
         Ok(Self {
+            provider,
             config,
             keys: Arc::clone(keys),
             clock,
@@ -118,7 +148,7 @@ impl Embeddings {
     /// Its provider as another configuration describes it, or why it could not be asked then. One of which that says the same
     /// stays as it is. It counts when it is [taken](Self::take).
     pub fn renewed(&self, models: &ModelsConfig) -> Result<Arc<EmbeddingsServer>, ModelError> {
-        let (name, present) = (&self.config.provider, Arc::clone(&self.server()));
+        let (name, present) = (&self.provider, Arc::clone(&self.server()));
         if models.all_providers().get(name) == Some(&present.config) {
             present.exchange.credentials().renew();
             return Ok(present);
@@ -140,7 +170,7 @@ impl Embeddings {
     pub async fn embed(&self, texts: &[String]) -> Result<Vec<Vec<i8>>, ModelError> {
         if texts.len() > TEXTS_MAX || texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(ModelError::Refused {
-                provider: self.config.provider.clone(),
+                provider: self.provider.clone(),
                 detail: format!(
                     "at most {TEXTS_MAX} texts of at most {TEXT_BYTES_MAX} bytes can be embedded at once"
                 ),
@@ -171,7 +201,7 @@ impl Embeddings {
         match tokio::time::timeout(timeout, all).await {
             Ok(vectors) => vectors,
             Err(_) => Err(ModelError::Unavailable {
-                provider: self.config.provider.clone(),
+                provider: self.provider.clone(),
                 attempts,
                 detail: format!("no response within {timeout:?}"),
             }),
@@ -184,7 +214,7 @@ impl Embeddings {
         (body, texts): (&str, usize),
         attempts: &mut u32,
     ) -> Result<Vec<Vec<i8>>, ModelError> {
-        let provider = &self.config.provider;
+        let provider = &self.provider;
         loop {
             *attempts += 1;
             let answer = server.exchange.whole(&server.url, body).await;
@@ -292,13 +322,8 @@ impl EmbeddingsServer {
 
 impl Embedder for Embeddings {
     fn maker(&self) -> String {
-        let EmbeddingsConfig {
-            provider,
-            model,
-            dimensions,
-            ..
-        } = &self.config;
-        format!("{provider}/{model}/{}", dimensions.unwrap_or_default())
+        let dimensions = self.config.dimensions.unwrap_or_default();
+        format!("{}/{}/{dimensions}", self.provider, self.config.model)
     }
 
     fn embed(&self, texts: Vec<String>) -> BoxFuture<'_, Result<Vec<Vec<i8>>, KnowledgeError>> {

@@ -14,6 +14,7 @@ mod catalog;
 mod config;
 mod embeddings;
 mod estimate;
+mod hub;
 pub mod metrics;
 mod processors;
 mod registry;
@@ -27,6 +28,7 @@ pub use config::{
     ConfigError, LongContextPrice, ModelOptions, ModelsConfig, PriceConfig, ProviderConfig, ProviderKind,
 };
 pub use embeddings::{Embeddings, EmbeddingsConfig, EmbeddingsServer};
+pub use hub::{HubError, ModelHub};
 pub use registry::Registry;
 pub use route::{Route, RouteProxy};
 pub use scripted::{Fault, Rule, Script, ScriptedCall, ScriptedUsage, StopWord, When};

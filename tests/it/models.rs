@@ -7,6 +7,7 @@ mod prices;
 mod renegotiation;
 mod requests;
 mod snippets;
+mod static_embeddings;
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::finished::Finished;

@@ -19,6 +19,7 @@ pub mod prometheus;
 pub mod recorded;
 pub mod running;
 pub mod served;
+pub mod static_model;
 pub mod stretched;
 pub mod tcp_proxy;
 pub mod terminal;

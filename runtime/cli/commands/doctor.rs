@@ -17,6 +17,7 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::model::{ModelError, Models};
 use anthill_contracts::ports::sources::{Listing, Sources as _};
 use anthill_contracts::ports::store::Close;
+use anthill_daemon::static_model::StaticModelSource;
 use anthill_models::Registry;
 use anthill_programs::Holds;
 use anthill_tools::inputs::SourceLimits;
@@ -124,6 +125,7 @@ pub(super) fn doctor(
     let ignored = config.telemetry.traces.options.warnings.iter();
     checks.extend(ignored.map(|warning| Check::new("traces", Verdict::Warning, warning)));
     checks.extend(providers(config, &clock));
+    checks.extend(StaticModelSource::of(config).as_ref().map(static_model));
     if let Some(model) = &arguments.model {
         checks.extend(model::probe(config, model)?);
     }
@@ -356,6 +358,17 @@ fn time_syncs(dir: &Path, clock: &dyn Clock) -> io::Result<Duration> {
     }
     times.sort_unstable();
     Ok(times[SYNCS / 2])
+}
+
+fn static_model(source: &StaticModelSource) -> Check {
+    if let Some(name) = source.pending_download() {
+        let detail = format!("{name} is not downloaded yet; its first use needs the network");
+        return Check::new("embeddings", Verdict::Warning, detail);
+    }
+    match source.read() {
+        Ok(_) => Check::new("embeddings", Verdict::Good, source.folder.to_string_lossy()),
+        Err(problem) => Check::failed("embeddings", problem),
+    }
 }
 
 fn providers(config: &Config, clock: &Arc<dyn Clock>) -> Vec<Check> {

@@ -44,7 +44,7 @@ pub struct KnowledgeConfig {
     /// Strongest action that a learned guard may take on a tool call. Since 0.1.
     pub guards: GuardMode,
     /// Embedding model, used to find signals with similar meaning but different wording. Signals and task texts are
-    /// sent to its provider. None by default. Since 0.1.
+    /// sent to its provider, if it has one. None by default. Since 0.1.
     pub embeddings: Option<EmbeddingsConfig>,
     /// Jobs that write lessons from reported outcomes, and that merge and shorten lessons. None by default. Since 0.1.
     pub reflection: Option<ReflectionConfig>,
@@ -149,6 +149,14 @@ impl KnowledgeConfig {
         let similarity_min = self.embeddings.as_ref().and_then(|made| made.similarity_min);
         if similarity_min.is_some_and(|least| !(0.0..=1.0).contains(&least)) {
             return refused("`knowledge.embeddings.similarity_min` must be from 0 to 1".to_owned());
+        }
+        if let Some(embeddings) = &self.embeddings
+            && embeddings.provider.is_none()
+            && embeddings.dimensions.is_some()
+        {
+            return refused(
+                "`knowledge.embeddings.dimensions` needs a `provider`; omit it for a static model".to_owned(),
+            );
         }
         Ok(())
     }

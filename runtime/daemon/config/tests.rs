@@ -89,8 +89,8 @@ fn what_is_shown_as_an_example_parses() {
     );
     let embeddings = config.knowledge.embeddings.expect("an example");
     assert_eq!(
-        (&*embeddings.provider, embeddings.dimensions),
-        ("local", Some(256))
+        (embeddings.provider.as_deref(), embeddings.dimensions),
+        (Some("local"), Some(256))
     );
 }
 

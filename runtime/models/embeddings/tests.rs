@@ -61,7 +61,7 @@ fn client(answers: impl IntoIterator<Item = NetFault>) -> (FaultProxy, Embedding
 
 fn config(provider: &str) -> EmbeddingsConfig {
     EmbeddingsConfig {
-        provider: provider.to_owned(),
+        provider: Some(provider.to_owned()),
         model: "m".to_owned(),
         dimensions: Some(2),
         similarity_min: None,

@@ -17,7 +17,7 @@ fn rank(package: &str) -> Option<u8> {
         "anthill-text" | "anthill-otp" | "anthill-endpoint" => 1,
         "anthill-policy" | "anthill-signals" | "anthill-store" | "anthill-models" | "anthill-tools"
         | "anthill-programs" | "anthill-bundle" | "anthill-cluster" | "anthill-api" | "anthill-rules"
-        | "anthill-formats" | "anthill-mcp" => 2,
+        | "anthill-formats" | "anthill-mcp" | "anthill-embedder" => 2,
         "anthill-brief" | "anthill-gossip" | "anthill-postgres" | "anthill-console" => 3,
         "anthill-actors" | "anthill-knowledge" => 4,
         "anthill-supervisors" => 5,
@@ -44,6 +44,7 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
         "anthill-formats",
         "anthill-postgres",
         "anthill-mcp",
+        "anthill-embedder",
     ]
     .contains(&to.name.as_str())
         && from != "anthill-daemon"

@@ -1,0 +1,127 @@
+//! Loads the embedding model that runs in this process: from a folder, or from a model hub through a cache in the data directory.
+
+use std::error::Error;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::knowledge::Embedder;
+use anthill_embedder::{FILE_NAMES, ModelFiles, StaticEmbedder};
+use anthill_models::{KeyResolver, ModelHub};
+use tokio::task::spawn_blocking;
+
+use crate::config::{Config, key_from_environment};
+use crate::notices;
+
+type LoadResult = Result<StaticEmbedder, Box<dyn Error + Send + Sync>>;
+
+/// The location of the configured static model.
+pub struct StaticModelSource {
+    /// The user's folder, or the model's folder in the cache.
+    pub folder: PathBuf,
+    hub_name: Option<String>,
+}
+
+impl StaticModelSource {
+    /// Returns `None` unless the configuration names an embedding model without a provider.
+    pub fn of(config: &Config) -> Option<Self> {
+        let embeddings = config.knowledge.embeddings.as_ref()?;
+        let hub_name = embeddings.hub_name().map(str::to_owned);
+        let folder = match &hub_name {
+            Some(name) => config.data.dir.join("models").join(name),
+            None => PathBuf::from(&embeddings.model),
+        };
+        embeddings.provider.is_none().then_some(Self { folder, hub_name })
+    }
+
+    /// Returns the model's name on the hub, if it is not in the cache yet.
+    pub fn pending_download(&self) -> Option<&str> {
+        self.hub_name.as_deref().filter(|_| !self.folder.exists())
+    }
+
+    /// Loads the model from its folder. Blocks, and never downloads.
+    pub fn read(&self) -> Result<Arc<dyn Embedder>, UserError> {
+        let remedy = match self.hub_name {
+            Some(_) => "delete that folder to download the model again",
+            None => {
+                "set `knowledge.embeddings.model` to a Model2Vec folder or to OWNER/NAME on the Hugging Face Hub, \
+                     or set `provider` for an embedding server"
+            }
+        };
+        explain(read(&self.folder), &self.folder.to_string_lossy(), remedy)
+    }
+}
+
+/// Loads the configured static model, if there is one, and downloads it first if necessary.
+pub async fn load(config: &Config) -> Result<Option<Arc<dyn Embedder>>, UserError> {
+    let Some(source) = StaticModelSource::of(config) else {
+        return Ok(None);
+    };
+    if let Some(name) = source.pending_download() {
+        let remedy =
+            "check `knowledge.embeddings.model` and the connection to the hub, or name a local folder";
+        return explain(download(name, source.folder.clone()).await, name, remedy).map(Some);
+    }
+    let loaded = spawn_blocking(move || source.read()).await;
+    loaded
+        .map_err(|error| UserError::new(&codes::DEFECT, error))?
+        .map(Some)
+}
+
+fn explain(loaded: LoadResult, model: &str, remedy: &str) -> Result<Arc<dyn Embedder>, UserError> {
+    let embedder = loaded.map_err(|error| {
+        let message = format!("cannot load the embedding model `{model}`: {error}; {remedy}");
+        UserError::new(&codes::CONFIG_INVALID, message)
+    })?;
+    Ok(Arc::new(embedder))
+}
+
+fn read(folder: &Path) -> LoadResult {
+    let mut files = ModelFiles::default();
+    for (name, content) in FILE_NAMES.iter().zip(&mut files) {
+        *content = fs::read(folder.join(name)).map_err(|error| format!("{name}: {error}"))?;
+    }
+    Ok(StaticEmbedder::new(&files)?)
+}
+
+/// Downloads a model, and caches it only if it loads.
+async fn download(model: &str, folder: PathBuf) -> LoadResult {
+    notices::notice(&format!(
+        "downloading the embedding model {model} to {}",
+        folder.display()
+    ));
+    let variables: KeyResolver = Arc::new(key_from_environment);
+    let hub = ModelHub::new(&variables)?;
+    let mut files = ModelFiles::default();
+    for (name, content) in FILE_NAMES.iter().zip(&mut files) {
+        *content = hub.download(model, name).await?;
+    }
+    spawn_blocking(move || -> LoadResult {
+        let embedder = StaticEmbedder::new(&files)?;
+        cache(&files, &folder).map_err(|error| format!("cannot write {}: {error}", folder.display()))?;
+        Ok(embedder)
+    })
+    .await?
+}
+
+/// Creates a model's folder atomically.
+fn cache(files: &ModelFiles, folder: &Path) -> io::Result<()> {
+    let parent = folder.parent().unwrap_or(folder);
+    // This may create the data directory, which is private.
+    DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+    let staging = tempfile::tempdir_in(parent)?;
+    for (name, content) in FILE_NAMES.iter().zip(files) {
+        let mut file = File::create(staging.path().join(name))?;
+        file.write_all(content)?;
+        file.sync_all()?;
+    }
+    match fs::rename(staging.path(), folder) {
+        // Another process has finished the same download.
+        Err(_) if folder.is_dir() => Ok(()),
+        renamed => renamed,
+    }
+}
