@@ -6,6 +6,7 @@
 
 use anthill_bundle::roles::ReadyRole;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{Exposure, GUARD_SCHEMA, Polarity, Receipt, SignalBody};
 use serde_json::{Map, Value};
 
@@ -36,7 +37,7 @@ pub fn lines_of(receipt: Option<&Receipt>) -> Vec<String> {
 
 fn line(exposure: &Exposure) -> Option<String> {
     let words = match &exposure.body {
-        SignalBody::Text { text } => text.split_whitespace().collect::<Vec<_>>().join(" "),
+        SignalBody::Text { text } => lesson_line(text),
         SignalBody::Action { schema, args } if schema == GUARD_SCHEMA => {
             format!("tool calls that fit {args}")
         }

@@ -6,6 +6,7 @@
 //! accidents and the lazy, cheaply, and say why. A model that judges proposals was rejected: it can be talked round, and
 //! it would make a proposal cost a call.
 
+use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{
     Exposure, GUARD_SCHEMA, Guard, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody,
 };
@@ -20,6 +21,9 @@ pub const SIGNAL_BYTES_MAX: usize = 1024;
 
 /// Most bytes of a word in an excerpt.
 const WORD_BYTES_MAX: usize = 512;
+
+/// Bytes beyond an excerpt that are redacted with it, because a cut could hide a secret from the rules.
+const LOOKAHEAD_BYTES: usize = 256;
 
 /// What opens and closes the fences of prompts and of code.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
@@ -273,35 +277,42 @@ pub fn render(exposures: &[Exposure]) -> String {
 
 /// Returns the start of untrusted text as one redacted line of at most `bytes_max` bytes, without fences or chat role markers.
 pub fn excerpt(text: &str, bytes_max: usize) -> String {
-    let mut start = String::new();
-    // Whole words are taken, and more than fit, because a cut could hide a secret from the redaction.
-    for word in one_line(&without_colors(text)).split(' ') {
-        if start.len() > 2 * bytes_max {
-            break;
-        }
-        // The redaction recurses on the parts of a word.
-        start.push_str(if word.len() > WORD_BYTES_MAX {
-            "[long]"
-        } else {
-            word
-        });
-        start.push(' ');
-    }
-    let line = redact::redact(start.trim_end())
+    let start = redact::redact(&visible_start(text, bytes_max + LOOKAHEAD_BYTES));
+    let line = one_line(&start.split_whitespace().collect::<Vec<_>>().join(" "))
         .replace("<|", "< |")
         .replace("|>", "| >");
     line[..line.floor_char_boundary(bytes_max)].to_owned()
 }
 
-/// Returns text without the escape sequences with which programs color their output.
-fn without_colors(text: &str) -> String {
-    let mut parts = text.split("\u{1b}[");
-    let first = parts.next().unwrap_or_default();
-    let rest = parts.map(|part| {
-        part.split_once(|c: char| c.is_ascii_alphabetic())
-            .map_or(part, |(_, rest)| rest)
-    });
-    [first].into_iter().chain(rest).collect()
+/// Returns the first `bytes` of a text and the rest of their last word, without colors, invisible characters, repeated
+/// whitespace and overlong words. The remaining text is not read.
+fn visible_start(text: &str, bytes: usize) -> String {
+    let is_in_word = |c: &char| c.is_ascii_graphic() && !matches!(c, '"' | ',');
+    let mut start = String::new();
+    let mut word = 0;
+    let mut chars = text.chars().peekable();
+    while word < bytes
+        && let Some(c) = chars.next()
+    {
+        if c == '\u{1b}' && chars.next_if_eq(&'[').is_some() {
+            chars.find(char::is_ascii_alphabetic);
+        } else if is_in_word(&c) {
+            start.push(c);
+            if start.len() - word > WORD_BYTES_MAX {
+                start.replace_range(word.., "[long]");
+                while chars.next_if(is_in_word).is_some() {}
+            }
+        } else if c.is_whitespace() {
+            if !start.ends_with([' ', '\n']) {
+                start.push(if matches!(c, '\n' | '\r') { '\n' } else { ' ' });
+            }
+            word = start.len();
+        } else if !is_unseen(c) {
+            start.push(c);
+            word = start.len();
+        }
+    }
+    start
 }
 
 /// Returns the text of a new lesson, trimmed and redacted.
@@ -314,16 +325,8 @@ pub fn lesson(text: &str) -> Result<String, Rejection> {
 
 /// One line, without what is not seen and with the marks of fences broken up.
 fn one_line(text: &str) -> String {
-    let seen: String = text
-        .chars()
-        .map(|c| if c.is_whitespace() { ' ' } else { c })
-        .filter(|c| !is_unseen(*c))
-        .collect();
-    let mut line = seen
-        .split(' ')
-        .filter(|word| !word.is_empty())
-        .collect::<Vec<_>>()
-        .join(" ");
+    let mut line = lesson_line(text);
+    line.retain(|c| c == '\t' || !is_unseen(c));
     for mark in FENCES {
         // Again and again, for four in a row are a mark after the first is broken up.
         while line.contains(mark) {

@@ -1,11 +1,19 @@
-//! Takes out of a text what must not leave its tenant: secrets, and what points to a person or a machine.
+//! Masks secrets, and whatever identifies a person or a machine.
 //!
-//! By shape, word by word, without a dictionary. It errs on the side of taking out: a lost commit hash is no loss for
-//! advice, a leaked key is. Applying it twice changes nothing.
+//! Each rule finds candidates by their shape and rejects those that read as code. Every byte outside of a match is kept, and
+//! redacting twice changes nothing.
 
+use std::borrow::Cow;
 use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::LazyLock;
 
 use anthill_contracts::knowledge::signal::{Signal, SignalBody};
+use regex::Regex;
+
+mod keys;
+mod named;
+mod numbers;
 
 const SECRET: &str = "[secret]";
 const EMAIL: &str = "[email]";
@@ -13,71 +21,96 @@ const ADDRESS: &str = "[address]";
 const USER: &str = "[user]";
 const NUMBER: &str = "[number]";
 
-/// How keys of well-known services begin.
-const KEY_PREFIXES: &[&str] = &[
-    "sk-",
-    "sk_",
-    "pk_",
-    "rk_",
-    "gsk_",
-    "xai-",
-    "AIza",
-    "ghp_",
-    "gho_",
-    "ghu_",
-    "ghs_",
-    "ghr_",
-    "github_pat_",
-    "glpat-",
-    "xoxa-",
-    "xoxb-",
-    "xoxp-",
-    "xoxs-",
-    "AKIA",
-    "ASIA",
-    "hf_",
-    "npm_",
-    "pypi-",
-    "dop_v1_",
-    "eyJ",
-    "key-",
-    "ya29.",
-];
-/// Shortest word that counts as a key by its beginning.
-const KEY_BYTES_MIN: usize = 12;
-/// Shortest run of hexadecimal digits that names something: half a UUID.
-const HEX_MIN: usize = 16;
-/// Shortest run that looks drawn at random.
-const RANDOM_MIN: usize = 24;
-/// Shortest number that stands for a person: telephone, account, card.
-const DIGITS_MIN: usize = 9;
+const KEY_BLOCK: &str = r"(?s)-----BEGIN.*?(?:-----END.*?-----|$)";
+const URL_USER: &str = r#"://[^\s/?#"']+@"#;
+// Latin, Greek and Cyrillic letters: scripts without spaces would make a whole sentence part of the address.
+const EMAIL_ADDRESS: &str = r"[[:word:]À-ӿ.+-]+@(?:[[:word:]À-ӿ-]+\.)+[[:alpha:]À-ӿ]{2,}";
+const HOME: &str = r"(?:/(?:home|[Uu]sers)/|\\Users\\+)(?:[.-]?\w)+";
+const IP_V4: &str = r"[0-9]+(?:\.[0-9]+){3,}(?::[0-9]+)?";
+const IP_V6: &str = r"[[:xdigit:]]{4}(?:::?[[:xdigit:]]{1,4})+(?:::)?";
 
-/// Names whose value is a secret.
-const SECRET_NAMES: &[&str] = &[
-    "password",
-    "passwd",
-    "passphrase",
-    "pwd",
-    "secret",
-    "token",
-    "api_key",
-    "api-key",
-    "apikey",
-    "access_key",
-    "secret_key",
-    "private_key",
-    "auth",
-    "authorization",
-    "bearer",
-    "credential",
-    "credentials",
-    "client_secret",
-    "session",
-    "cookie",
-];
+static RULES: LazyLock<[Rule; 12]> = LazyLock::new(|| {
+    [
+        Rule::new(KEY_BLOCK, SECRET, |found| Some(found.range())),
+        Rule::new(URL_USER, USER, url_user),
+        Rule::new(named::NAME, SECRET, named::value),
+        Rule::new(EMAIL_ADDRESS, EMAIL, email),
+        Rule::new(HOME, USER, home_owner),
+        Rule::new(IP_V4, ADDRESS, ip_address),
+        Rule::new(IP_V6, ADDRESS, ip_address),
+        Rule::new(numbers::IBAN, NUMBER, numbers::iban),
+        Rule::new(keys::BASE64, SECRET, keys::base64),
+        Rule::new(keys::WORD, SECRET, keys::word),
+        Rule::new(numbers::LONG, NUMBER, numbers::long),
+        Rule::new(numbers::LABELLED, NUMBER, numbers::labelled),
+    ]
+});
 
-/// How the first text of a signal reads without what must not leave its tenant; `None` where there is nothing of the kind in
-/// it.
+/// Returns the bytes of the whole text to mask for a candidate, if any.
+type Locate = fn(&Candidate<'_>) -> Option<Range<usize>>;
+
+struct Rule {
+    pattern: Regex,
+    mask: &'static str,
+    locate: Locate,
+}
+
+/// A match of a rule's pattern, with the text around it.
+struct Candidate<'a> {
+    before: &'a str,
+    text: &'a str,
+    after: &'a str,
+}
+
+impl Candidate<'_> {
+    const fn range(&self) -> Range<usize> {
+        self.before.len()..self.before.len() + self.text.len()
+    }
+
+    /// Returns the range of a suffix of the match.
+    const fn range_of(&self, suffix: &str) -> Range<usize> {
+        let end = self.range().end;
+        end - suffix.len()..end
+    }
+
+    fn is_inside_word(&self) -> bool {
+        let is_letter = |c: char| c.is_ascii_alphanumeric();
+        self.before.ends_with(is_letter) || self.after.starts_with(is_letter)
+    }
+}
+
+impl Rule {
+    fn new(pattern: &str, mask: &'static str, locate: Locate) -> Self {
+        Self {
+            pattern: compile(pattern),
+            mask,
+            locate,
+        }
+    }
+
+    /// Returns the masked text, or `None` if there is nothing to mask.
+    fn apply(&self, text: &str) -> Option<String> {
+        let mut masked = String::new();
+        let mut copied = 0;
+        for found in self.pattern.find_iter(text) {
+            let candidate = Candidate {
+                before: &text[..found.start()],
+                text: found.as_str(),
+                after: &text[found.end()..],
+            };
+            if found.start() >= copied
+                && let Some(range) = (self.locate)(&candidate)
+                && text[range.clone()] != *self.mask
+            {
+                masked.extend([&text[copied..range.start], self.mask]);
+                copied = range.end;
+            }
+        }
+        (copied > 0).then(|| masked + &text[copied..])
+    }
+}
+
+/// Returns the redacted form of the first text of a signal that must not leave its tenant as it is.
 pub fn unfit(signal: &Signal) -> Option<String> {
     let required = signal.trigger.require.values().map(String::as_str);
     let said = match &signal.body {
@@ -88,274 +121,73 @@ pub fn unfit(signal: &Signal) -> Option<String> {
     texts.find_map(|text| Some(redact(text)).filter(|redacted| redacted != text))
 }
 
-/// The text without secrets and identifiers; what was there is named in brackets.
+/// Replaces secrets and identifiers with a word in brackets, such as `[secret]`.
 pub fn redact(text: &str) -> String {
-    let mut text = text.to_owned();
-    // The mark of a secret reads like the name of one, so what follows it goes in a further pass. Each pass takes a word out.
-    for _ in 0..=text.len() {
-        let next = redacted_once(&text);
-        if next == text {
-            break;
+    let mut masked = Cow::Borrowed(text);
+    // A mask changes what its neighbours look like, so the rules start over after each change.
+    for _ in 0..text.len() {
+        match RULES.iter().find_map(|rule| rule.apply(&masked)) {
+            Some(next) => masked = Cow::Owned(next),
+            None => break,
         }
-        text = next;
     }
-    text
+    masked.into_owned()
 }
 
-fn redacted_once(text: &str) -> String {
-    let text = without_key_blocks(text);
-    let mut out = String::with_capacity(text.len());
-    let mut is_secret_next = false;
-    for piece in pieces(&text) {
-        if !is_part(piece.chars().next().unwrap_or(' ')) {
-            out.push_str(piece);
-            continue;
-        }
-        let word = piece.trim_end_matches(['.', ',', ':', ';', '!', '?']);
-        let tail = &piece[word.len()..];
-        let is_value = is_secret_next && is_value(word);
-        if is_value {
-            out.push_str(SECRET);
-        } else {
-            out.push_str(&redacted(word));
-        }
-        out.push_str(tail);
-        let names_secret = is_secret_name(word);
-        let is_joint = matches!(word, "=" | "is" | "");
-        // `password: x`, `password = x`, `Bearer x`.
-        is_secret_next = (names_secret && (tail.starts_with(':') || word.eq_ignore_ascii_case("bearer")))
-            || (names_secret && tail.is_empty() && !is_value)
-            || (is_secret_next && is_joint);
-    }
-    out
-}
-
-/// Whether an address in the text has a user and a password in it.
+/// Returns whether a URL in the text contains a password.
 pub(crate) fn has_credentials(text: &str) -> bool {
-    text.match_indices("://").any(|(at, mark)| {
-        let rest = &text[at + mark.len()..];
-        let authority = rest
-            .split(['/', '?', '#', ' ', '\n', '\t', '"', '\''])
-            .next()
-            .unwrap_or_default();
-        authority
-            .rsplit_once('@')
-            .is_some_and(|(user, _)| user.contains(':'))
-    })
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| compile(URL_USER));
+    let mut logins = PATTERN
+        .find_iter(text)
+        .filter_map(|found| login(found.as_str()).split_once(':'));
+    logins.any(|(_, password)| !named::is_template(password))
 }
 
-/// Words and what stands between them, in turn.
-fn pieces(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        let first = rest.chars().next()?;
-        let end = rest.find(|c| is_part(c) != is_part(first)).unwrap_or(rest.len());
-        let (piece, more) = rest.split_at(end);
-        rest = more;
-        Some(piece)
-    })
+fn compile(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("the patterns are constant and tested")
 }
 
-const fn is_part(c: char) -> bool {
-    !matches!(
-        c,
-        ' ' | '\t' | '\n' | '\r' | '"' | '\'' | '`' | '(' | ')' | '<' | '>' | '{' | '}' | ',' | ';' | '|'
-    )
+/// Strips the delimiters from a match of [`URL_USER`].
+fn login(found: &str) -> &str {
+    &found["://".len()..found.len() - 1]
 }
 
-fn is_secret_name(word: &str) -> bool {
-    let name = word
-        .trim_matches(|c: char| !c.is_alphanumeric())
-        .to_ascii_lowercase();
-    // Variables have prefixes, as in `DB_PASSWORD`.
-    let is_suffix = |secret: &&str| {
-        name.strip_suffix(secret)
-            .is_some_and(|rest| rest.is_empty() || rest.ends_with('_'))
-    };
-    SECRET_NAMES.iter().any(is_suffix)
+fn url_user(found: &Candidate<'_>) -> Option<Range<usize>> {
+    let login = login(found.text);
+    let password = login.split_once(':').map_or(login, |(_, password)| password);
+    let end = found.range().end - 1;
+    (login != "git" && !named::is_template(password)).then(|| end - login.len()..end)
 }
 
-/// Whether a word after the name of a secret may be its value: ordinary words are not, or no sentence about passwords
-/// could be said.
-fn is_value(word: &str) -> bool {
-    let has = |test: fn(char) -> bool| word.contains(test);
-    let mixed = has(|c| c.is_ascii_digit())
-        || has(|c| !c.is_alphanumeric() && c != '-')
-        || word.chars().skip(1).any(char::is_uppercase);
-    word.len() >= 4 && mixed && !word.starts_with('[')
+fn email(found: &Candidate<'_>) -> Option<Range<usize>> {
+    let (_, ending) = found.text.rsplit_once('.')?;
+    let is_code = found.text.starts_with("git@")
+        || found.before.ends_with('$')
+        || matches!(ending, "png" | "jpg" | "webp" | "svg" | "service");
+    (!is_code).then(|| found.range())
 }
 
-fn redacted(word: &str) -> String {
-    if let Some(inner) = word.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-        // Nested brackets are those of earlier replacements.
-        let is_replaced = inner.contains(['[', ']']);
-        return if is_replaced {
-            word.to_owned()
-        } else {
-            format!("[{}]", redacted(inner))
-        };
-    }
-    if let Some((name, value)) = word.split_once(['=', ':'])
-        && !value.is_empty()
-        && is_secret_name(name)
-        && !value.starts_with(SECRET)
-    {
-        return format!("{}{SECRET}", &word[..=name.len()]);
-    }
-    if let Some((scheme, rest)) = word.split_once("://") {
-        return format!("{scheme}://{}", redacted_url(rest));
-    }
-    if is_email(word) {
-        return EMAIL.to_owned();
-    }
-    if let Some(shown) = without_home(word) {
-        return shown;
-    }
-    // A value after a sign, a part of a path: each for itself.
-    if let Some(place) = word.find(['=', '/', '\\', '@', '&', '?', '#']) {
-        let (head, rest) = word.split_at(place);
-        let (sign, rest) = rest.split_at(1);
-        if !is_random(word) {
-            return format!(
-                "{}{sign}{}",
-                redacted_part(head),
-                if rest.is_empty() {
-                    String::new()
-                } else {
-                    redacted(rest)
-                }
-            );
-        }
-    }
-    redacted_part(word)
-}
-
-fn redacted_part(part: &str) -> String {
-    let host = part.rsplit_once(':').map_or(part, |(host, port)| {
-        let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-        if is_port && !host.contains(':') {
-            host
-        } else {
-            part
-        }
-    });
-    if let Ok(address) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
-        let is_local = address.is_loopback() || address.is_unspecified();
-        return if is_local {
-            part.to_owned()
-        } else {
-            ADDRESS.to_owned()
-        };
-    }
-    let is_key = part.len() >= KEY_BYTES_MIN && KEY_PREFIXES.iter().any(|prefix| part.starts_with(prefix));
-    if is_key || is_hex(part) || is_random(part) {
-        return SECRET.to_owned();
-    }
-    let digits = part.bytes().filter(u8::is_ascii_digit).count();
-    let is_number = part
-        .chars()
-        .all(|c| c.is_ascii_digit() || matches!(c, '-' | '.' | '+'));
-    if is_number && digits >= DIGITS_MIN {
-        return NUMBER.to_owned();
-    }
-    part.to_owned()
-}
-
-fn redacted_url(rest: &str) -> String {
-    let (authority, path) = rest
-        .find(['/', '?', '#'])
-        .map_or((rest, ""), |at| rest.split_at(at));
-    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
-    let user = if host.len() < authority.len() {
-        "[user]@"
+fn home_owner(found: &Candidate<'_>) -> Option<Range<usize>> {
+    let owner = found.text.rsplit(['/', '\\']).next()?;
+    let is_path = |c: char| c.is_ascii_alphanumeric() || "/._-@".contains(c);
+    let parent = found.before.rsplit(|c| !is_path(c)).next()?;
+    let is_home = if found.text.starts_with("/users/") {
+        // This is a route more often than a folder.
+        parent.is_empty() && found.after.starts_with('/') && owner.starts_with(char::is_alphabetic)
     } else {
-        ""
+        found.text.starts_with('\\') || parent.is_empty() || parent.starts_with(['/', '-'])
     };
-    let path = if path.is_empty() {
-        String::new()
-    } else {
-        redacted(path)
-    };
-    format!("{user}{}{path}", redacted_part(host))
+    (is_home && !matches!(owner, "me" | "user" | "username")).then(|| found.range_of(owner))
 }
 
-fn is_email(word: &str) -> bool {
-    word.split_once('@').is_some_and(|(user, domain)| {
-        let is_user = |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '+');
-        let is_domain = |c: char| c.is_alphanumeric() || matches!(c, '.' | '-');
-        !user.is_empty()
-            && user.chars().all(is_user)
-            && domain.chars().all(is_domain)
-            // A version, as in `react@18.2.0`, ends in a number.
-            && domain.rsplit('.').next().is_some_and(|top| top.contains(char::is_alphabetic))
-            && domain.split_once('.')
-                .is_some_and(|(name, top)| !name.is_empty() && top.len() >= 2)
-    })
+fn ip_address(found: &Candidate<'_>) -> Option<Range<usize>> {
+    let with_port = found.text.split_once(':').filter(|(host, _)| host.contains('.'));
+    let address: IpAddr = with_port.map_or(found.text, |(host, _)| host).parse().ok()?;
+    let is_code = found.is_inside_word()
+        || found.before.ends_with("==")
+        || !found.text.contains(|c: char| c.is_ascii_digit());
+    (!is_code && !address.is_loopback() && !address.is_unspecified()).then(|| found.range())
 }
 
-/// A path below a person's home, with the name taken out.
-fn without_home(word: &str) -> Option<String> {
-    for (root, sign) in [
-        ("/home/", '/'),
-        ("/Users/", '/'),
-        ("\\Users\\", '\\'),
-        ("/users/", '/'),
-    ] {
-        if let Some(at) = word.find(root) {
-            let (before, rest) = word.split_at(at + root.len());
-            let (_, below) = rest.split_at(rest.find(sign).unwrap_or(rest.len()));
-            let below = if below.is_empty() {
-                String::new()
-            } else {
-                redacted(below)
-            };
-            return Some(format!("{before}{USER}{below}"));
-        }
-    }
-    None
-}
-
-/// Hexadecimal digits, in groups or not, with a digit and a letter among them.
-fn is_hex(part: &str) -> bool {
-    let digits = || part.bytes().filter(|byte| *byte != b'-' && *byte != b':');
-    digits().all(|byte| byte.is_ascii_hexdigit())
-        && digits().count() >= HEX_MIN
-        && digits().any(|byte| byte.is_ascii_digit())
-        && digits().any(|byte| byte.is_ascii_alphabetic())
-}
-
-/// Base64 and the like: long, with small and large letters and digits that take turns.
-fn is_random(part: &str) -> bool {
-    let is_alphabet = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '/' | '=' | '_' | '-');
-    if part.len() < RANDOM_MIN || !part.chars().all(is_alphabet) {
-        return false;
-    }
-    let kind = |byte: u8| (byte.is_ascii_digit(), byte.is_ascii_uppercase());
-    let turns = part
-        .as_bytes()
-        .windows(2)
-        .filter(|pair| kind(pair[0]) != kind(pair[1]))
-        .count();
-    let has_digit = part.bytes().any(|byte| byte.is_ascii_digit());
-    has_digit && turns * 4 >= part.len()
-}
-
-/// Blocks such as `-----BEGIN PRIVATE KEY-----`, to their end or that of the text.
-fn without_key_blocks(text: &str) -> String {
-    const BEGIN: &str = "-----BEGIN";
-    const END: &str = "-----END";
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text);
-    while let Some(start) = rest.find(BEGIN) {
-        out.push_str(&rest[..start]);
-        out.push_str(SECRET);
-        rest = match rest[start..].find(END) {
-            Some(end) => {
-                let after = &rest[start + end + END.len()..];
-                after.find("-----").map_or("", |close| &after[close + 5..])
-            }
-            None => "",
-        };
-    }
-    out.push_str(rest);
-    out
-}
+#[cfg(test)]
+mod tests;

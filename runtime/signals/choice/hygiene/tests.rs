@@ -320,7 +320,7 @@ proptest! {
         prop_assert_eq!(lines.lines().count(), 1);
         prop_assert!(lines.starts_with("- avoid: ") && lines.ends_with('\n'));
         prop_assert!(FENCES.iter().all(|mark| !lines.contains(mark)));
-        prop_assert!(!lines.trim_end().contains(is_unseen));
+        prop_assert!(!lines.trim_end().contains(|c| is_unseen(c) && c != '\t'));
     }
 
     #[test]
@@ -340,6 +340,9 @@ fn an_excerpt_has_no_secrets_however_they_are_printed() {
             "DB_PASSWORD=hunter2x [ghp_abcdefghijkl] [ok]",
             "DB_PASSWORD=[secret] [[secret]] [ok]",
         ),
+        ("card 4111\t1111  1111\n1111 failed", "card [number] failed"),
+        ("password: swordfish\r\nuser: app", "password: [secret] user: app"),
+        (&"卡".repeat(1000), &"卡".repeat(13)),
         ("use react@18.2.0", "use react@18.2.0"),
         (&format!("a {slashes} b"), "a [long] b"),
         (
@@ -348,5 +351,21 @@ fn an_excerpt_has_no_secrets_however_they_are_printed() {
         ),
     ] {
         assert_eq!(excerpt(text, 40), expected);
+    }
+}
+
+#[test]
+fn a_lesson_keeps_its_code_on_the_way_to_a_prompt() {
+    for code in [
+        "Join with \"  \", not \"\t\".",
+        "if expired:\n    login(password=userPassword,  retry=True)",
+        "Use postgres://app:${DB_PASSWORD}@db/app",
+    ] {
+        let body = text(&lesson(code).expect("it is short"));
+        assert_eq!(check_body(&body), Ok(()));
+        assert_eq!(
+            render(&[exposure(Polarity::Do, body)]),
+            format!("- do: {}\n", code.replace('\n', "↵"))
+        );
     }
 }
