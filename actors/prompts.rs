@@ -143,12 +143,14 @@ impl WorkOrder {
     pub fn for_worker(self, spec: &JobSpec, node: &PlanNode, tools: &[ToolSpec]) -> Self {
         // The built-in provider is a program: it learns nothing that it could tell.
         let writes_words = spec.model.provider() != ModelName::default().provider();
+        // The lessons of work that nothing scores are rejected, so asking for them would only cost tokens.
+        let is_scored = node.review && (self.role.spec.has_verifier() || spec.review.opinion);
         Self {
             instructions: node.instructions.clone(),
             is_of_map: node.kind == NodeKind::Map,
             thinks_aloud: node.part.as_deref() == Some(&NodePart::Collapsed),
             tools: self.role.tools(tools).map(|tool| self.offered(tool)).collect(),
-            takes_lessons: spec.knowledge.used && writes_words && self.role.takes_lessons(),
+            takes_lessons: spec.knowledge.used && writes_words && is_scored && self.role.takes_lessons(),
             ..self
         }
     }
