@@ -134,7 +134,10 @@ async fn citation(session: Session, gate: Gate, InPath(at): InPath<CitationPath>
 }
 
 async fn trend(session: Session) -> Answer<Trend> {
-    Ok(Json(trend::read(&*session.colony.jobs).await?))
+    Ok(Json(Trend {
+        periods: trend::read(&*session.colony.jobs).await?,
+        benefit: session.colony.knowledge.benefit().await?.periods,
+    }))
 }
 
 async fn reach(session: Session, gate: Gate, InPath(at): InPath<SignalPath>) -> Answer<Reach> {

@@ -1,6 +1,7 @@
 //! Scores and costs of recent tasks over time, for the treatment group and the control group.
 
 use anthill_contracts::fault::UserError;
+use anthill_contracts::knowledge::benefit::PeriodBenefit;
 use anthill_contracts::knowledge::signal::Arm;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::JobReads;
@@ -20,11 +21,14 @@ const PERIODS_MAX: usize = 12;
 /// Minimum number of tasks in a period, unless there is only one.
 const PERIOD_TASKS_MIN: usize = 10;
 
-/// The scored tasks of the newest jobs.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// Scores and costs over time.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Trend {
-    /// Up to 12 consecutive periods with about the same number of tasks, oldest first.
+    /// The scored tasks of the newest jobs, in up to 12 consecutive periods with about the same number of tasks, oldest first.
     pub periods: Vec<TrendPeriod>,
+    /// Gain and added tokens of jobs and external agents in the last 30 days, oldest first.
+    #[serde(default)]
+    pub benefit: Vec<PeriodBenefit>,
 }
 
 /// The scored tasks that ended in one period.
@@ -52,7 +56,7 @@ pub struct ArmTotals {
 }
 
 /// Reads the trend of a caller's jobs.
-pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Trend, UserError> {
+pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserError> {
     let filter = JobFilter {
         rows_max: JOBS_MAX,
         ..JobFilter::default()
@@ -91,7 +95,7 @@ fn sample(task: &TaskRow) -> Option<Sample> {
     Some((task.ended_at?, score.arm?, totals))
 }
 
-fn in_periods(mut samples: Vec<Sample>) -> Trend {
+fn in_periods(mut samples: Vec<Sample>) -> Vec<TrendPeriod> {
     samples.sort_by_key(|(at, ..)| *at);
     let count = (samples.len() / PERIOD_TASKS_MIN)
         .clamp(1, PERIODS_MAX)
@@ -109,7 +113,7 @@ fn in_periods(mut samples: Vec<Sample>) -> Trend {
         totals.usd_micro += task.usd_micro;
         totals.tokens += task.tokens;
     }
-    Trend { periods }
+    periods
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use anthill_contracts::ports::identity::Role;
 use crate::layout::View;
 use crate::visit::Visit;
 
+mod benefit;
 mod cards;
 mod chart;
 mod fleet;

@@ -32,6 +32,7 @@ use crate::facts::notes::TASK_BYTES_MAX;
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
+mod benefit;
 mod choices;
 mod choose;
 mod conventions;

@@ -2,6 +2,7 @@
 
 pub mod alarm;
 pub mod audit;
+pub mod comparison;
 pub mod contrast;
 pub mod credit;
 pub mod evidence;

@@ -12,5 +12,6 @@ pub mod notes;
 pub mod redact;
 pub mod replica;
 pub mod short;
+pub mod tally;
 pub mod visibility;
 pub mod writer;

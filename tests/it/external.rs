@@ -4,6 +4,7 @@ use anthill_kit::http::Reply;
 use anthill_kit::served::Served;
 use serde_json::{Value, json};
 
+mod benefit;
 mod calls;
 mod guide;
 pub(crate) mod mcp;

@@ -430,8 +430,7 @@ async fn figures_arrive_as_they_were_sent() {
                 lift: Some(-figure),
                 ..Stats::default()
             },
-            damaged_rows: 0,
-            external: anthill_contracts::knowledge::external::Reporting::default(),
+            ..KnowledgeStats::default()
         };
         let server = Server::start(vec![ok(&stats)]).await;
         assert_eq!(server.colony().knowledge.stats().await, Ok(stats));

@@ -12,7 +12,7 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{SignalId, TenantId};
 use anthill_contracts::knowledge::external::Pin;
 use anthill_contracts::knowledge::report::{
-    Interval, KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
+    KnowledgeStats, RevocationRequest, Revoked, SignalContribution, SignalFilter,
 };
 use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, SignalState, Trigger};
 use anthill_contracts::ports::colony::{KnowledgeControl, KnowledgeReads};
@@ -32,6 +32,7 @@ use crate::write_file::{self, Written};
 use crate::{blocking, connect, notices, offline, tables, words};
 
 mod arguments;
+mod benefit;
 mod external;
 mod life;
 mod query;
@@ -87,9 +88,12 @@ pub(super) fn perform(
             life::show(&life, &names, console)
         }),
         KnowledgeCommand::Query(asked) => blocking::block_on(query::perform(setting, asked, console)),
-        KnowledgeCommand::Stats { tenant } => blocking::block_on(async {
+        KnowledgeCommand::Stats { tenant, kind } => blocking::block_on(async {
             let knowledge = looked_at(setting, tenant).await?;
-            show_stats((&knowledge.stats().await?, &setting.call), console)
+            match kind {
+                Some(kind) => benefit::show_kind(&knowledge.benefit().await?, &kind, console),
+                None => show_stats(&knowledge.stats().await?, &setting.call, console),
+            }
         }),
         KnowledgeCommand::Export { file, since, tenant } => {
             export(setting, (&file, since.as_deref()), tenant, console)
@@ -234,7 +238,7 @@ fn signed(value: f64) -> String {
     format!("{:+.3}", value.clamp(-1.0, 1.0))
 }
 
-fn show_stats((told, call): (&KnowledgeStats, &Call), console: &mut Console) -> Result<u8, Failure> {
+fn show_stats(told: &KnowledgeStats, call: &Call, console: &mut Console) -> Result<u8, Failure> {
     if console.is_json() {
         console.document(&json!(told))?;
         return Ok(0);
@@ -243,29 +247,19 @@ fn show_stats((told, call): (&KnowledgeStats, &Call), console: &mut Console) -> 
         stats,
         damaged_rows,
         external,
+        benefit,
     } = told;
     let by_state: Vec<String> = stats
         .signals
         .iter()
         .map(|(state, count)| format!("{} {state}", words::count(*count)))
         .collect();
-    let interval = |interval: &Option<Interval>| match interval {
-        Some(of) => format!("{} ({} to {})", signed(of.mean), signed(of.low), signed(of.high)),
-        None => "unknown: no runs to compare with".to_owned(),
-    };
+    benefit::show(benefit, console)?;
+    console.line("")?;
     console.line(format!("signals            {}", by_state.join(", ")))?;
     console.line(format!(
         "shown              {}",
         words::counted(stats.exposures, "time")
-    ))?;
-    console.line(format!(
-        "runs               {:.1} with, {:.1} without",
-        stats.treated, stats.control
-    ))?;
-    console.line(format!("against control    {}", interval(&stats.against_control)))?;
-    console.line(format!(
-        "against withheld   {}",
-        interval(&stats.against_withheld)
     ))?;
     external::show_reporting(external, console)?;
     console.line(format!("regime changes     {}", stats.regime_bumps))?;

@@ -7,11 +7,12 @@
 
 use std::collections::BTreeMap;
 
+use anthill_contracts::knowledge::report::Interval;
 use serde::Serialize;
 
 use super::EvalRun;
 use super::trouble::TroubleKind;
-use crate::view::score::{Estimate, share};
+use crate::view::score::share;
 
 /// Fewest pairs of runs from which an interval of their costs is told: of two, Student's is wider than anything it
 /// could say.
@@ -38,7 +39,7 @@ pub struct Figure {
     /// Of the second one.
     pub other: f64,
     /// The second less the first, with its 95 % interval; nothing where there are too few runs.
-    pub difference: Option<Estimate>,
+    pub difference: Option<Interval>,
 }
 
 /// How often an eval has passed under one trouble, or without.
@@ -112,7 +113,7 @@ fn mean(values: impl ExactSizeIterator<Item = f64>) -> f64 {
 }
 
 /// Student's interval of the mean of some differences.
-fn of_differences(differences: &[f64]) -> Option<Estimate> {
+fn of_differences(differences: &[f64]) -> Option<Interval> {
     if differences.len() < PAIRS_MIN {
         return None;
     }
@@ -120,7 +121,7 @@ fn of_differences(differences: &[f64]) -> Option<Estimate> {
     let squares: f64 = differences.iter().map(|value| (value - mean).powi(2)).sum();
     let error = (squares / (count - 1.0) / count).sqrt();
     let half = quantile(count - 1.0) * error;
-    Some(Estimate {
+    Some(Interval {
         mean,
         low: mean - half,
         high: mean + half,

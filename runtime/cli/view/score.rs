@@ -6,6 +6,7 @@
 //! five tasks that all came out alike. Tasks that were shown nothing are drawn by lot, so the difference between them
 //! and the rest is what the knowledge brought; below [`CONTROLS_MIN`] of them it is not told.
 
+use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::{Arm, TaskScore};
 use anthill_contracts::ports::store::{JobRow, JobScore, ScoreSum};
 use serde::Serialize;
@@ -17,9 +18,6 @@ pub const CONTROLS_MIN: u64 = 5;
 
 /// Most scores of a learning curve.
 const CURVE_SCORES_MAX: usize = 12;
-
-/// The normal quantile of a 95 % interval.
-const Z: f64 = 1.959_964;
 
 /// How good the work of a job was found.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -33,7 +31,7 @@ pub struct Score {
     /// Over those that were shown nothing, by lot or because the job uses no knowledge.
     pub without_knowledge: Option<Mean>,
     /// What the knowledge brought, where enough tasks were shown nothing by lot.
-    pub gain: Option<Estimate>,
+    pub gain: Option<Interval>,
     /// Why there is no gain to tell, where there is none.
     pub gain_unknown: Option<Unknown>,
 }
@@ -67,18 +65,7 @@ pub struct Mean {
     pub tasks: u64,
     /// Their mean with its interval.
     #[serde(flatten)]
-    pub score: Estimate,
-}
-
-/// An estimate with its 95 % interval.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
-pub struct Estimate {
-    /// The estimate.
-    pub mean: f64,
-    /// Lower end.
-    pub low: f64,
-    /// Upper end.
-    pub high: f64,
+    pub score: Interval,
 }
 
 impl Score {
@@ -102,11 +89,11 @@ impl Score {
             by: if sums.by_answers { By::Answers } else { By::Checks },
             all: mean(plus(plus(*with, *control), *unaided)).unwrap_or(Mean {
                 tasks: 0,
-                score: wilson(0.0, 0.0),
+                score: Interval::wilson(0.0, 0.0),
             }),
             with_knowledge: treated,
             without_knowledge: mean(plus(*control, *unaided)),
-            gain: pair.map(|(with, without)| difference(with.score, without.score)),
+            gain: pair.map(|(with, without)| with.score.less(without.score)),
             gain_unknown,
         }
     }
@@ -129,7 +116,7 @@ impl Score {
                     first,
                     format!("         with knowledge {}", in_words(with)),
                     format!("         without {}", in_words(without)),
-                    format!("         gain {}", gain.signed()),
+                    format!("         gain {}", signed(gain)),
                 ];
             }
             (_, _, without) => self.why_unknown(without.as_ref()),
@@ -174,8 +161,8 @@ pub fn curve<'a>(row: &'a JobRow, earlier: impl Iterator<Item = &'a JobRow>) -> 
 }
 
 /// The share of some runs that did well.
-pub fn share(well: u64, runs: u64) -> Estimate {
-    wilson(well as f64 / runs.max(1) as f64, runs as f64)
+pub fn share(well: u64, runs: u64) -> Interval {
+    Interval::wilson(well as f64 / runs.max(1) as f64, runs as f64)
 }
 
 /// The score of one task, for a column of a table.
@@ -190,7 +177,7 @@ pub fn of_task(score: &TaskScore) -> String {
 }
 
 fn in_words(mean: &Mean) -> String {
-    let Estimate {
+    let Interval {
         mean: score,
         low,
         high,
@@ -199,20 +186,12 @@ fn in_words(mean: &Mean) -> String {
     format!("{score:.2} ({low:.2} to {high:.2}) over {tasks}")
 }
 
-impl Estimate {
-    /// How much more this is than another one, where both are means of scores or shares.
-    #[must_use]
-    pub fn less(self, other: Self) -> Self {
-        difference(self, other)
-    }
-
-    /// A difference with its sign, and its interval.
-    fn signed(&self) -> String {
-        format!(
-            "{:+.2} (95% CI: {:+.2} to {:+.2})",
-            self.mean, self.low, self.high
-        )
-    }
+/// Formats a difference with its sign and interval.
+fn signed(gain: &Interval) -> String {
+    format!(
+        "{:+.2} (95% CI: {:+.2} to {:+.2})",
+        gain.mean, gain.low, gain.high
+    )
 }
 
 const fn plus(one: ScoreSum, other: ScoreSum) -> ScoreSum {
@@ -226,39 +205,8 @@ fn mean(sum: ScoreSum) -> Option<Mean> {
     let tasks = sum.tasks as f64;
     (sum.tasks > 0).then(|| Mean {
         tasks: sum.tasks,
-        score: wilson(sum.sum_milli as f64 / 1000.0 / tasks, tasks),
+        score: Interval::wilson(sum.sum_milli as f64 / 1000.0 / tasks, tasks),
     })
-}
-
-/// Wilson's interval of a mean over a number of tasks.
-fn wilson(mean: f64, tasks: f64) -> Estimate {
-    if tasks < 1.0 {
-        return Estimate {
-            mean,
-            low: 0.0,
-            high: 1.0,
-        };
-    }
-    let square = Z * Z;
-    let shrink = 1.0 + square / tasks;
-    let centre = (mean + square / (2.0 * tasks)) / shrink;
-    let spread = mean * (1.0 - mean) / tasks + square / (4.0 * tasks * tasks);
-    let half = Z * spread.max(0.0).sqrt() / shrink;
-    Estimate {
-        mean,
-        low: (centre - half).clamp(0.0, mean),
-        high: (centre + half).clamp(mean, 1.0),
-    }
-}
-
-/// Newcombe's interval of the difference of two means.
-fn difference(one: Estimate, other: Estimate) -> Estimate {
-    let mean = one.mean - other.mean;
-    Estimate {
-        mean,
-        low: mean - (one.mean - one.low).hypot(other.high - other.mean),
-        high: mean + (one.high - one.mean).hypot(other.mean - other.low),
-    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Charts of what knowledge achieves, as inline SVG.
 #![expect(clippy::cast_precision_loss, reason = "the numbers are only drawn")]
 
-use anthill_api::trend::{ArmTotals, Trend, TrendPeriod};
+use anthill_api::trend::{ArmTotals, Trend};
 use anthill_contracts::knowledge::report::Interval;
+use anthill_contracts::ports::clock::Timestamp;
 use maud::{Markup, html};
 
-use crate::widgets::{empty, table, time};
+use crate::widgets::{table, time};
 
 /// The plotting area within the view box of 460 by 170.
 const LEFT: f64 = 62.0;
@@ -13,75 +14,82 @@ const WIDTH: f64 = 386.0;
 const TOP: f64 = 10.0;
 const HEIGHT: f64 = 150.0;
 
-/// A quantity of one group in one period.
-struct Measure {
+/// The quantity that a chart shows.
+pub(super) struct Measure {
     title: &'static str,
-    of: fn(&ArmTotals) -> Option<f64>,
     write: fn(f64) -> String,
 }
 
-fn per(amount: u64, divisor: u64) -> Option<f64> {
-    (divisor > 0).then(|| amount as f64 / divisor as f64)
+/// The values of both groups in one period.
+pub(super) struct Point {
+    pub(super) at: Timestamp,
+    pub(super) treated: Option<f64>,
+    pub(super) control: Option<f64>,
 }
 
-const SUCCESS: Measure = Measure {
-    title: "Success",
-    of: |arm| per(arm.score_milli, arm.tasks * 10),
-    write: |value| format!("{value:.0} %"),
+pub(super) const SCORE: Measure = Measure {
+    title: "Score",
+    write: |value| format!("{:.0} %", value * 100.0),
+};
+pub(super) const ADDED_TOKENS: Measure = Measure {
+    title: "Added tokens per run",
+    write: |value| format!("{value:.0}"),
 };
 const DOLLARS: Measure = Measure {
     title: "Cost per success",
-    of: |arm| per(arm.usd_micro, arm.score_milli * 1000),
     write: |value| format!("${value:.*}", if value < 0.1 { 5 } else { 2 }),
 };
 const TOKENS: Measure = Measure {
     title: "Tokens per success",
-    of: |arm| per(arm.tokens * 1000, arm.score_milli),
     write: |value| format!("{value:.0}"),
 };
 
-pub(super) fn trend(Trend { periods }: &Trend) -> Markup {
-    if periods.is_empty() {
-        return empty("No scored tasks yet. Run a job whose work is checked, and its scores appear here.");
-    }
+/// Renders what a success has cost in jobs, if any were scored.
+pub(super) fn job_costs(Trend { periods, .. }: &Trend) -> Markup {
     let is_priced = periods
         .iter()
         .any(|period| period.treated.usd_micro + period.control.usd_micro > 0);
-    let measures = [SUCCESS, if is_priced { DOLLARS } else { TOKENS }];
+    let measure = if is_priced { DOLLARS } else { TOKENS };
+    let cost = |arm: &ArmTotals| {
+        let spent = if is_priced {
+            arm.usd_micro as f64 / 1e6
+        } else {
+            arm.tokens as f64
+        };
+        (arm.score_milli > 0).then(|| spent * 1000.0 / arm.score_milli as f64)
+    };
+    let points = periods.iter().map(|period| Point {
+        at: period.until,
+        treated: cost(&period.treated),
+        control: cost(&period.control),
+    });
     let rows = html! { @for period in periods { tr {
         td { (time(period.until)) }
         @for arm in [&period.treated, &period.control] {
             td.number { (arm.tasks) }
-            @for measure in &measures { td.number { ((measure.of)(arm).map_or_else(|| "no data".to_owned(), measure.write)) } }
+            td.number { (cost(arm).map_or_else(|| "no data".to_owned(), measure.write)) }
         }
     } } };
-    html! {
-        div.pair { @for measure in &measures { (lines(periods, measure)) } }
-        details {
-            summary { "Figures" }
-            p.muted { "Scored tasks of the newest 1 000 jobs, in periods with equally many tasks. Success is the mean score." }
-            (table(&["Until", "#Tasks with lessons", "#Success", "#Per success", "#Control tasks", "#Success", "#Per success"], rows, ""))
-        }
-    }
+    html! { @if !periods.is_empty() { details {
+        summary { "Cost per success in jobs" }
+        p.muted { "Scored tasks of the newest 1 000 jobs, of all kinds, in periods with equally many tasks." }
+        div.pair { (lines(&points.collect::<Vec<_>>(), &measure)) div {} }
+        (table(&["Until", "#Tasks with lessons", "#Per success", "#Control tasks", "#Per success"], rows, ""))
+    } } }
 }
 
-fn lines(periods: &[TrendPeriod], measure: &Measure) -> Markup {
-    let series = |arm: fn(&TrendPeriod) -> &ArmTotals| {
-        periods
-            .iter()
-            .map(|period| (measure.of)(arm(period)))
-            .collect::<Vec<_>>()
-    };
-    let series = [
-        ("treated", series(|period| &period.treated)),
-        ("control", series(|period| &period.control)),
+/// Renders a line for each group.
+pub(super) fn lines(periods: &[Point], measure: &Measure) -> Markup {
+    let series: [(&str, Vec<_>); 2] = [
+        ("treated", periods.iter().map(|period| period.treated).collect()),
+        ("control", periods.iter().map(|period| period.control).collect()),
     ];
     let highest = series
         .iter()
         .flat_map(|(_, values)| values.iter().flatten().copied())
         .fold(1e-5, f64::max);
-    let top = if measure.title == SUCCESS.title {
-        100.0
+    let top = if measure.title == SCORE.title {
+        1.0
     } else {
         highest * 1.1
     };
@@ -105,7 +113,7 @@ fn lines(periods: &[TrendPeriod], measure: &Measure) -> Markup {
                 @for ((x, y), value) in &points { circle cx=(x) cy=(y) r="3.5" { title { ((measure.write)(*value)) } } }
             } }
         }
-        div.axis { @for period in periods.first().filter(|_| periods.len() > 1).into_iter().chain(periods.last()) { (time(period.until)) } }
+        div.axis { @for period in periods.first().filter(|_| periods.len() > 1).into_iter().chain(periods.last()) { (time(period.at)) } }
     } }
 }
 
@@ -114,7 +122,7 @@ pub(super) fn gain(gain: Option<&Interval>) -> Markup {
     let Some(Interval { mean, low, high }) = gain else {
         return html! { span.muted { "not measured" } };
     };
-    let x = |value: f64| 50.0 + value.clamp(-0.5, 0.5) * 96.0;
+    let x = |value: f64| 50.0 + value.clamp(-1.0, 1.0) * 47.0;
     html! {
         (format!("{:+.1}", mean * 100.0)) " " small.muted { (format!("{:+.1} to {:+.1}", low * 100.0, high * 100.0)) }
         svg.interval.good[*low > 0.0].bad[*high < 0.0] viewBox="0 0 100 12" aria-hidden="true" {

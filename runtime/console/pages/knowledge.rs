@@ -11,6 +11,7 @@ use anthill_text::figures::{count, counted};
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
+use super::benefit;
 use super::chart::{self, gain};
 use crate::layout::View;
 use crate::visit::Visit;
@@ -39,14 +40,12 @@ pub(super) async fn list(visit: &Visit) -> View {
     let tenant = tenant_field(visit, "default").await;
     let content = html! {
         h1 { "Knowledge" }
-        (loaded(&totals, |KnowledgeStats { stats: totals, .. }| stats(&[
-            ("Gain over the control group, in points", gain(totals.against_control.as_ref())),
-            ("Active lessons", html! { (count(totals.signals.get("active").copied().unwrap_or(0))) " " small.muted { "of " (count(totals.signals.values().sum())) } }),
-            ("Runs with lessons", html! { (format!("{:.0}", totals.treated)) }),
-            ("Control runs", html! { (format!("{:.0}", totals.control)) }),
-        ])))
-        (section("Over time", loaded(&trend, chart::trend)))
+        (loaded(&totals, |totals| benefit::report(visit, &totals.benefit)))
+        (loaded(&trend, chart::job_costs))
         (section("Lessons", html! {
+            @if let Ok(KnowledgeStats { stats: totals, .. }) = &totals {
+                p.muted { (count(totals.signals.get("active").copied().unwrap_or(0))) " of " (count(totals.signals.values().sum())) " are active." }
+            }
             form.filters action="knowledge" {
                 label.wide { "Scope" input name="scope" value=(query.get("scope")) placeholder="any, or one such as read/markdown"; }
                 (select("State", "state", query.get("state"), [("", "any")].into_iter().chain(states)))

@@ -9,37 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{ArtifactId, JobId, ModelName, ScopePath, SignalId, TaskId, TenantId, ToolCallId};
 use crate::job::spec::Quality;
+use crate::knowledge::benefit::Benefit;
 use crate::knowledge::external::Reporting;
+pub use crate::knowledge::interval::Interval;
 use crate::knowledge::signal::{
     BundleClass, GuardMode, Origin, Polarity, Proposal, SignalBody, SignalState, Visibility, tenant_text,
 };
 use crate::ports::clock::Timestamp;
 use crate::ports::model::Price;
-
-/// Standard errors on either side of an interval that holds 95 of 100 times.
-const INTERVAL_Z: f64 = 1.96;
-
-/// An estimate with its 95% interval.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Interval {
-    /// The estimate.
-    pub mean: f64,
-    /// Lower bound.
-    pub low: f64,
-    /// Upper bound.
-    pub high: f64,
-}
-
-impl Interval {
-    /// An estimate with its standard deviation.
-    pub fn of(mean: f64, sd: f64) -> Self {
-        Self {
-            mean,
-            low: mean - INTERVAL_Z * sd,
-            high: mean + INTERVAL_Z * sd,
-        }
-    }
-}
 
 /// Measurements shipped with a built-in signal for one task category.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -333,13 +310,13 @@ pub struct Stats {
     pub treated: f64,
     /// Runs in the control group, decayed.
     pub control: f64,
-    /// Outcome gain per run from knowledge, combining both experiments; null if neither has runs.
+    /// Outcome gain per run against the control group, from decayed evidence; null if a group has no runs.
     pub gain: Option<Interval>,
     /// The gain relative to the outcome without knowledge.
     pub lift: Option<f64>,
-    /// Gain measured against the control group.
+    /// The same as `gain`.
     pub against_control: Option<Interval>,
-    /// Gain measured by withholding individual signals.
+    /// Gain measured by withholding individual signals. It is biased, because doubtful ones are withheld more often.
     pub against_withheld: Option<Interval>,
     /// Fraction of recently shown signals that had few observed runs; null if none were shown.
     pub novelty: Option<f64>,
@@ -367,6 +344,9 @@ pub struct KnowledgeStats {
     /// Recalls of external agents on this node, and how many of them were reported.
     #[serde(default)]
     pub external: Reporting,
+    /// Gain against the control group and added tokens, by kind and over time.
+    #[serde(default)]
+    pub benefit: Benefit,
 }
 
 /// Filter for listing signals; those with the strongest evidence come first.

@@ -28,6 +28,7 @@ use crate::job::provenance::ForkRequest;
 use crate::job::run::{JobEnd, JobUpdate};
 use crate::job::spec::JobSpec;
 use crate::job::why::Why;
+use crate::knowledge::benefit::Benefit;
 use crate::knowledge::external::{
     Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
 };
@@ -274,6 +275,11 @@ pub trait KnowledgeReads: Send + Sync {
 
     /// What the knowledge is worth.
     fn stats(&self) -> Answer<'_, KnowledgeStats>;
+
+    /// Returns the part of the statistics that compares runs with the control group.
+    fn benefit(&self) -> Answer<'_, Benefit> {
+        Box::pin(async { Ok(self.stats().await?.benefit) })
+    }
 
     /// Everything that the tenant may carry elsewhere, without what the older export `known` holds; that may be empty.
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>>;

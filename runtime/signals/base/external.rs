@@ -211,6 +211,7 @@ impl KnowledgeBase {
             ),
             shown: learn::shown(&self.held, receipt),
             at: now,
+            scored: super::benefit::scored(receipt, outcome, now),
         };
         let (is_admitted, retracted) = self.reporters.admit(tenant, reporter, report);
         let facts = retracted
@@ -238,7 +239,12 @@ impl KnowledgeBase {
             now: report.at,
         };
         let (writer, replica) = credited.writer_for(tenant);
-        let facts = credit::settle_against(replica, writer, &run, report.baseline);
+        let mut facts = credit::settle_against(replica, writer, &run, report.baseline);
+        facts.extend(
+            report
+                .scored
+                .and_then(|run| super::benefit::add(&mut credited, &run)),
+        );
         facts
             .into_iter()
             .filter_map(|fact| retraction::subtract(&mut self.held, fact, now))

@@ -117,6 +117,10 @@ impl Learner<'_> {
             .facts
             .extend(self.held.name_scopes(tenant, &receipt.scope));
         concluded.baseline = self.settle(tenant, &receipt.scope, &run, &mut concluded.facts);
+        let scored = super::benefit::scored(receipt, &outcome, now);
+        concluded
+            .facts
+            .extend(scored.and_then(|run| super::benefit::add(self.held, &run)));
         // An agent's own word moves no weight, and no figure either.
         if let Some(spent) = conclusion
             .spent

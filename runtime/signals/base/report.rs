@@ -18,6 +18,7 @@ use anthill_contracts::ports::model::MODEL_CHOICE_SCHEMA;
 
 use super::holdings::Holdings;
 use super::route::Router;
+use crate::beliefs::comparison::{self, Sample, Stratum};
 use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
@@ -61,6 +62,16 @@ struct Seen {
 }
 
 impl Seen {
+    /// Returns the gain over other runs with this total score; `None` if one side has no runs.
+    fn against(&self, runs: f64, score: f64) -> Option<Interval> {
+        let treated = Sample {
+            runs: self.n,
+            score: self.y,
+        };
+        let control = Sample { runs, score };
+        comparison::difference(&[Stratum { treated, control }]).filter(|_| self.n.min(runs) >= 0.5)
+    }
+
     fn add(&mut self, cell: &Cell) {
         self.n += fixed::to_f64(i64::from(cell.slow.n));
         self.y += fixed::to_f64(i64::from(cell.slow.y));
@@ -173,9 +184,9 @@ impl<'a> Reports<'a> {
         let gain = audit::gain(&self.held.replica, self.now, &self.held.params, |origin| {
             self.view.weight(origin)
         });
-        stats.gain = gain.both.map(interval);
+        stats.gain = gain.reported;
         stats.lift = gain.lift();
-        stats.against_control = gain.by_control.map(interval);
+        stats.against_control = gain.reported;
         stats.against_withheld = gain.by_withheld.map(interval);
         stats.novelty = audit::novelty(&self.held.replica, self.now, &self.held.params);
         stats.lag_ms = self.lag_ms();
@@ -332,9 +343,9 @@ impl<'a> Reports<'a> {
             outcome: if seen.n > 0.0 { seen.y / seen.n } else { 0.0 },
             gain,
             withheld: seen.held_n,
-            against_withheld: self.difference((seen.y, seen.n), (seen.held_y, seen.held_n)),
+            against_withheld: seen.against(seen.held_n, seen.held_y),
             control: control_n,
-            against_control: self.difference((seen.y, seen.n), (control_y, control_n)),
+            against_control: seen.against(control_n, control_y),
             harm: seen.harm,
         }
     }
@@ -351,15 +362,6 @@ impl<'a> Reports<'a> {
     fn gain(&self, seen: &Seen) -> Interval {
         let variance = 1.0 / (1.0 / self.held.params.prior_sd.powi(2) + seen.n / self.held.params.noise_var);
         Interval::of(variance * seen.adv / self.held.params.noise_var, variance.sqrt())
-    }
-
-    /// The difference of two means, each a sum and a number of runs; `None` where one side has no runs.
-    fn difference(&self, with: (f64, f64), without: (f64, f64)) -> Option<Interval> {
-        if with.1 < 0.5 || without.1 < 0.5 {
-            return None;
-        }
-        let sd = (self.held.params.noise_var / with.1 + self.held.params.noise_var / without.1).sqrt();
-        Some(Interval::of(with.0 / with.1 - without.0 / without.1, sd))
     }
 }
 

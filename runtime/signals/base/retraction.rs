@@ -35,6 +35,9 @@ impl Retraction {
             choices::measure(held, option, report, at);
         } else if let Some(outcome) = credit::surest(&report.outcomes) {
             held.name_scopes(tenant, &receipt.scope);
+            if let Some(run) = super::benefit::scored(receipt, &outcome, at) {
+                super::benefit::add(held, &run);
+            }
             let shown = learn::shown(held, receipt);
             let (writer, replica) = held.writer_for(tenant);
             credit::settle_against(
@@ -154,6 +157,7 @@ pub(super) fn subtract(held: &mut Holdings, fact: Fact, now: u64) -> Option<Fact
                     less((cell.control_n, cell.control_y), (part.control_n, part.control_y));
             }))
         }
+        Fact::Other { origin, other, .. } => super::benefit::subtract(held, origin.tenant, &other, now),
         _ => None,
     }
 }

@@ -10,8 +10,10 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::knowledge::report::Interval;
 use anthill_contracts::knowledge::signal::Origin;
 
+use super::comparison::{self, Sample, Stratum};
 use crate::facts::fact::{CellKey, ScopeId};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
@@ -47,7 +49,7 @@ impl Estimate {
     /// Where the truth lies in 95 of 100 cases.
     pub fn interval(&self) -> (f64, f64) {
         let side = SIDES_95 * self.error;
-        (self.value - side, self.value + side)
+        ((self.value - side).max(-1.0), (self.value + side).min(1.0))
     }
 
     /// Two independent estimates of one thing, each by its precision.
@@ -68,16 +70,18 @@ pub struct Gain {
     pub treated: f64,
     /// From the runs that were shown nothing.
     pub by_control: Option<Estimate>,
+    /// The gain that users are shown: from the control group alone, with an interval that holds for small groups.
+    pub reported: Option<Interval>,
     /// From the signals that were withheld one by one.
     pub by_withheld: Option<Estimate>,
-    /// From both.
+    /// From both; fair only where every signal is withheld at the same rate.
     pub both: Option<Estimate>,
 }
 
 impl Gain {
     /// The gain relative to the outcome without the layer.
     pub fn lift(&self) -> Option<f64> {
-        let gain = self.both?.value;
+        let gain = self.reported?.mean;
         let without = self.treated - gain;
         (without > 0.0).then(|| gain / without)
     }
@@ -121,6 +125,19 @@ impl Arms {
     /// The mean outcome with; one imagined success and failure keep it off the ends.
     fn mean_with(&self) -> f64 {
         (self.with_y + 1.0) / (self.with_n + 2.0)
+    }
+
+    const fn stratum(&self) -> Stratum {
+        Stratum {
+            treated: Sample {
+                runs: self.with_n,
+                score: self.with_y,
+            },
+            control: Sample {
+                runs: self.without_n,
+                score: self.without_y,
+            },
+        }
     }
 
     /// Whether there is anything to compare.
@@ -182,11 +199,13 @@ pub fn uplift(
 pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin) -> i64) -> Gain {
     let (mut control, mut all) = (Contrast::default(), Arms::default());
     let mut kinds: BTreeMap<ScopeId, Kind> = BTreeMap::new();
+    let mut strata = Vec::new();
     for (scope, arms) in scopes(replica, now, params, &weight) {
         all.plus(&arms);
         kinds.entry(scope).or_default().runs = arms;
         if arms.is_comparable() {
             control.add(&arms);
+            strata.push(arms.stratum());
         }
     }
     for (key, arms) in cells(replica, now, params, &weight) {
@@ -202,6 +221,7 @@ pub fn gain(replica: &Replica, now: u64, params: &Params, weight: impl Fn(Origin
     Gain {
         treated: all.with_y / all.with_n.max(RUNS_MIN),
         by_control,
+        reported: comparison::difference(&strata),
         by_withheld,
         both,
     }

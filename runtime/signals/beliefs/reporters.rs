@@ -56,6 +56,8 @@ pub struct Report {
     pub class: EvidenceClass,
     /// When it was reported, in milliseconds since 1970.
     pub at: u64,
+    /// Its part of the reported gain.
+    pub scored: Option<crate::facts::tally::ScoredRun>,
 }
 
 impl Report {

@@ -16,7 +16,7 @@ use crate::params::Params;
 mod other;
 
 pub(crate) use other::is_other_kind;
-pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId, PIN_KIND};
+pub use other::{OTHER_CONTENT_BYTES_MAX, OTHER_KEY_BYTES_MAX, Other, OtherId, PIN_KIND, TALLY_KIND};
 
 /// First node number of the range that the format reserves for zones, groups of nodes that would publish aggregated
 /// evidence. Node numbers are hashes or small, so none falls into the range by chance.

@@ -65,6 +65,9 @@ pub enum KnowledgeCommand {
     },
     /// Print statistics on the signals and their measured benefit
     Stats {
+        /// Print only the gain of this kind of task, in total and over time
+        #[arg(long, value_name = "KIND")]
+        kind: Option<ScopePath>,
         /// Include only signals visible to this tenant [default: all that you can access]
         #[arg(long, value_name = "NAME")]
         tenant: Option<TenantId>,

@@ -40,7 +40,7 @@ fn the_quantile_is_that_of_the_tables() {
 fn costs_are_compared_run_by_run() {
     // Student's own data: hours of sleep that one drug brought more than another one (Biometrika 1908, section IX).
     let hours = [1.2, 2.4, 1.3, 1.3, 0.0, 1.0, 1.8, 0.8, 4.6, 1.4];
-    let Estimate { mean, low, high } = of_differences(&hours).expect("ten are enough");
+    let Interval { mean, low, high } = of_differences(&hours).expect("ten are enough");
     for (found, expected) in [(mean, 1.58), (low, 0.70), (high, 2.46)] {
         assert!((found - expected).abs() < 0.01, "{found}, expected {expected}");
     }

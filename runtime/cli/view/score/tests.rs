@@ -30,7 +30,7 @@ const NONE: ScoreSum = ScoreSum {
 };
 
 #[track_caller]
-fn check_near(found: Estimate, expected: [f64; 3]) {
+fn check_near(found: Interval, expected: [f64; 3]) {
     let found = [found.mean, found.low, found.high];
     let near = found
         .iter()
@@ -42,13 +42,16 @@ fn check_near(found: Estimate, expected: [f64; 3]) {
 #[test]
 fn the_intervals_are_those_of_the_papers() {
     // Newcombe 1998, table II, case (a) 56/70 against 48/80, and case (c) 9/10 against 3/10.
-    let (one, other) = (wilson(0.8, 70.0), wilson(0.6, 80.0));
-    check_near(difference(one, other), [0.2, 0.0524, 0.3339]);
-    let (one, other) = (wilson(0.9, 10.0), wilson(0.3, 10.0));
-    check_near(difference(one, other), [0.6, 0.1705, 0.8090]);
+    let (one, other) = (Interval::wilson(0.8, 70.0), Interval::wilson(0.6, 80.0));
+    check_near(one.less(other), [0.2, 0.0524, 0.3339]);
+    let (one, other) = (Interval::wilson(0.9, 10.0), Interval::wilson(0.3, 10.0));
+    check_near(one.less(other), [0.6, 0.1705, 0.8090]);
     // Newcombe 1998 (one proportion), table I: 81/263, 0/20.
-    check_near(wilson(81.0 / 263.0, 263.0), [81.0 / 263.0, 0.2553, 0.3662]);
-    check_near(wilson(0.0, 20.0), [0.0, 0.0, 0.1611]);
+    check_near(
+        Interval::wilson(81.0 / 263.0, 263.0),
+        [81.0 / 263.0, 0.2553, 0.3662],
+    );
+    check_near(Interval::wilson(0.0, 20.0), [0.0, 0.0, 0.1611]);
 }
 
 #[test]
@@ -56,7 +59,7 @@ fn an_interval_holds_its_mean_and_stays_between_0_and_1() {
     for tasks in [1, 2, 5, 36, 100_000] {
         for mean_milli in 0..=1000 {
             let tasks = f64::from(tasks);
-            let Estimate { mean, low, high } = wilson(f64::from(mean_milli) / 1000.0, tasks);
+            let Interval { mean, low, high } = Interval::wilson(f64::from(mean_milli) / 1000.0, tasks);
             assert!(
                 0.0 <= low && low <= mean && mean <= high && high <= 1.0,
                 "{mean} {tasks}"

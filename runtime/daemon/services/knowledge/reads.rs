@@ -7,6 +7,7 @@ use anthill_actors::prompts::{bundle_class, model_family};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ScopePath, SignalId, TenantId};
+use anthill_contracts::knowledge::benefit::Benefit;
 use anthill_contracts::knowledge::external::{ArmReports, Reporting};
 use anthill_contracts::knowledge::recall::ModelOption;
 use anthill_contracts::knowledge::report::{
@@ -128,9 +129,14 @@ impl KnowledgeReads for Reads {
                     control: sum(seen.map(|(_, counts)| counts.control)),
                 },
                 stats: finite(look.report.base.stats(tenant, look.now)),
+                benefit: look.report.base.benefit(tenant, look.now),
                 damaged_rows: look.report.damaged,
             })
         }))
+    }
+
+    fn benefit(&self) -> Answer<'_, Benefit> {
+        Box::pin(self.look(|look, tenant| Ok(look.report.base.benefit(tenant, look.now))))
     }
 
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {

@@ -307,6 +307,15 @@ fn regret(reporters: Reporters, attack: Attack, seed: u64) -> f64 {
             }
         }
     }
+    if nodes == 1 {
+        // Reports that were taken back leave the reported gain, as they leave the evidence.
+        let counted = bases[0].benefit(tenant(), NOW).total.treated.runs as f64;
+        let evidence = bases[0].stats(tenant(), NOW).treated;
+        assert!(
+            (counted / evidence - 1.0).abs() < 0.005,
+            "{counted} and {evidence}"
+        );
+    }
     regret
 }
 

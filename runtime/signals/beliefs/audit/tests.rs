@@ -177,7 +177,9 @@ fn the_gain_of_the_layer_is_found() {
         inside += u32::from(low <= truth && truth <= high);
         assert!(parts[2].error < parts[0].error && parts[2].error < parts[1].error);
         let lift = gain.lift().expect("there is a gain");
-        assert!((lift - parts[2].value / (gain.treated - parts[2].value)).abs() < 1e-12);
+        let reported = gain.reported.expect("there are control runs").mean;
+        assert!((reported - parts[0].value).abs() < 0.01);
+        assert!((lift - reported / (gain.treated - reported)).abs() < 1e-12);
     }
     assert!(errors.iter().all(|error| error.abs() < 0.02), "{errors:?}");
     assert!(inside >= 16, "{inside} of 20 intervals hold the truth");

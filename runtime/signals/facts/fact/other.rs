@@ -32,6 +32,9 @@ const EVIDENCE_BIT: u8 = 0x80;
 /// The kind of an operator's pins. As evidence, it does not leave its tenant.
 pub const PIN_KIND: u8 = 144;
 
+/// The kind of the tallies of scored runs, which are evidence too.
+pub const TALLY_KIND: u8 = 176;
+
 /// A fact of a kind of its own.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Other {

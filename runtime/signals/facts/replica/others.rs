@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::signal::Origin;
 
 use super::Entry;
 use super::claims::{Claims, Order, Stamped};
-use crate::facts::fact::{Other, OtherId, Stamp};
+use crate::facts::fact::{Other, OtherId, Stamp, TALLY_KIND};
 use crate::facts::notes;
 use crate::params::Params;
 
@@ -96,7 +96,15 @@ impl Others {
         let held = self.held_bytes(other.id(), origin);
         let more = bytes_of(other).saturating_sub(held);
         let by_origin = self.by_origin.get(&origin).copied().unwrap_or(0);
-        self.bytes + more <= OTHER_BYTES_MAX && by_origin + more <= OTHER_BYTES_PER_ORIGIN_MAX
+        // Tallies leave room for the facts that affect runs, such as pins.
+        let limit = |max: usize| {
+            if other.kind == TALLY_KIND && more > 0 {
+                max / 8 * 7
+            } else {
+                max
+            }
+        };
+        self.bytes + more <= limit(OTHER_BYTES_MAX) && by_origin + more <= limit(OTHER_BYTES_PER_ORIGIN_MAX)
     }
 
     fn held_bytes(&self, id: OtherId, origin: Origin) -> usize {

@@ -11,7 +11,7 @@ use super::claims::{Claims, Order, Stamped, content_hash};
 use super::{Earlier, Entry, Item, Merged, Proof, Proposed, Replica, Stream, Subject};
 use crate::facts::codec::is_short;
 use crate::facts::fact::{
-    Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, Target, Tomb, VOTES_MAX, Why,
+    Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, TALLY_KIND, Target, Tomb, VOTES_MAX, Why,
 };
 use crate::facts::fixed::HALF_LIVES_MAX;
 use crate::facts::notes;
@@ -733,7 +733,7 @@ impl Replica {
     pub fn other_count(&self) -> usize {
         self.others
             .all()
-            .filter(|(id, ..)| id.kind != PIN_KIND && !notes::KINDS.contains(&id.kind))
+            .filter(|(id, ..)| !matches!(id.kind, PIN_KIND | TALLY_KIND) && !notes::KINDS.contains(&id.kind))
             .count()
     }
 }

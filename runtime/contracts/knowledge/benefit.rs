@@ -1,0 +1,68 @@
+//! The measured benefit of the knowledge: scores against the control group, and the tokens that lessons add.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::id::ScopePath;
+use crate::knowledge::interval::Interval;
+use crate::ports::clock::Timestamp;
+
+/// Fewest scored runs in each group from which a gain is reported.
+pub const GROUP_RUNS_MIN: u64 = 5;
+
+/// The scored runs of jobs and external agents in the last 30 days, on all nodes.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Benefit {
+    /// All kinds of tasks together.
+    pub total: GroupComparison,
+    /// The result in words, with what to do next.
+    pub advice: String,
+    /// All kinds over time: up to 12 periods of equal length, oldest first. Periods without runs are omitted.
+    pub periods: Vec<PeriodBenefit>,
+    /// Each kind, with the most runs first.
+    pub kinds: Vec<KindBenefit>,
+}
+
+/// The runs of one kind of task, without those of its subkinds.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct KindBenefit {
+    /// The kind of an external agent's task, or the scope of a role.
+    pub kind: ScopePath,
+    /// All of its runs.
+    pub total: GroupComparison,
+    /// Its runs over time; empty unless it is among the 100 kinds with the most runs.
+    pub periods: Vec<PeriodBenefit>,
+}
+
+/// The runs that started in one period.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct PeriodBenefit {
+    /// Start of the period.
+    pub from: Timestamp,
+    /// End of the period, exclusive.
+    pub until: Timestamp,
+    /// All of its runs.
+    pub total: GroupComparison,
+}
+
+/// A comparison of the treatment group with the control group.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GroupComparison {
+    /// Runs that could be shown lessons.
+    pub treated: GroupScore,
+    /// Runs that were picked at random to be shown none.
+    pub control: GroupScore,
+    /// Difference of the mean scores, from -1 to 1; null if either group has fewer than 5 runs.
+    pub gain: Option<Interval>,
+    /// Estimated prompt tokens of the lessons, per treated run; null without such runs.
+    pub added_tokens: Option<f64>,
+}
+
+/// The scored runs of one group.
+#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+pub struct GroupScore {
+    /// Number of runs.
+    pub runs: u64,
+    /// Mean score, from 0 to 1; null without runs.
+    pub score: Option<f64>,
+}
