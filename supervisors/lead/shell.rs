@@ -428,7 +428,11 @@ impl LeadShell {
             LeadStep::ValidatePlan(proposal) => self.validate_plan(*proposal),
             LeadStep::LookUp(lookup) => self.look_up(*lookup),
             LeadStep::TakeCut { known } => self.take_cut(known),
-            LeadStep::Recall { key, request } => self.recall(key, *request),
+            LeadStep::Recall {
+                key,
+                request,
+                document,
+            } => self.recall(key, *request, document),
             LeadStep::ReportRun(report) => self.report_run(*report),
             LeadStep::OpenBlackboard { versions } => {
                 let opened = self.ports.blackboard.open(versions, self.myself.get_cell());
@@ -893,10 +897,19 @@ impl LeadShell {
     }
 
     /// Asks what an agent is to be shown.
-    pub(super) fn recall(&mut self, key: AgentKey, request: RecallRequest) {
+    pub(super) fn recall(
+        &mut self,
+        key: AgentKey,
+        mut request: RecallRequest,
+        document: Option<DocumentSlice>,
+    ) {
         let knowledge = Arc::clone(&self.arguments.services.ports.knowledge);
         let outages = self.arguments.services.outages.clone();
+        let sources = Arc::clone(&self.arguments.sources);
         self.spawn(async move {
+            if let Some(document) = document {
+                request.text.insert_str(0, &inputs::opening(sources, document).await);
+            }
             let receipt = match patiently(&outages, || knowledge.recall(request.clone())).await {
                 Some(Ok(receipt)) => Some(Box::new(receipt)),
                 Some(Err(KnowledgeError::CutGone)) => return happened(LeadInput::CutLost { key }),

@@ -455,7 +455,7 @@ impl Sim {
                 self.input_after(no, delay_ms, found);
             }
             LeadStep::TakeCut { .. } => self.take_cut(no),
-            LeadStep::Recall { key, request } => {
+            LeadStep::Recall { key, request, .. } => {
                 self.asks_for_its_kind(no, key, &request)?;
                 self.recall(no, key, &request);
             }

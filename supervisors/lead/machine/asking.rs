@@ -9,7 +9,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{ModelName, ScopePath};
 use anthill_contracts::job::document::DocumentKind;
 use anthill_contracts::job::level::Level;
-use anthill_contracts::job::plan::{NodeKind, PlanNode};
+use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
 use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::step::Phase;
@@ -19,6 +19,7 @@ use anthill_contracts::knowledge::recall::{
 use anthill_contracts::knowledge::signal::GUARD_SCHEMA;
 use anthill_contracts::ports::model::PLAN_SHAPE_SCHEMA;
 use anthill_contracts::ports::tool::{Setting, ToolSpec};
+use serde_json::Value;
 
 use super::assignment::{author_of, level_of, models_of, receipt_of, receipt_state, routed, usual_model};
 use super::material::{Material, Prices, content_of};
@@ -68,10 +69,12 @@ impl<'a> Material<'a> {
         let (model, role) = (agent.model(), agent.role()?);
         let task = self.job.tasks.get(&key.task_id);
         let item = task.and_then(|task| task.item.as_ref());
+        // The goal and the instructions are the same for every task of a node, and only the start of a long text is kept.
+        let input = item.map(|item| item_text(item));
         let words = [
+            input.as_deref(),
             Some(agent.spec.goal.as_str()),
             agent.node.and_then(|node| node.instructions.as_deref()),
-            item.map(|item| item.label.as_str()),
         ];
         Some(RecallRequest {
             receipt_id: receipt_of(self.job, key),
@@ -192,6 +195,24 @@ impl<'a> Material<'a> {
         contents.sort_unstable();
         Digest::of_parts(contents.iter().map(|content| content.as_bytes().as_slice()))
     }
+}
+
+/// Returns an item's text. Field names are omitted, because all items share them.
+fn item_text(item: &Item) -> String {
+    item.value
+        .as_ref()
+        .map_or_else(|| item.label.clone(), values_text)
+}
+
+fn values_text(value: &Value) -> String {
+    let parts: Vec<String> = match value {
+        Value::String(text) => return text.clone(),
+        Value::Number(number) => return number.to_string(),
+        Value::Null | Value::Bool(_) => Vec::new(),
+        Value::Array(values) => values.iter().map(values_text).collect(),
+        Value::Object(fields) => fields.values().map(values_text).collect(),
+    };
+    parts.join(" ")
 }
 
 /// How many tasks of the job are of this task's node.

@@ -47,7 +47,18 @@ impl<B: Bugs> Lead<B> {
             }
             Held::Recall(key, cut) => {
                 if let Some(request) = self.material().recall_request(key, cut).map(Box::new) {
-                    return Some(LeadStep::Recall { key, request });
+                    let task = self
+                        .record
+                        .job
+                        .tasks
+                        .get(&key.task_id)
+                        .filter(|_| request.reads_text);
+                    let document = task.and_then(|task| task.item.as_ref()?.document.clone());
+                    return Some(LeadStep::Recall {
+                        key,
+                        request,
+                        document,
+                    });
                 }
                 self.on_recalled(key, None);
             }

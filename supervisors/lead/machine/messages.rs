@@ -7,6 +7,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{NodeId, ReceiptId, TaskId};
 use anthill_contracts::job::artifact::ArtifactVersion;
 use anthill_contracts::job::budget::Limits;
+use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::plan::Plan;
@@ -242,6 +243,8 @@ pub enum LeadStep {
         key: AgentKey,
         /// The question.
         request: Box<RecallRequest>,
+        /// The task's document, whose start is put before the question's text.
+        document: Option<DocumentSlice>,
     },
     /// Tell the knowledge how the run behind a receipt ended.
     ReportRun(Box<RunReport>),

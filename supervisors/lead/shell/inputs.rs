@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::state::TaskCopy;
@@ -81,4 +82,21 @@ where
         let failed = |error| AgentFailure::defect(format!("failed to list the inputs: {error}"));
         working.await.map_err(failed)?
     }
+}
+
+/// Returns the start of a document as a line. It is empty if the document cannot be read, which its agent then reports.
+pub(super) async fn opening(sources: SourcesRef, document: DocumentSlice) -> String {
+    const CHARS_MAX: usize = 1000;
+    let Ok(Ok(passages)) = tokio::task::spawn_blocking(move || sources.read(&document)).await else {
+        return String::new();
+    };
+    let heading = passages.first().and_then(|first| first.heading.as_ref());
+    let texts = heading
+        .into_iter()
+        .chain(passages.iter().map(|passage| &passage.text));
+    texts
+        .flat_map(|text| text.chars().chain([' ']))
+        .take(CHARS_MAX)
+        .chain(['\n'])
+        .collect()
 }

@@ -145,3 +145,12 @@ fn a_worker_that_was_routed_is_what_its_model_makes_it() {
     assert!(routed.reads_text(role));
     assert_eq!(routed.schemas(role), Vec::<String>::new());
 }
+
+#[test]
+fn an_item_is_described_by_its_values() {
+    let ticket = serde_json::json!({ "body": "The saddle wobbles.", "id": "T-1", "tags": ["bike", 412] });
+    assert_eq!(
+        item_text(&Item::of_value(ticket)),
+        "The saddle wobbles. T-1 bike 412"
+    );
+}

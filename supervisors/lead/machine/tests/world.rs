@@ -313,7 +313,7 @@ impl World {
                 self.cut = Some(cut(2));
                 self.inbox.push_back(LeadInput::CutLost { key });
             }
-            LeadStep::Recall { key, request } => {
+            LeadStep::Recall { key, request, .. } => {
                 self.recalled.push((key, request.seed, request.cut));
                 let receipt = Receipt {
                     receipt_id: request.receipt_id,
