@@ -16,6 +16,7 @@ use anthill_otp::mailbox::MailPermit;
 use anthill_signals::base::{ExternalRecall, Refusal};
 use anthill_signals::choice::retrieval::Vector;
 
+use super::verdicts::{StoredRun, Teaching};
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept, meaning};
 
 /// A lesson that a job of reflection or consolidation wrote.
@@ -33,6 +34,8 @@ pub struct WrittenLesson {
     pub text: String,
     /// The lessons that it restates, whose scope and polarity it then has.
     pub parents: Vec<SignalId>,
+    /// The redacted task that taught it; empty if there is none.
+    pub task: String,
 }
 
 pub(super) enum ExternalMessage {
@@ -62,7 +65,7 @@ pub(super) enum ExternalMessage {
 
 /// A stored receipt.
 pub(super) struct Found {
-    receipt: Receipt,
+    run: StoredRun,
     is_counted: bool,
     /// Whether only the cluster's archive has it.
     is_foreign: bool,
@@ -80,7 +83,7 @@ impl KnowledgeHandle {
             earlier = self
                 .find(recall.ask.receipt_id)
                 .await?
-                .map(|found| Box::new(found.receipt));
+                .map(|found| Box::new(found.run.receipt));
         }
         let vector = match &self.embedder {
             Some(embedder) => meaning::of_task(&**embedder, &recall.ask).await,
@@ -100,11 +103,15 @@ impl KnowledgeHandle {
         let is_visible = |found: &Found| {
             call.tenant
                 .as_ref()
-                .is_none_or(|own| *own == found.receipt.tenant)
+                .is_none_or(|own| *own == found.run.receipt.tenant)
         };
         let Some(found) = self.find(call.receipt.id).await?.filter(is_visible) else {
             return Ok(ReceiptResult::NotFound);
         };
+        if matches!(call.request, ReceiptRequest::Outcome { verdict: Some(_), .. }) {
+            // An earlier verdict may have reached another node.
+            self.catch_up().await?;
+        }
         let found = Box::new(found);
         self.send(|reply| ExternalMessage::Call { call, found, reply })
             .await
@@ -170,7 +177,11 @@ impl KnowledgeHandle {
             _ => row.conclusion.is_some(),
         };
         Ok(Some(Found {
-            receipt,
+            run: StoredRun {
+                receipt,
+                conclusion: kept::conclusion_of(&row),
+                added_verdict: None,
+            },
             is_counted,
             is_foreign,
         }))
@@ -210,7 +221,7 @@ impl KnowledgeState {
         }
     }
 
-    fn respond<T: Send + 'static>(
+    pub(super) fn respond<T: Send + 'static>(
         &mut self,
         result: Result<T, Refusal>,
         reply: Reply<T>,
@@ -251,61 +262,99 @@ impl KnowledgeState {
     }
 
     fn use_receipt(&mut self, call: ReceiptCall, found: &Found) -> ReceiptResult {
-        let receipt = &found.receipt;
+        let receipt = &found.run.receipt;
         let recent = self.recent.receipts.get(&receipt.receipt_id);
-        let is_counted = found.is_counted || recent.is_some_and(|(_, is_concluded)| *is_concluded);
+        let is_counted = found.is_counted
+            || recent.is_some_and(|(_, is_concluded)| *is_concluded)
+            || self.cluster_verdict(receipt).is_some();
         let is_known = is_counted || found.is_foreign || self.open.contains(receipt);
         if !is_known || receipt.at.0 < self.expired_before() {
             return ReceiptResult::NotFound;
         }
-        match call.request {
+        if let Some(lesson) = not_shown(&call.request, receipt) {
+            return ReceiptResult::NotShown(lesson);
+        }
+        let result = match call.request {
+            ReceiptRequest::Outcome {
+                verdict: Some(verdict),
+                used,
+                cost_micro,
+                ..
+            } => self
+                .judge(&found.run, &verdict, used, Teaching::default())
+                .map(|judged| {
+                    self.open.close(receipt, cost_micro, &mut self.ledger);
+                    let counting = if judged.is_changed {
+                        Counting::Counted
+                    } else {
+                        Counting::Duplicate
+                    };
+                    ReceiptResult::Judged(counting, task_of(receipt), judged.lesson)
+                }),
             ReceiptRequest::Outcome {
                 score_milli,
                 class,
                 cost_micro,
+                used,
+                verdict: None,
             } => {
                 let counting = if is_counted {
                     Counting::Duplicate
                 } else {
-                    self.count(receipt, &call.caller, (score_milli, class))
+                    self.count(receipt, &call.caller, score_milli, class, used)
                 };
                 // Another node may have counted it while this one was unreachable.
                 if matches!(counting, Counting::Counted | Counting::Duplicate) {
                     self.open.close(receipt, cost_micro, &mut self.ledger);
                 }
-                let task = RecalledTask {
-                    tenant: receipt.tenant.clone(),
-                    scope: receipt.scope.clone(),
-                    excerpt: receipt.external.as_ref().and_then(|run| run.task.clone()),
-                };
-                ReceiptResult::Outcome(counting, task)
+                Ok(ReceiptResult::Outcome(counting, task_of(receipt)))
             }
-            ReceiptRequest::Propose { polarity, text } => {
-                let origin = (&receipt.tenant, &receipt.scope, receipt.job_id);
-                match self
-                    .base
-                    .propose(origin, (polarity, &text), &call.caller, self.now())
-                {
-                    Ok((taken, text)) => {
-                        self.keep(&taken.facts);
-                        ReceiptResult::Proposed(Proposed {
-                            id: taken.signal,
-                            text,
-                            new: taken.is_new,
-                            revoked: taken.is_revoked,
-                        })
-                    }
-                    Err(Refusal { detail }) => ReceiptResult::Rejected(detail),
-                }
-            }
-        }
+            ReceiptRequest::Propose { polarity, text } => self
+                .propose(receipt, &call.caller, polarity, &text)
+                .map(ReceiptResult::Proposed),
+            ReceiptRequest::Supersede { polarity, text, old } => self
+                .propose(receipt, &call.caller, polarity, &text)
+                .and_then(|new| {
+                    let tenant = Origin::tenant_number(&receipt.tenant);
+                    let facts = self.base.supersede(old, new.id, tenant, self.now())?;
+                    self.keep(&facts);
+                    Ok(ReceiptResult::Proposed(new))
+                }),
+        };
+        result.unwrap_or_else(|Refusal { detail }| ReceiptResult::Rejected(detail))
+    }
+
+    fn propose(
+        &mut self,
+        receipt: &Receipt,
+        caller: &str,
+        polarity: Polarity,
+        text: &str,
+    ) -> Result<Proposed, Refusal> {
+        let origin = (&receipt.tenant, &receipt.scope, receipt.job_id);
+        let (taken, text) = self.base.propose(origin, (polarity, text), caller, self.now())?;
+        self.keep(&taken.facts);
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        let task = receipt.task_text().unwrap_or_default();
+        let link = self
+            .base
+            .link_task(taken.signal, tenant, receipt.job_id, task, self.now());
+        self.keep(&link);
+        Ok(Proposed {
+            id: taken.signal,
+            text,
+            new: taken.is_new,
+            revoked: taken.is_revoked,
+        })
     }
 
     fn count(
         &mut self,
         receipt: &Receipt,
         reporter: &str,
-        (score_milli, class): (u16, EvidenceClass),
+        score_milli: u16,
+        class: EvidenceClass,
+        used: Option<Vec<SignalId>>,
     ) -> Counting {
         let at = self.arguments.clock.now();
         self.base.end_trials(receipt);
@@ -319,14 +368,22 @@ impl KnowledgeState {
             harm: false,
             at,
         };
-        let (is_admitted, retractions) = self.base.screen(receipt, reporter, &outcome);
-        self.keep(&retractions);
+        let mut credited = receipt.clone();
+        if let Some(used) = &used {
+            credited.credit_only(used);
+        }
+        let (is_admitted, retractions) = self.base.screen(&credited, reporter, &outcome);
+        for (retracted, facts) in retractions {
+            self.keep(&facts);
+            // A later verdict must not subtract it again.
+            self.store_revision(retracted, kept::ConclusionRow::default());
+        }
         if !is_admitted {
             return Counting::Distrusted;
         }
         self.accept(receipt);
-        let concluded = self.conclude(RunReport {
-            receipt: receipt.clone(),
+        let report = RunReport {
+            receipt: credited,
             outcomes: vec![outcome],
             proposals: Vec::new(),
             share: Visibility::default(),
@@ -334,23 +391,30 @@ impl KnowledgeState {
             spent: None,
             refused: false,
             version: None,
-        });
-        concluded.expect("the receipt was just accepted");
+        };
+        self.conclude(report, used)
+            .expect("the receipt was just accepted");
         Counting::Counted
     }
 
     fn learn(&mut self, lesson: &WrittenLesson) -> Result<SignalId, Refusal> {
         let now = self.now();
+        let tenant = Origin::tenant_number(&lesson.tenant);
         let taken = if lesson.parents.is_empty() {
             let origin = (&lesson.tenant, &lesson.scope, lesson.job_id);
             self.base
                 .propose(origin, (lesson.polarity, &lesson.text), "reflection", now)?
                 .0
         } else {
-            let tenant = Origin::tenant_number(&lesson.tenant);
             self.base.merge(tenant, &lesson.parents, &lesson.text, now)?
         };
         self.keep(&taken.facts);
+        if !lesson.task.is_empty() {
+            let facts = self
+                .base
+                .link_task(taken.signal, tenant, lesson.job_id, &lesson.task, now);
+            self.keep(&facts);
+        }
         Ok(taken.signal)
     }
 
@@ -368,5 +432,29 @@ impl KnowledgeState {
     fn forget(&mut self, receipts: Vec<ReceiptId>) {
         self.archive_forgotten(&receipts);
         self.ledger.forget(receipts);
+    }
+}
+
+/// Returns a lesson that a request names and its receipt did not show.
+fn not_shown(request: &ReceiptRequest, receipt: &Receipt) -> Option<SignalId> {
+    let named = match request {
+        ReceiptRequest::Outcome { used, .. } => used.as_deref()?,
+        ReceiptRequest::Supersede { old, .. } => std::slice::from_ref(old),
+        ReceiptRequest::Propose { .. } => return None,
+    };
+    let is_shown = |lesson: &SignalId| {
+        receipt
+            .exposures
+            .iter()
+            .any(|shown| shown.kept && shown.signal == *lesson)
+    };
+    named.iter().copied().find(|lesson| !is_shown(lesson))
+}
+
+fn task_of(receipt: &Receipt) -> RecalledTask {
+    RecalledTask {
+        tenant: receipt.tenant.clone(),
+        scope: receipt.scope.clone(),
+        excerpt: receipt.external.as_ref().and_then(|run| run.task.clone()),
     }
 }

@@ -123,10 +123,10 @@ pub async fn claim_node_number(
 }
 
 /// The end of a run as it is kept.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct ConclusionRow {
-    outcomes: Vec<Outcome>,
-    proposals: Vec<Proposal>,
+    pub(super) outcomes: Vec<Outcome>,
+    pub(super) proposals: Vec<Proposal>,
     share: Visibility,
     at: Timestamp,
     #[serde(default)]
@@ -135,6 +135,11 @@ pub(super) struct ConclusionRow {
     refused: bool,
     #[serde(default)]
     pub(super) taught: Taught,
+    /// The lessons that the agent used, if it named them.
+    #[serde(default)]
+    pub(super) used: Option<Vec<SignalId>>,
+    #[serde(default)]
+    pub(super) verdict: Option<StoredVerdict>,
 }
 
 /// The data needed to withdraw a run's evidence and lessons.
@@ -151,26 +156,51 @@ pub(super) struct Taught {
     pub(super) at: Option<Timestamp>,
 }
 
+/// A verdict in a run's conclusion. The greater of two holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct StoredVerdict {
+    pub(super) is_of_task: bool,
+    pub(super) at: u64,
+    pub(super) node: u64,
+    /// Identifies a repeated verdict without storing its text.
+    pub(super) digest: Digest,
+    pub(super) lesson: Option<SignalId>,
+}
+
 impl ConclusionRow {
-    pub(super) fn into_report(self, receipt: Receipt) -> RunReport {
-        let Self {
-            outcomes,
-            proposals,
-            share,
-            at,
-            spent,
-            refused,
-            taught,
-        } = self;
+    pub(super) fn new(conclusion: &RunReport, concluded: &Concluded, now: Timestamp) -> Self {
+        Self {
+            outcomes: conclusion.outcomes.clone(),
+            proposals: conclusion.proposals.clone(),
+            share: conclusion.share,
+            at: conclusion.at,
+            spent: conclusion.spent,
+            refused: conclusion.refused,
+            taught: Taught {
+                version: conclusion.version,
+                baseline: concluded.baseline,
+                lessons: concluded.signals.clone(),
+                at: Some(now),
+            },
+            used: None,
+            verdict: None,
+        }
+    }
+
+    /// Returns the run as it was credited, without its proposals.
+    pub(super) fn credited(&self, mut receipt: Receipt) -> RunReport {
+        if let Some(used) = &self.used {
+            receipt.credit_only(used);
+        }
         RunReport {
             receipt,
-            outcomes,
-            proposals,
-            share,
-            at,
-            spent,
-            refused,
-            version: taught.version,
+            outcomes: self.outcomes.clone(),
+            proposals: Vec::new(),
+            share: self.share,
+            at: self.taught.at.unwrap_or(self.at),
+            spent: self.spent,
+            refused: self.refused,
+            version: self.taught.version,
         }
     }
 }
@@ -480,33 +510,15 @@ pub(super) fn receipt_of(row: &ReceiptRow) -> Result<Receipt, KnowledgeError> {
     })
 }
 
-/// The end of a run, as bytes.
-pub(super) fn conclusion_bytes(conclusion: &RunReport, concluded: &Concluded, now: Timestamp) -> Vec<u8> {
-    encode(&ConclusionRow {
-        outcomes: conclusion.outcomes.clone(),
-        proposals: conclusion.proposals.clone(),
-        share: conclusion.share,
-        at: conclusion.at,
-        spent: conclusion.spent,
-        refused: conclusion.refused,
-        taught: Taught {
-            version: conclusion.version,
-            baseline: concluded.baseline,
-            lessons: concluded.signals.clone(),
-            at: Some(now),
-        },
-    })
-}
-
 /// Returns the end of a row's run, if it has one that can be read.
 pub(super) fn conclusion_of(row: &ReceiptRow) -> Option<ConclusionRow> {
     decode(row.conclusion.as_ref()?).ok()
 }
 
-fn encode(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     rmp_serde::to_vec(value).expect("writing plain data to memory cannot fail")
 }
 
-fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, String> {
+pub(super) fn decode<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, String> {
     rmp_serde::from_slice(bytes).map_err(|error| error.to_string())
 }

@@ -17,6 +17,7 @@ pub(super) struct Ledger {
     facts: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     issued: Vec<ReceiptRow>,
     concluded: Vec<(ReceiptId, Vec<u8>)>,
+    revised: Vec<(ReceiptId, Vec<u8>)>,
     forgotten: Vec<ReceiptId>,
     waiters: Vec<Waiter>,
     under_way: bool,
@@ -38,6 +39,11 @@ impl Ledger {
         self.concluded.push((receipt_id, conclusion));
     }
 
+    /// Enters a conclusion that replaces the stored one.
+    pub(super) fn revise(&mut self, receipt_id: ReceiptId, conclusion: Vec<u8>) {
+        self.revised.push((receipt_id, conclusion));
+    }
+
     /// Enters receipts to delete.
     pub(super) fn forget(&mut self, receipts: Vec<ReceiptId>) {
         self.forgotten.extend(receipts);
@@ -53,6 +59,7 @@ impl Ledger {
         let is_empty = self.facts.is_empty()
             && self.issued.is_empty()
             && self.concluded.is_empty()
+            && self.revised.is_empty()
             && self.forgotten.is_empty()
             && self.waiters.is_empty();
         if self.under_way || is_empty {
@@ -67,6 +74,7 @@ impl Ledger {
                 .collect(),
             issued: std::mem::take(&mut self.issued),
             concluded: std::mem::take(&mut self.concluded),
+            revised: std::mem::take(&mut self.revised),
             forgotten: std::mem::take(&mut self.forgotten),
         };
         Some((batch, std::mem::take(&mut self.waiters)))

@@ -12,8 +12,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::choice::{TrackRecord, option_of};
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
-use anthill_contracts::knowledge::report::Rating;
-use anthill_contracts::knowledge::signal::{EvidenceClass, Origin, Outcome, Receipt, SignalBody, Visibility};
+use anthill_contracts::knowledge::signal::{Origin, Receipt, SignalBody};
 use anthill_contracts::ports::knowledge::{KnowledgeError, ReceiptRow};
 use anthill_gossip::{Outgoing, Pending};
 use anthill_otp::mailbox::{Mail, MailPermit};
@@ -29,7 +28,7 @@ use archive::{Signed, Unarchived};
 use bundle_versions::BundleVersions;
 use exchange::{Exchange, Fleet, Word};
 use external::ExternalMessage;
-use kept::{Kept, NodeRow};
+use kept::{ConclusionRow, Kept, NodeRow};
 use ledger::Ledger;
 use meaning::{Embedding, Place};
 use open_receipts::OpenReceipts;
@@ -37,6 +36,7 @@ use question::Question;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use recent::Recent;
 use tokio::task::JoinSet;
+use verdicts::{Overruled, VerdictMessage};
 use withdrawal::WithdrawalMessage;
 
 mod archive;
@@ -59,6 +59,7 @@ mod receipts;
 mod recent;
 mod upkeep;
 mod verbs;
+mod verdicts;
 mod withdrawal;
 
 pub use anthill_signals::base::Builtin;
@@ -72,6 +73,7 @@ pub use kept::{claim_node_number, node_number};
 pub use receipts::{ReceiptExpiry, collect_receipts};
 use upkeep::{Schedule, Surveyed};
 pub use verbs::{Exposed, KnowledgeReport, RevokeReport, exposed};
+pub use verdicts::{JudgedRun, Teaching};
 
 type Reply<T> = RpcReplyPort<Result<T, KnowledgeError>>;
 
@@ -94,13 +96,8 @@ enum KnowledgeMessage {
         version: Option<Digest>,
         reply: Reply<Contributed>,
     },
-    /// Takes in what a person thinks of a run, under a receipt of its own.
-    Judge {
-        receipt: Box<Receipt>,
-        rating: Rating,
-        version: Option<Digest>,
-        reply: Reply<()>,
-    },
+    /// A step of recording a person's verdict.
+    Verdict(VerdictMessage),
     /// Takes signals out of use.
     Revoke {
         what: Revocation,
@@ -179,6 +176,7 @@ struct KnowledgeState {
     /// Rows that could not be read at startup.
     damaged: usize,
     recent: Recent,
+    overruled: Overruled,
     open: OpenReceipts,
     versions: BundleVersions,
     /// The snapshots of running jobs.
@@ -221,6 +219,8 @@ impl Actor for KnowledgeActor {
         state.reconcile().await?;
         let upgraded = state.base.upgrade_conventions(state.now());
         state.keep(&upgraded);
+        state.overruled.runs.extend(state.base.revised_elsewhere());
+        state.read_overruled();
         state.flush();
         state.begin_ticking();
         state.begin_exchange();
@@ -242,6 +242,7 @@ impl Actor for KnowledgeActor {
             return Err("the fact archive did not accept a batch".into());
         }
         while state.tasks.try_join_next().is_some() {}
+        state.read_overruled();
         state.tell_outages();
         state.keep_breakers();
         state.flush();
@@ -321,6 +322,7 @@ impl KnowledgeState {
             breakers,
             damaged,
             recent: Recent::default(),
+            overruled: Overruled::default(),
             open,
             versions,
             cuts: BTreeMap::new(),
@@ -384,12 +386,7 @@ impl KnowledgeState {
                 reply,
             } => self.on_contribute(&contribution, version, reply, permit),
             KnowledgeMessage::Withdrawal(message) => self.on_withdrawal(message, permit),
-            KnowledgeMessage::Judge {
-                receipt,
-                rating,
-                version,
-                reply,
-            } => self.on_judge(*receipt, (rating, version), (reply, permit)),
+            KnowledgeMessage::Verdict(message) => self.on_verdict(message, permit),
             KnowledgeMessage::Revoke {
                 what,
                 why,
@@ -480,7 +477,7 @@ impl KnowledgeState {
         }
         match question {
             Question::Recall { ask, vector, reply } => self.recall(&ask, vector.as_ref(), reply, permit),
-            Question::Conclude { conclusion, reply } => match self.conclude(*conclusion) {
+            Question::Conclude { conclusion, reply } => match self.conclude(*conclusion, None) {
                 Ok(()) => self.answer_when_durable((), reply, permit),
                 Err(error) => {
                     let _ = reply.send(Err(error));
@@ -524,7 +521,11 @@ impl KnowledgeState {
         self.recent.put(receipt.clone(), false);
     }
 
-    fn conclude(&mut self, mut conclusion: RunReport) -> Result<(), KnowledgeError> {
+    fn conclude(
+        &mut self,
+        mut conclusion: RunReport,
+        used: Option<Vec<SignalId>>,
+    ) -> Result<(), KnowledgeError> {
         let id = conclusion.receipt.receipt_id;
         if option_of(&conclusion.receipt).is_some() {
             // The receipt of a choice is derived from the job's journal.
@@ -546,14 +547,21 @@ impl KnowledgeState {
         }
         // What counts is what was issued, not what a report says was.
         conclusion.receipt.clone_from(receipt);
-        if self.versions.is_withdrawn(conclusion.version) {
+        if let Some(used) = &used {
+            conclusion.receipt.credit_only(used);
+        }
+        if self.versions.is_withdrawn(conclusion.version)
+            || self.cluster_verdict(&conclusion.receipt).is_some()
+        {
             conclusion.outcomes.clear();
         }
         let now = self.arguments.clock.now();
         let concluded = self.base.conclude(&conclusion, now.0);
         metrics::knowledge_concluded(&concluded);
-        self.ledger
-            .conclude(id, kept::conclusion_bytes(&conclusion, &concluded, now));
+        let mut row = ConclusionRow::new(&conclusion, &concluded, now);
+        row.used = used;
+        self.ledger.conclude(id, kept::encode(&row));
+        self.recent.conclude(id, row);
         if !conclusion.outcomes.is_empty() {
             self.archive_outcome((conclusion.receipt.job_id, id));
         }
@@ -742,37 +750,6 @@ impl KnowledgeState {
         }
     }
 
-    fn on_judge(
-        &mut self,
-        receipt: Receipt,
-        (rating, version): (Rating, Option<Digest>),
-        (reply, permit): (Reply<()>, MailPermit),
-    ) {
-        let (receipt_id, at) = (receipt.receipt_id, self.arguments.clock.now());
-        self.accept(&receipt);
-        let verdict = Outcome {
-            receipt_id,
-            score_milli: rating.score_milli(),
-            class: EvidenceClass::Human,
-            harm: rating == Rating::Harmful,
-            at,
-        };
-        let judged = self.conclude(RunReport {
-            receipt,
-            outcomes: vec![verdict],
-            proposals: Vec::new(),
-            share: Visibility::default(),
-            at,
-            spent: None,
-            refused: false,
-            version,
-        });
-        match judged {
-            Ok(()) => self.answer_when_durable((), reply, permit),
-            Err(error) => drop(reply.send(Err(error))),
-        }
-    }
-
     /// Enters facts into the batch that gathers, with the count that they have used.
     fn keep(&mut self, facts: &[Fact]) {
         self.outgoing.note(facts, self.node);
@@ -790,6 +767,7 @@ impl KnowledgeState {
             if self.base.replica().fact(fact.entry()).is_none() {
                 continue;
             }
+            self.note_revision(fact);
             let (key, value) = codec::row(fact);
             let proof = self.base.replica().proof(fact).map(kept::proof_value);
             if proof.is_some() || fact.origin().node != self.node {

@@ -6,6 +6,7 @@ use anthill_contracts::id::ReceiptId;
 use anthill_contracts::knowledge::signal::Receipt;
 
 use super::KnowledgeHandle;
+use super::kept::ConclusionRow;
 
 /// Receipts that are remembered without asking the store. More than may wait in the mailbox, so that no answer of the
 /// store about a receipt can be older than what is remembered of it.
@@ -16,9 +17,34 @@ const RECENT_MAX: usize = 4 * KnowledgeHandle::WAITING_MAX;
 pub(super) struct Recent {
     pub(super) receipts: HashMap<ReceiptId, (Receipt, bool)>,
     order: VecDeque<ReceiptId>,
+    /// The latest conclusions, which a read of the store may have missed, each with the number of its writes in `written`.
+    conclusions: HashMap<ReceiptId, (ConclusionRow, usize)>,
+    written: VecDeque<ReceiptId>,
 }
 
 impl Recent {
+    pub(super) fn conclusion(&self, id: ReceiptId) -> Option<&ConclusionRow> {
+        self.conclusions.get(&id).map(|(row, _)| row)
+    }
+
+    pub(super) fn conclude(&mut self, id: ReceiptId, row: ConclusionRow) {
+        if let Some((_, is_concluded)) = self.receipts.get_mut(&id) {
+            *is_concluded = true;
+        }
+        let writes = self.conclusions.get(&id).map_or(0, |(_, writes)| *writes);
+        self.conclusions.insert(id, (row, writes + 1));
+        self.written.push_back(id);
+        if self.written.len() > RECENT_MAX
+            && let Some(oldest) = self.written.pop_front()
+            && let Some((_, writes)) = self.conclusions.get_mut(&oldest)
+        {
+            *writes -= 1;
+            if *writes == 0 {
+                self.conclusions.remove(&oldest);
+            }
+        }
+    }
+
     pub(super) fn put(&mut self, receipt: Receipt, is_concluded: bool) {
         let id = receipt.receipt_id;
         if self.receipts.insert(id, (receipt, is_concluded)).is_none() {

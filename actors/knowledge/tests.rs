@@ -8,6 +8,7 @@ use std::time::Duration;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::spec::Quality;
+use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{
     BundleClass, EvidenceClass, Outcome, Polarity, Proposal, SignalBody, SignalState, Trigger, Visibility,
 };
@@ -297,32 +298,17 @@ async fn the_word_of_the_agent_itself_moves_nothing() {
     assert_ne!(taught(EvidenceClass::Verifier, 1000).await, before);
 }
 
-#[tokio::test]
-async fn a_persons_verdict_counts_beside_that_of_a_program_and_once() {
-    let store = Arc::new(MemoryKnowledge::default());
-    let (handle, cell) = start(Arc::clone(&store) as _).await;
-    let receipt = handle.recall(ask(1)).await.expect("a receipt");
+/// Rates the last worker of a task.
+async fn rate(handle: &KnowledgeHandle, task_id: TaskId, rating: Rating) {
+    let receipt = handle
+        .worker_receipt(task_id)
+        .await
+        .expect("a read")
+        .expect("a receipt");
     handle
-        .conclude(conclusion(&receipt))
+        .judge(receipt, rating.into(), Teaching::default())
         .await
         .expect("it is durable");
-    let by_program = rows(&store).await;
-    handle
-        .judge(receipt.task_id, Rating::Bad, None)
-        .await
-        .expect("it is durable");
-    let by_both = rows(&store).await;
-    assert_ne!(by_both, by_program);
-    kill(cell).await;
-    let (handle, _) = start(Arc::clone(&store) as _).await;
-    for task_id in [receipt.task_id, ask(7).task_id] {
-        let refused = handle.judge(task_id, Rating::Good, None).await;
-        assert!(
-            matches!(refused, Err(KnowledgeError::Refused { .. })),
-            "{refused:?}"
-        );
-    }
-    assert_eq!(rows(&store).await, by_both);
 }
 
 #[tokio::test]
@@ -341,10 +327,7 @@ async fn what_two_persons_call_harmful_is_no_longer_shown() {
         .find(|(_, tasks)| tasks.len() > 1)
         .expect("one of three");
     for (task_id, expected) in tasks.iter().zip([false, true]) {
-        handle
-            .judge(*task_id, Rating::Harmful, None)
-            .await
-            .expect("it is durable");
+        rate(&handle, *task_id, Rating::Harmful).await;
         let rows = list(&store).await;
         let row = rows
             .iter()
@@ -633,6 +616,8 @@ async fn an_unreported_receipt_expires() {
             score_milli: 1000,
             class: EvidenceClass::Test,
             cost_micro: None,
+            used: None,
+            verdict: None,
         };
         let call = ReceiptCall {
             receipt,

@@ -6,15 +6,14 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ReceiptId, ScopePath, SignalId, TaskId, TenantId};
 use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::choice::{TrackRecord, signal_of};
-use anthill_contracts::job::spec::{JobSpec, RoutingSpec};
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::knowledge::external::Reporting;
-use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Proposal, Receipt, SignalBody, Trigger, worker_receipt,
+    BundleClass, Origin, Polarity, Proposal, Receipt, SignalBody, Trigger,
 };
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::fleet::PeerCard;
-use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore, ReceiptRow};
+use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
 use anthill_signals::base::{
     Contributed, Contribution, KnowledgeBase, Opening, Received, Revocation, Revoked,
 };
@@ -131,9 +130,6 @@ pub async fn exposed(
     Ok(exposed)
 }
 
-/// Who judges, as the receipt of a verdict names it.
-const PERSON: &str = "person";
-
 impl KnowledgeHandle {
     /// What runs were shown of which this knowledge does not know how they ended, newest first, at most `receipts_max`,
     /// as far back as receipts are kept. What cannot be read is passed over.
@@ -236,63 +232,6 @@ impl KnowledgeHandle {
             }
         })?;
         self.call(|reply| KnowledgeMessage::Import { facts, reply }).await
-    }
-
-    /// Takes in what a person thinks of the work of a task; answers when that is durable. Refused where the task was judged
-    /// before, or where nothing is kept of what its agent was shown.
-    pub async fn judge(
-        &self,
-        task_id: TaskId,
-        rating: Rating,
-        version: Option<Digest>,
-    ) -> Result<(), KnowledgeError> {
-        let row = self.worker_row(task_id).await?;
-        let row = row.ok_or_else(|| KnowledgeError::Refused {
-            detail: format!(
-                "no receipt for {task_id}: it made no model call, its job does not use knowledge, or it is \
-                 older than `knowledge.keep_receipts`"
-            ),
-        })?;
-        self.judge_run(kept::receipt_of(&row)?, rating, version).await
-    }
-
-    /// Like [`Self::judge`], for the worker's receipt from a job's journal.
-    pub async fn judge_run(
-        &self,
-        shown: Receipt,
-        rating: Rating,
-        version: Option<Digest>,
-    ) -> Result<(), KnowledgeError> {
-        let receipt = Receipt {
-            receipt_id: ReceiptId::derive(shown.task_id, PERSON),
-            ..shown
-        };
-        let is_counted = match &self.archive {
-            Some(archive) => archive.is_counted(&receipt).await?,
-            None => false,
-        };
-        if is_counted || self.store.receipt(receipt.receipt_id).await?.is_some() {
-            let detail = format!("a verdict on {} is already recorded", receipt.task_id);
-            return Err(KnowledgeError::Refused { detail });
-        }
-        self.call(|reply| KnowledgeMessage::Judge {
-            receipt: Box::new(receipt),
-            rating,
-            version,
-            reply,
-        })
-        .await
-    }
-
-    /// What is kept of the receipt of a task's worker: of the last one, where larger models have taken the task over.
-    async fn worker_row(&self, task_id: TaskId) -> Result<Option<ReceiptRow>, KnowledgeError> {
-        for tier in (0..RoutingSpec::MODELS_MAX).rev() {
-            let row = self.store.receipt(worker_receipt(task_id, tier)).await?;
-            if row.is_some() {
-                return Ok(row);
-            }
-        }
-        Ok(None)
     }
 
     /// Takes in what the bundle of a new job knows from the start, as said by a person of the job's tenant. What is known

@@ -12,6 +12,7 @@ use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_otp::mailbox::MailPermit;
 use anthill_signals::base::Retraction;
 
+use super::kept::ConclusionRow;
 use super::pages::Pages;
 use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply, kept};
 
@@ -68,22 +69,25 @@ impl KnowledgeHandle {
         let (mut pages, mut runs) = (Pages::of(&*self.store), Vec::new());
         while let Some(rows) = pages.next().await? {
             for row in &rows {
-                match kept::conclusion_of(row).map(|conclusion| conclusion.taught) {
-                    Some(taught) if taught.version == Some(version) => runs.push((taught.at, row.receipt_id)),
-                    Some(taught) => retraction.spare(&taught.lessons),
-                    None => {}
+                let Some(ConclusionRow { taught, verdict, .. }) = kept::conclusion_of(row) else {
+                    continue;
+                };
+                // A person's correction holds whichever version made the mistake.
+                retraction.spare(verdict.and_then(|verdict| verdict.lesson).as_slice());
+                if taught.version == Some(version) {
+                    runs.push((taught.at, row.receipt_id));
+                } else {
+                    retraction.spare(&taught.lessons);
                 }
             }
         }
         runs.sort_unstable();
-        for (at, receipt_id) in runs {
+        for (_, receipt_id) in runs {
             if let Some(row) = self.store.receipt(receipt_id).await?
                 && let (Some(conclusion), Ok(receipt)) = (kept::conclusion_of(&row), kept::receipt_of(&row))
             {
-                let taught = conclusion.taught.clone();
-                let mut report = conclusion.into_report(receipt);
-                report.at = at.unwrap_or(report.at);
-                retraction.add(&report, taught.baseline, &taught.lessons);
+                let taught = &conclusion.taught;
+                retraction.add(&conclusion.credited(receipt), taught.baseline, &taught.lessons);
             }
         }
         Ok(())

@@ -10,6 +10,7 @@ use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::colony::{JobView, PAGE_ROWS_MAX, Resumption, Submission};
 use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::store::{ArtifactRow, JobFilter, JobRow, StepRow, TaskRow};
@@ -127,7 +128,7 @@ fn reading() -> [Route; 9] {
     ]
 }
 
-fn changing() -> [Route; 7] {
+fn changing() -> [Route; 8] {
     let developer = Role::Developer;
     [
         Route::post("/v1/jobs", developer, "Submit a job", submit)
@@ -163,6 +164,14 @@ fn changing() -> [Route; 7] {
             resume,
         )
         .takes::<Resumption>(),
+        Route::post(
+            "/v1/jobs/{job_id}/verdict",
+            developer,
+            "Record or change a human verdict on a job or one of its tasks, with a comment or the right answer",
+            judge_job,
+        )
+        .takes::<JobVerdict>()
+        .answers::<VerdictResponse>(),
         Route::post(
             "/v1/jobs/{job_id}/tasks/{task_id}/verdict",
             developer,
@@ -390,8 +399,17 @@ async fn judge(
     InPath(at): InPath<TaskPath>,
     InBody(judgement): InBody<Judgement>,
 ) -> Result<(), Problem> {
-    let control = session.colony.control;
-    Ok(control.judge(at.job_id, at.task_id, judgement.rating).await?)
+    let verdict = JobVerdict::on_task(at.task_id, judgement.rating);
+    session.colony.control.judge(at.job_id, verdict).await?;
+    Ok(())
+}
+
+async fn judge_job(
+    session: Session,
+    InPath(at): InPath<JobPath>,
+    InBody(verdict): InBody<JobVerdict>,
+) -> Result<Json<VerdictResponse>, Problem> {
+    Ok(Json(session.colony.control.judge(at.job_id, verdict).await?))
 }
 
 async fn reply(

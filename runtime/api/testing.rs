@@ -26,9 +26,10 @@ use anthill_contracts::knowledge::external::{
     Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
 };
 use anthill_contracts::knowledge::report::{
-    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
+    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::answers::{GivenAnswer, GivenAnswers, KeyClaim, RequestKey};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::clock::Timestamp;
@@ -324,8 +325,8 @@ impl JobControl for OneJob {
     }
 
     /// Panics.
-    fn judge(&self, _: JobId, _: TaskId, rating: Rating) -> Answer<'_, ()> {
-        panic!("a part that is broken was told {rating:?}")
+    fn judge(&self, _: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
+        panic!("a part that is broken was told {verdict:?}")
     }
 
     fn answer(&self, job_id: JobId, _: TaskId, _: String) -> Answer<'_, ()> {

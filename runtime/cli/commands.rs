@@ -36,6 +36,7 @@ mod serve;
 mod tenant;
 mod top;
 mod transcript;
+mod verdict;
 mod why;
 
 use std::ffi::OsString;
@@ -69,8 +70,8 @@ pub use migrate::MigrateArguments;
 pub use node::NodeCommand;
 pub use policy::PolicyCommand;
 pub use prices::PricesCommand;
-pub use run::Verdict;
 pub use tenant::TenantCommand;
+pub use verdict::{Verdict, VerdictArguments};
 
 /// A runtime for fleets of language-model agents.
 ///
@@ -721,15 +722,10 @@ pub enum JobCommand {
         #[arg(long = "budget", value_name = "DIMENSION=LIMIT", required = true)]
         budget: Vec<BudgetFlag>,
     },
-    /// Rate a task's work, which raises or lowers the rating of the signals shown to its agent
-    Verdict {
-        /// Job ID, ID prefix, or name (selects the newest job with that name)
-        job: String,
-        /// Task or its artifact: ID, ID prefix, or name
-        work: String,
-        /// Your rating of the work
-        verdict: Verdict,
-    },
+    /// Rate the work of a job or a task, and teach a correction
+    ///
+    /// The verdict replaces a check's score or an earlier verdict as evidence for the lessons that the agent was shown.
+    Verdict(VerdictArguments),
     /// Run a job again from its record, with changes, and show the difference
     ///
     /// Each task of the new job is served the recorded answers and lessons until its first different request, and runs live from

@@ -50,6 +50,7 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
             json!({ "text": form.get("text").replace("\r\n", "\n") }),
             "Answered.",
         ),
+        ["jobs", _, "verdict"] => return verdict(api, &own, form).await.map(Some),
         ["jobs", _, "resume"] if form.0.contains_key("limit") => {
             (own, budget(form), "The limit was changed, and the job resumed.")
         }
@@ -96,6 +97,26 @@ pub(crate) async fn perform(api: &Api, path: &[&str], form: &Fields) -> Result<O
         _ => return Ok(None),
     };
     change(api, &path, &body, notice).await.map(Some)
+}
+
+/// Records a verdict, and returns its notice.
+async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserError> {
+    let fields =
+        ["task_id", "rating", "comment", "answer"].map(|name| (name, form.get(name).replace("\r\n", "\n")));
+    let body = fields
+        .into_iter()
+        .filter(|(_, text)| !text.trim().is_empty())
+        .collect();
+    let response = api.post(path, &body).await?;
+    let lesson = match response["lessons"][0]["revoked"].as_bool() {
+        Some(true) => " Its lesson was revoked earlier and remains unused.",
+        Some(false) => " Its lesson is stored.",
+        None => "",
+    };
+    Ok(match response["changed"].as_u64().unwrap_or_default() {
+        0 => format!("No verdict has changed.{lesson}"),
+        tasks => format!("The verdict was recorded for {}.{lesson}", counted(tasks, "task")),
+    })
 }
 
 /// Returns the request that raises the limit of a form.

@@ -21,6 +21,7 @@ mod overview;
 mod rollouts;
 mod switches;
 mod transcript;
+mod verdict;
 
 /// Renders the page of a visit.
 pub(crate) async fn render(visit: &Visit) -> Result<View, UserError> {

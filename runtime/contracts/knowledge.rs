@@ -7,3 +7,4 @@ pub mod line;
 pub mod recall;
 pub mod report;
 pub mod signal;
+pub mod verdict;

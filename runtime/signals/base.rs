@@ -50,6 +50,7 @@ mod route;
 mod shipped;
 mod trials;
 mod upkeep;
+mod verdicts;
 mod views;
 
 pub use crate::facts::exchange::Received;
@@ -67,6 +68,7 @@ pub use report::Query;
 pub use retraction::Retraction;
 pub use shipped::{SHIPPED_RUNS_MAX, Shipped};
 pub use upkeep::{Findings, Survey, Ticked};
+pub use verdicts::revised_run;
 pub use views::VIEW_MS;
 
 /// The knowledge of one node.

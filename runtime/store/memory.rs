@@ -49,6 +49,11 @@ impl Rows {
                 row.conclusion.get_or_insert(conclusion);
             }
         }
+        for (receipt_id, conclusion) in batch.revised {
+            if let Some(row) = self.receipts.get_mut(&receipt_id) {
+                row.conclusion = Some(conclusion);
+            }
+        }
         for receipt_id in &batch.forgotten {
             self.receipts.remove(receipt_id);
         }

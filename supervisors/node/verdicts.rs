@@ -1,68 +1,137 @@
-//! A person's verdict on a task. In a cluster the receipt comes from the journal, because any node may have run the task.
+//! A person's verdict on a job's tasks. In a cluster the receipts come from the journal, because any node may have run a task.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TaskId};
-use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::spec::RoutingSpec;
-use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::external::RunVerdict;
 use anthill_contracts::knowledge::signal::{Receipt, worker_receipt};
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse, lesson_text};
 use anthill_contracts::ports::knowledge::KnowledgeError;
 use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_knowledge::Teaching;
+use futures::{StreamExt as _, stream};
 
 use super::Node;
 
 /// Frames that are read at once.
 const PAGE_FRAMES: usize = 512;
 
+/// Verdicts in flight, which share a write to the disk.
+const VERDICTS_AT_ONCE: usize = 64;
+
 impl Node {
-    /// Counts a verdict on the work of a task, once. `store` should report an outage instead of waiting.
+    /// Records a verdict on those of `tasks` that have a receipt. `store` should report an outage instead of waiting.
     pub async fn judge(
         &self,
         store: &dyn Store,
-        (job_id, task_id): (JobId, TaskId),
-        rating: Rating,
-    ) -> Result<(), UserError> {
-        let provenance = store
-            .job(job_id)
-            .await?
-            .and_then(|row| row.provenance)
-            .unwrap_or_default();
-        if provenance.fork.is_some() {
-            return Err(UserError::new(
-                &codes::VERDICT_REFUSED,
-                "a fork teaches nothing: judge the task of its parent",
+        job_id: JobId,
+        tasks: &BTreeSet<TaskId>,
+        verdict: &JobVerdict,
+    ) -> Result<VerdictResponse, UserError> {
+        let on_run = RunVerdict {
+            lesson: lesson_text(verdict.comment.as_deref(), verdict.answer.as_deref())?,
+            is_of_job: verdict.task_id.is_none(),
+            ..verdict.rating.into()
+        };
+        let teaching = teaching(store, job_id).await?;
+        let receipts = self.worker_receipts(store, job_id, tasks).await?;
+        check_receipts(verdict, receipts.len())?;
+        // An earlier verdict may have reached another node.
+        self.knowledge.catch_up().await?;
+        let mut judging = stream::iter(receipts)
+            .map(|receipt| self.knowledge.judge(receipt, on_run.clone(), teaching))
+            .buffered(VERDICTS_AT_ONCE);
+        let mut response = VerdictResponse::default();
+        while let Some(judged) = judging.next().await {
+            let judged = judged.map_err(|error| match error {
+                KnowledgeError::Refused { detail } => rejected(&detail),
+                error => error.into(),
+            })?;
+            response.changed += u64::from(judged.is_changed);
+            response.unchanged += u64::from(!judged.is_changed);
+            if let Some(lesson) = judged.lesson {
+                match response.lessons.iter_mut().find(|known| known.id == lesson.id) {
+                    Some(known) => known.new |= lesson.new,
+                    None => response.lessons.push(lesson),
+                }
+            }
+        }
+        if on_run.lesson.is_some() && response.lessons.is_empty() {
+            return Err(rejected(
+                "every task has a verdict of its own: name the task to correct",
             ));
         }
-        let journaled = match self.arguments.archive {
-            Some(_) => last_worker_receipt(store, job_id, task_id).await?,
-            None => None,
+        Ok(response)
+    }
+
+    async fn worker_receipts(
+        &self,
+        store: &dyn Store,
+        job_id: JobId,
+        tasks: &BTreeSet<TaskId>,
+    ) -> Result<Vec<Receipt>, UserError> {
+        let mut journaled = match self.arguments.archive {
+            Some(_) => journaled_receipts(store, job_id, tasks).await?,
+            None => BTreeMap::new(),
         };
-        let judged = match journaled {
-            Some(receipt) => {
-                self.knowledge
-                    .judge_run(receipt, rating, provenance.teaches_as)
-                    .await
+        let mut receipts = Vec::new();
+        for task_id in tasks {
+            match journaled.remove(task_id) {
+                Some(receipt) => receipts.push(receipt),
+                None => receipts.extend(self.knowledge.worker_receipt(*task_id).await?),
             }
-            None => self.knowledge.judge(task_id, rating, provenance.teaches_as).await,
-        };
-        judged.map_err(|error| match error {
-            KnowledgeError::Refused { detail } => UserError::new(&codes::VERDICT_REFUSED, detail),
-            error => error.into(),
-        })
+        }
+        Ok(receipts)
     }
 }
 
-/// Reads all frames, because the job's state drops a receipt once it is credited.
-async fn last_worker_receipt(
+fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError> {
+    if receipts == 0 {
+        let subject = verdict
+            .task_id
+            .map_or_else(|| "any finished task".to_owned(), |task_id| task_id.to_string());
+        return Err(rejected(&format!(
+            "no receipt for {subject}: it made no model call, its job does not use knowledge, or it is older than \
+             `knowledge.keep_receipts`"
+        )));
+    }
+    if receipts > 1 && verdict.answer.is_some() {
+        return Err(rejected(&format!(
+            "an answer belongs to one task, and the job has {receipts}: name the task"
+        )));
+    }
+    Ok(())
+}
+
+async fn teaching(store: &dyn Store, job_id: JobId) -> Result<Teaching, UserError> {
+    let provenance = store
+        .job(job_id)
+        .await?
+        .and_then(|row| row.provenance)
+        .unwrap_or_default();
+    if provenance.fork.is_some() {
+        return Err(rejected("a fork teaches nothing: judge the task of its parent"));
+    }
+    let frames = store.frames(job_id, 1, 1).await?;
+    let spec = frames.first().and_then(Frame::spec);
+    Ok(Teaching {
+        version: provenance.teaches_as,
+        share: spec.map(|spec| spec.knowledge.share).unwrap_or_default(),
+    })
+}
+
+/// Returns the receipt of each task's last worker. Reads all frames, because the job's state drops a receipt once it is credited.
+async fn journaled_receipts(
     store: &dyn Store,
     job_id: JobId,
-    task_id: TaskId,
-) -> Result<Option<Receipt>, StoreError> {
-    let wanted: Vec<_> = (0..RoutingSpec::MODELS_MAX)
-        .map(|tier| worker_receipt(task_id, tier))
-        .collect();
-    let (mut seq, mut found) = (0, None);
+    tasks: &BTreeSet<TaskId>,
+) -> Result<BTreeMap<TaskId, Receipt>, StoreError> {
+    let mut seq = 0;
+    let mut found = BTreeMap::new();
     loop {
         let frames = store.frames(job_id, seq + 1, PAGE_FRAMES).await?;
         let Some(last) = frames.last() else {
@@ -71,10 +140,16 @@ async fn last_worker_receipt(
         seq = last.seq;
         for event in frames.iter().flat_map(|frame| &frame.events) {
             if let JobEvent::SignalExposed { receipt, .. } = event
-                && wanted.contains(&receipt.receipt_id)
+                && tasks.contains(&receipt.task_id)
+                && (0..RoutingSpec::MODELS_MAX)
+                    .any(|tier| worker_receipt(receipt.task_id, tier) == receipt.receipt_id)
             {
-                found = Some(Receipt::clone(receipt));
+                found.insert(receipt.task_id, Receipt::clone(receipt));
             }
         }
     }
+}
+
+fn rejected(message: &str) -> UserError {
+    UserError::new(&codes::VERDICT_REFUSED, message)
 }

@@ -51,6 +51,21 @@ def test_submit_watch_cite_and_revoke(daemon, page):
     expect(page.locator(".chart .treated circle").first).to_be_visible()
 
 
+def test_a_verdict_on_a_task_and_on_its_job(daemon, page):
+    daemon.start()
+    daemon.run("run", str(ROOT / "examples/triage/job.toml")).check_returncode()
+    job = f"{daemon.url}/console/jobs/{daemon.jobs()[0]['job_id']}"
+    sign_in(page, job, daemon.admin)
+    page.locator("#timeline").get_by_role("link", name="route · ").first.click()
+    page.get_by_label("Right answer").fill("stations")
+    button(page, "Bad").click()
+    expect(page.get_by_text("for 1 task. Its lesson is stored.")).to_be_visible()
+    assert "similar task: stations" in str(daemon.api("knowledge/signals?scope=triage"))
+    page.goto(f"{job}/result")
+    button(page, "Good").click()
+    expect(page.get_by_text("recorded for 11 tasks.")).to_be_visible()
+
+
 def test_revoking_shows_the_blast_radius_first(daemon, page):
     daemon.start()
     daemon.run("run", str(ROOT / "examples/learn/first.toml")).check_returncode()

@@ -6,10 +6,12 @@ use serde_json::{Value, json};
 
 mod benefit;
 mod calls;
+mod feedback;
 mod guide;
 pub(crate) mod mcp;
 mod nodes;
 mod reflection;
+mod triage;
 
 /// An API key on one daemon.
 struct Client<'a> {
@@ -77,7 +79,7 @@ fn success(receipt: &Value) -> Value {
 }
 
 /// Returns the number of runs that are evidence, from all nodes.
-fn runs(served: &Served) -> f64 {
+pub(crate) fn runs(served: &Served) -> f64 {
     let stats = served.admin(("GET", "/v1/knowledge/stats"), None).json();
     let arms = ["treated", "control"].map(|arm| stats["stats"][arm].as_f64().expect("a number"));
     (arms[0] + arms[1]).round()

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::knowledge::recall::RunReport;
-use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::knowledge::signal::{BundleClass, Origin};
 use anthill_contracts::ports::clock::{Clock, SystemClock};
 use anthill_contracts::ports::cluster::Stored;
@@ -22,6 +21,8 @@ use ractor::{ActorCell, ActorStatus};
 use super::*;
 use crate::KnowledgeArguments;
 use crate::tests::{ask, conclusion, kill};
+
+mod verdicts;
 
 /// An archive whose reads ignore the cursor, as they may.
 #[derive(Default)]
@@ -230,7 +231,7 @@ async fn an_empty_node_gets_the_signed_facts_but_no_private_or_erased_signal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outcome_and_a_verdict_count_once_on_whichever_node_reports_them() {
+async fn an_outcome_counts_once_on_whichever_node_reports_it() {
     let archive = Arc::default();
     let (one, two) = (empty(1, &archive).await, empty(2, &archive).await);
     let counted = one.run(1).await;
@@ -257,17 +258,6 @@ async fn an_outcome_and_a_verdict_count_once_on_whichever_node_reports_them() {
         (one.runs().await, one.handle.open_receipts(9).await),
         (2, Ok(Vec::new()))
     );
-
-    two.handle
-        .judge_run(counted.clone(), Rating::Bad, None)
-        .await
-        .expect("it is the first");
-    let second = one.handle.judge_run(counted, Rating::Good, None).await;
-    assert!(
-        matches!(second, Err(KnowledgeError::Refused { .. })),
-        "{second:?}"
-    );
-    assert_eq!(empty(3, &archive).await.runs().await, 3);
 }
 
 /// A node that was frozen still remembers the receipt as open.

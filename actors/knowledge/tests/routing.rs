@@ -179,8 +179,7 @@ async fn a_person_s_verdict_is_on_the_model_that_has_worked_last() {
                 model("openai/large"),
                 "the small one is out of the question"
             );
-            let judged = handle.judge(receipt.task_id, Rating::Good, None).await;
-            judged.expect("it is durable");
+            rate(&handle, receipt.task_id, Rating::Good).await;
         }
     }
     let known = models(&store).await;

@@ -17,7 +17,7 @@ use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::why::Why;
-use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use anthill_contracts::ports::colony::{
     Answer, JobControl, JobReads, JobUpdates, JobView, Resumption, Submission,
@@ -32,8 +32,8 @@ use super::exchange::Exchange;
 use super::watch;
 use crate::problem::UNCERTAIN;
 use crate::wire::{
-    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, Judgement, REDACTED, Reply,
-    RowsQuery, Submitted, WalkQuery,
+    Approving, CallsQuery, ComparisonQuery, Denial, IDEMPOTENCY_KEY, JobsQuery, REDACTED, Reply, RowsQuery,
+    Submitted, WalkQuery,
 };
 
 /// Rows of a list of jobs where no limit is given.
@@ -303,11 +303,10 @@ impl JobControl for Jobs {
         Box::pin(self.0.answer::<JobEnd>(self.0.request(Method::POST, &path)))
     }
 
-    fn judge(&self, job_id: JobId, task_id: TaskId, rating: Rating) -> Answer<'_, ()> {
+    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
         Box::pin(async move {
-            let path = format!("/v1/jobs/{job_id}/tasks/{task_id}/verdict");
-            let request = self.0.post(&path, &Judgement { rating })?;
-            self.0.answer::<()>(request).await
+            let request = self.0.post(&format!("/v1/jobs/{job_id}/verdict"), &verdict)?;
+            self.0.answer::<VerdictResponse>(request).await
         })
     }
 

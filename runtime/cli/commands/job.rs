@@ -40,9 +40,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             return run::answer(common, (&job, &task), (text, console));
         }
         JobCommand::Budget { job, budget } => return run::top_up(common, &job, (&budget, console)),
-        JobCommand::Verdict { job, work, verdict } => {
-            return run::judge(common, (&job, &work), (verdict, console));
-        }
+        JobCommand::Verdict(arguments) => return super::verdict::judge(common, arguments, console),
         JobCommand::Invalidate {
             job,
             work,
@@ -99,7 +97,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
             | JobCommand::Answer { .. }
             | JobCommand::Budget { .. }
             | JobCommand::Invalidate { .. }
-            | JobCommand::Verdict { .. } => unreachable!("carried out above"),
+            | JobCommand::Verdict(_) => unreachable!("carried out above"),
         }
     })
 }

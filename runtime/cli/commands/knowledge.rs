@@ -40,6 +40,7 @@ mod reach;
 mod skill;
 
 pub use arguments::KnowledgeCommand;
+pub(super) use external::lesson_line;
 
 /// Most characters of what a signal says on a line of a table.
 const BODY_CHARS_MAX: usize = 64;
@@ -64,9 +65,11 @@ pub(super) fn perform(
     match command {
         KnowledgeCommand::Recall(asked) => blocking::block_on(external::recall(setting, asked, console)),
         KnowledgeCommand::Outcome(asked) => blocking::block_on(external::outcome(setting, asked, console)),
-        KnowledgeCommand::Propose { receipt, says } => {
-            blocking::block_on(external::propose(setting, (receipt, says), console))
-        }
+        KnowledgeCommand::Propose {
+            receipt,
+            says,
+            supersedes,
+        } => blocking::block_on(external::propose(setting, receipt, says, supersedes, console)),
         KnowledgeCommand::Pin(asked) => blocking::block_on(pin(setting, (asked, true), console)),
         KnowledgeCommand::Unpin(asked) => blocking::block_on(pin(setting, (asked, false), console)),
         KnowledgeCommand::Consolidate { tenant } => blocking::block_on(consolidate(setting, tenant, console)),

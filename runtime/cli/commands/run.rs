@@ -1,4 +1,4 @@
-//! `anthill run` and what changes a job: resume, invalidate, answer, top up, judge, cancel, compensate, fork; and watching one.
+//! `anthill run` and what changes a job: resume, invalidate, answer, top up, cancel, compensate, fork; and watching one.
 
 use anthill_actors::planner;
 use anthill_contracts::fault::UserError;
@@ -7,10 +7,8 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::workspace::WorkspaceSpec;
-use anthill_contracts::knowledge::report::Rating;
 use anthill_contracts::ports::colony::{InvalidWork, Resumption};
 use anthill_contracts::ports::model::Models as _;
-use clap::ValueEnum;
 use serde_json::json;
 
 use crate::commands::{Common, ForkArguments, JobArguments, RunArguments, RunOptions, prefix, why};
@@ -22,37 +20,6 @@ use crate::session::{Continuation, Session, has_ended, watching};
 use crate::setting::Setting;
 use crate::view::Audience;
 use crate::{blocking, boot, bundles, config, connect, notices};
-
-/// What a person thinks of a task's work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Verdict {
-    /// The work is useful
-    Good,
-    /// The work is not useful
-    Bad,
-    /// The work caused harm; signals shown in two harmful runs are quarantined
-    Harmful,
-}
-
-impl From<Verdict> for Rating {
-    fn from(verdict: Verdict) -> Self {
-        match verdict {
-            Verdict::Good => Self::Good,
-            Verdict::Bad => Self::Bad,
-            Verdict::Harmful => Self::Harmful,
-        }
-    }
-}
-
-impl Verdict {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Good => "good",
-            Self::Bad => "bad",
-            Self::Harmful => "harmful",
-        }
-    }
-}
 
 /// Carries out one job. What is wrong with it is told before the data directory is touched.
 pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Console) -> Result<u8, Failure> {
@@ -316,30 +283,6 @@ pub(super) fn watch(
             (audience, console),
         ))
         .await
-    })
-}
-
-/// Takes in what a person thinks of a task's work.
-pub(super) fn judge(
-    common: &Common,
-    (job, work): (&str, &str),
-    (verdict, console): (Verdict, &mut Console),
-) -> Result<u8, Failure> {
-    let setting = common.begin(None)?;
-    blocking::block_on_all_cores(async {
-        let jobs = connect::jobs(&setting).await?;
-        let job_id = prefix::job(&*jobs, job).await?;
-        let task_id = prefix::work(&*jobs, job_id, work).await?;
-        drop(jobs);
-        let place = connect::workplace(&setting).await?;
-        let judged = place.control.judge(job_id, task_id, verdict.into()).await;
-        place.close_after(judged).await?;
-        if console.is_json() {
-            console.document(&json!({ "task_id": task_id, "verdict": verdict.as_str() }))?;
-        } else {
-            console.line(format!("{task_id}: {}", verdict.as_str()))?;
-        }
-        Ok(0)
     })
 }
 

@@ -11,7 +11,7 @@ use anthill_text::figures::counted;
 use anthill_text::line::shortened;
 use maud::{Markup, html};
 
-use super::{jobs, outputs, overview, transcript};
+use super::{jobs, outputs, overview, transcript, verdict};
 use crate::layout::View;
 use crate::site::url;
 use crate::visit::Visit;
@@ -59,6 +59,7 @@ pub(super) async fn page(visit: &Visit, job_id: &str, rest: &[&str]) -> Result<O
         }
         nav.tabs aria-label="Job" { @for (path, name) in TABS { a href={ "jobs/" (id) (path) } aria-current=[(path == tab).then_some("page")] { (name) } } }
         (content)
+        @if rest == ["result"] && job.status.is_terminal() { (verdict::form(visit, job.job_id, None)) }
     };
     let is_live =
         !matches!(rest, ["citations" | "artifacts", _]) && (rest.is_empty() || !job.status.is_terminal());

@@ -8,6 +8,7 @@ use anthill_contracts::ports::store::JobRow;
 use maud::{Markup, html};
 
 use super::knowledge::wording;
+use super::verdict;
 use crate::site::url;
 use crate::visit::Visit;
 use crate::widgets::{badge, cost, empty, job_link, section, short_id, stats, text, time};
@@ -56,5 +57,6 @@ pub(super) async fn content(visit: &Visit, job: &JobRow, task_id: &str) -> Resul
             @else if steps.is_empty() { (empty("The task has recorded no model call or tool call.")) }
             @if let Some(next) = next { a.button href=(visit.changed(&visit.path, &[("from", &next.to_string())])) { "Later steps" } }
         }))
+        @if task.status.is_terminal() && task.role.is_some() { (verdict::form(visit, job.job_id, Some(task.task_id))) }
     })
 }

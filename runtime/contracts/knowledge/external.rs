@@ -18,7 +18,7 @@ pub const DEFAULT_KIND: &str = "general";
 /// Most bytes of `task`, `tried` and `why`.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// Most tags, and most options, of one recall.
+/// Most tags, options or used lessons of one recall.
 pub const LIST_ITEMS_MAX: usize = 32;
 
 /// Most bytes of a tag, an option or an episode.
@@ -168,6 +168,15 @@ pub struct OutcomeReport {
     pub why: Option<String>,
     /// The class to count it as, at most as strong as the API key's. Defaults to the key's class; without a key, to `self_report`.
     pub evidence: Option<EvidenceClass>,
+    /// IDs of the recalled lessons that the agent used; only these are credited. Defaults to all of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used: Option<Vec<SignalId>>,
+    /// A person's advice for similar tasks, which becomes a lesson. Requires a key of the class `human`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment: Option<String>,
+    /// The right answer, which becomes a lesson for similar tasks. Requires a key of the class `human`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answer: Option<String>,
 }
 
 impl OutcomeReport {
@@ -178,6 +187,9 @@ impl OutcomeReport {
         }
         if self.cost.is_some_and(|cost| !(0.0..=COST_MAX).contains(&cost)) {
             return Err(invalid("cost", &format!("US dollars from 0 to {COST_MAX}")));
+        }
+        if self.used.as_ref().is_some_and(|used| used.len() > LIST_ITEMS_MAX) {
+            return Err(invalid("used", &format!("at most {LIST_ITEMS_MAX} entries")));
         }
         for (name, text) in [("tried", &self.tried), ("why", &self.why)] {
             if text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
@@ -232,6 +244,8 @@ pub struct OutcomeResponse {
     pub reason: String,
     /// The reflection job that the report started, if any.
     pub reflection: Option<JobId>,
+    /// The lesson made from `comment` and `answer`, if any.
+    pub lesson: Option<Proposed>,
 }
 
 /// A lesson that an agent learned from a task.
@@ -244,6 +258,9 @@ pub struct LessonProposal {
     pub polarity: Polarity,
     /// One or two sentences that help with other tasks of this kind; at most 600 bytes.
     pub text: String,
+    /// ID of a lesson from the same recall that this one corrects. It is no longer shown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub supersedes: Option<SignalId>,
 }
 
 impl LessonProposal {
@@ -312,6 +329,12 @@ pub enum ReceiptRequest {
         class: EvidenceClass,
         /// Cost in millionths of a US dollar.
         cost_micro: Option<u64>,
+        /// The lessons that the agent used, if it named them.
+        #[serde(default)]
+        used: Option<Vec<SignalId>>,
+        /// Present if a person reports. An older node ignores it, and returns [`ReceiptResult::Outcome`].
+        #[serde(default)]
+        verdict: Option<RunVerdict>,
     },
     /// Add a lesson.
     Propose {
@@ -320,6 +343,28 @@ pub enum ReceiptRequest {
         /// The lesson, not yet redacted.
         text: String,
     },
+    /// Add a lesson in place of another. An older node would ignore a new field of `Propose`, but rejects this.
+    Supersede {
+        /// Advice or warning.
+        polarity: Polarity,
+        /// The lesson, not yet redacted.
+        text: String,
+        /// The lesson to retire.
+        old: SignalId,
+    },
+}
+
+/// A verdict on one run.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RunVerdict {
+    /// Score in thousandths.
+    pub score_milli: u16,
+    /// Whether the work caused harm.
+    pub harm: bool,
+    /// The lesson, not yet redacted.
+    pub lesson: Option<String>,
+    /// Whether it was given for a whole job, and so yields to a verdict on the task.
+    pub is_of_job: bool,
 }
 
 /// The result of a [`ReceiptCall`].
@@ -333,6 +378,10 @@ pub enum ReceiptResult {
     Proposed(Proposed),
     /// The lesson was rejected for this reason.
     Rejected(String),
+    /// The verdict was handled, and has this lesson.
+    Judged(Counting, RecalledTask, Option<Proposed>),
+    /// The request names a lesson that the receipt did not show.
+    NotShown(SignalId),
 }
 
 /// The task of a receipt.
@@ -368,14 +417,14 @@ fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Er
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), UserError> {
+pub(super) fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), UserError> {
     if text.trim().is_empty() || text.len() > bytes_max {
         return Err(invalid(name, &format!("text of 1 to {bytes_max} bytes")));
     }
     Ok(())
 }
 
-fn invalid(name: &str, expected: &str) -> UserError {
+pub(super) fn invalid(name: &str, expected: &str) -> UserError {
     UserError::new(
         &codes::REQUEST_INVALID,
         format!("invalid `{name}`: expected {expected}"),

@@ -33,9 +33,10 @@ use crate::knowledge::external::{
     Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
 };
 use crate::knowledge::report::{
-    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Rating, Reach,
+    ContributionOutcome, ImportOutcome, KnowledgeQuery, KnowledgeStats, QueryAnswer, Reach,
     RevocationRequest, SignalContribution, SignalFilter, SignalLife, SignalRow,
 };
+use crate::knowledge::verdict::{JobVerdict, VerdictResponse};
 use crate::ports::calls::{CallAudit, CallAuditQuery, CallFilter, CallView};
 use crate::ports::clock::Timestamp;
 use crate::ports::cluster::Resources;
@@ -242,8 +243,8 @@ pub trait JobControl: Send + Sync {
     /// Ends a job for good, running or not. Answers when that is durable.
     fn cancel(&self, job_id: JobId) -> Answer<'_, JobEnd>;
 
-    /// Takes in what a person thinks of a task's work; once for each task.
-    fn judge(&self, job_id: JobId, task_id: TaskId, rating: Rating) -> Answer<'_, ()>;
+    /// Records a person's verdict in place of a checker's outcome or an earlier verdict.
+    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse>;
 
     /// Answers the question of a task that waits for a person, and answers itself when that is durable. The same answer
     /// once more changes nothing; another one is [`codes::QUESTION_CLOSED`](crate::codes::QUESTION_CLOSED).

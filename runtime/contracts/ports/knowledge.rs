@@ -57,6 +57,8 @@ pub struct KnowledgeBatch {
     pub issued: Vec<ReceiptRow>,
     /// Receipts that were concluded.
     pub concluded: Vec<(ReceiptId, Vec<u8>)>,
+    /// Conclusions that replace earlier ones, including those of this batch; missing receipts are ignored.
+    pub revised: Vec<(ReceiptId, Vec<u8>)>,
     /// Receipts to delete; missing ones are ignored.
     pub forgotten: Vec<ReceiptId>,
 }

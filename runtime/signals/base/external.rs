@@ -185,8 +185,13 @@ impl KnowledgeBase {
         }
     }
 
-    /// Notes a checker's report. Returns whether it may count as evidence, and the facts that take back earlier reports.
-    pub fn screen(&mut self, receipt: &Receipt, reporter: &str, outcome: &Outcome) -> (bool, Vec<Fact>) {
+    /// Notes a checker's report. Returns whether it may count as evidence, and the facts that take back earlier reports, by receipt.
+    pub fn screen(
+        &mut self,
+        receipt: &Receipt,
+        reporter: &str,
+        outcome: &Outcome,
+    ) -> (bool, Vec<(ReceiptId, Vec<Fact>)>) {
         let (replica, params, now) = (&self.held.replica, &self.held.params, outcome.at.0);
         let tenant = Origin::tenant_number(&receipt.tenant);
         if receipt.arm == Arm::Control {
@@ -199,6 +204,7 @@ impl KnowledgeBase {
         let view = self.views.get(tenant);
         let weight = |origin| view.map_or(fixed::ONE, |view| view.weight(origin));
         let report = Report {
+            receipt_id: receipt.receipt_id,
             scope: receipt.scope.clone(),
             y: f64::from(outcome.score_milli) / 1000.0,
             class: outcome.class,
@@ -216,7 +222,7 @@ impl KnowledgeBase {
         let (is_admitted, retracted) = self.reporters.admit(tenant, reporter, report);
         let facts = retracted
             .iter()
-            .flat_map(|report| self.retract(tenant, report, now));
+            .map(|report| (report.receipt_id, self.retract(tenant, report, now)));
         (is_admitted, facts.collect())
     }
 

@@ -12,7 +12,7 @@ use anthill_contracts::knowledge::signal::{EvidenceClass, Origin};
 
 use super::holdings::{Holdings, Opening};
 use super::{KnowledgeBase, choices, learn, route};
-use crate::beliefs::credit;
+use crate::beliefs::{credit, writers};
 use crate::facts::fact::{Fact, Why};
 use crate::facts::lineage::Revocation;
 
@@ -80,6 +80,39 @@ impl KnowledgeBase {
             lessons: BTreeMap::new(),
             spared: BTreeSet::new(),
         }
+    }
+
+    /// Subtracts the evidence of one run that was credited against `baseline`. It reads only the sums that the run changed.
+    pub fn retract_run(&mut self, report: &RunReport, baseline: f64, now: u64) -> Vec<Fact> {
+        let mut retraction = self.retraction();
+        retraction.add(report, baseline, &[]);
+        let receipt = &report.receipt;
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        self.reporters.forget(tenant, &receipt.scope, receipt.receipt_id);
+        if let Some(outcome) =
+            credit::surest(&report.outcomes).filter(|outcome| outcome.class != EvidenceClass::SelfReport)
+        {
+            let shown = learn::shown(&self.held, receipt);
+            let run = learn::run(receipt, &outcome, &shown, report.at.0);
+            let mut lessons = shown
+                .iter()
+                .filter(|shown| shown.kept && !shown.own)
+                .filter_map(|shown| Some((shown.signal, shown.lesson?.credit)));
+            // The writer of the first lesson was credited too, and only the knowledge itself has that lesson.
+            if let Some((id, credit)) = lessons.find(|(_, credit)| *credit > 0.0)
+                && let Some(lesson) = self.held.replica.signal(id)
+            {
+                let (writer, replica) = retraction.evidence.writer_for(tenant);
+                for key in writers::keys(lesson) {
+                    writer.cell(replica, key, run.now, |cell| {
+                        cell.slow = cell.slow.with_weight(credit, run.y, 0.0);
+                    });
+                }
+            }
+        }
+        let sums = retraction.evidence.facts().into_iter();
+        sums.filter_map(|sum| subtract(&mut self.held, sum, now))
+            .collect()
     }
 
     /// Subtracts the evidence, and quarantines the lessons that came from these runs or from `shipped` alone, with what was

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use anthill_contracts::id::{ScopePath, SignalId};
+use anthill_contracts::id::{ReceiptId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::EvidenceClass;
 
 use super::credit::{Shown, debiased};
@@ -44,6 +44,8 @@ const RECENT_MAX: usize = 512;
 
 /// One outcome, as it is credited.
 pub struct Report {
+    /// Its receipt.
+    pub receipt_id: ReceiptId,
     /// The kind of task.
     pub scope: ScopePath,
     /// The outcome as it was reported.
@@ -128,6 +130,13 @@ impl Reporters {
     pub fn trusts(&self, tenant: u128, scope: &ScopePath, reporter: &str) -> bool {
         let pool = self.0.get(&(tenant, ScopeId::tree_of(scope)));
         pool.is_none_or(|pool| !pool.distrusted.contains(&key_of(reporter)))
+    }
+
+    /// Forgets a report that a verdict has replaced, so that it is not taken back twice.
+    pub fn forget(&mut self, tenant: u128, scope: &ScopePath, receipt_id: ReceiptId) {
+        if let Some(pool) = self.0.get_mut(&(tenant, ScopeId::tree_of(scope))) {
+            pool.recent.retain(|(_, report)| report.receipt_id != receipt_id);
+        }
     }
 
     /// Notes a report, and returns whether it may count, and the earlier reports that count no longer. A rejected report is noted

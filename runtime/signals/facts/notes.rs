@@ -27,8 +27,11 @@ pub const EVICTION: u8 = 149;
 /// Keeps a lesson from expiring that is still shown, but gets no outcomes.
 pub const IN_USE: u8 = 150;
 
+/// A node's conclusion of a run after a person's verdict. The key is the receipt's ID.
+pub const REVISION: u8 = 151;
+
 /// All kinds of notes.
-pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=IN_USE;
+pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=REVISION;
 
 /// Most bytes of a task in a note.
 pub const TASK_BYTES_MAX: usize = 1000;

@@ -82,8 +82,10 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
 
     let three = nodes.add(place(ANSWERS), CONFIG);
     assert!(knows(three, "windows") && knows(three, "stairs"));
-    let again = three.place.run(verdict);
-    assert!(again.stderr().contains("already recorded"), "{again:?}");
+    let again = three.place.run(verdict).ok();
+    assert!(again.contains("already recorded"), "{again:?}");
+    assert_eq!(export(three), known);
+    let runs = crate::external::runs(three);
 
     // The first node finds the receipt of the second task open on its disk.
     nodes[0].restart();
@@ -91,6 +93,10 @@ fn knowledge_survives_a_failover_a_rotation_and_the_loss_of_every_disk() {
     wait_for("the replay", || {
         (nodes[0].metric("anthill_supervisors_caught_up_conclusions_total") > Some(0.0)).then_some(())
     });
-    assert_eq!((export(&nodes[0]), export(&nodes[2])), (known.clone(), known));
-    assert_eq!(count("outcomes"), 3);
+    // It also takes back the outcome that the verdict replaced.
+    wait_for("the same facts", || {
+        (export(&nodes[0]) == export(&nodes[2])).then_some(())
+    });
+    assert_eq!(json!(crate::external::runs(&nodes[0])), runs);
+    assert_eq!(count("outcomes"), 2);
 }

@@ -10,7 +10,7 @@ use crate::manual::{blocks, commands, follow, read};
 
 const GUIDE: &str = "docs/guides/external-agents.md";
 
-fn has_programs() -> bool {
+pub(super) fn has_programs() -> bool {
     let has_all = ["bash", "curl", "python3"]
         .into_iter()
         .all(|name| installed(name).is_some());

@@ -13,6 +13,7 @@ use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::verdict::JobVerdict;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::colony::{Admission, InvalidWork, JobControl, JobReads, Resumption};
 use anthill_contracts::ports::identity::Caller;
@@ -227,7 +228,12 @@ async fn asked_for(
         told(control.resume(job_id, Resumption::default()).await, job_id),
         told(control.resume(job_id, anew).await, job_id),
         told(control.cancel(job_id).await, job_id),
-        told(control.judge(job_id, task_id, Rating::Bad).await, job_id),
+        told(
+            control
+                .judge(job_id, JobVerdict::on_task(task_id, Rating::Bad))
+                .await,
+            job_id,
+        ),
     ]
 }
 
@@ -260,7 +266,9 @@ async fn the_jobs_of_another_tenant_are_answered_as_unknown_ones() {
         let expected = (codes::BLOB_NOT_FOUND.id, format!("there is no blob {digest}"));
         assert_eq!(told(reads.body(own, digest).await, own), Some(expected));
     }
-    let judged = control.judge(own, task_id, Rating::Good).await;
+    let judged = control
+        .judge(own, JobVerdict::on_task(task_id, Rating::Good))
+        .await;
     assert_eq!(judged.map_err(|error| error.code), Err(&codes::TASK_NOT_FOUND));
 
     let listed = |tenant: Option<&str>| {

@@ -128,7 +128,7 @@ fn jobs_are_run_resumed_and_judged_beside_a_daemon() {
 
     let told = place.run(["job", "verdict", "sea", "tides.md", "good"]).ok();
     assert!(told.ends_with(": good\n"), "{told}");
-    let again = place.run(["job", "verdict", "sea", "tides.md", "bad"]);
+    let again = place.run(["job", "verdict", "sea", "bad", "--answer", "The moon."]);
     again.refused(2, "AH0607");
     assert_eq!(listed(place).len(), 1, "all of that was one job");
     let trail = place.run(["audit", "list", "--limit", "3", "--json"]).json();

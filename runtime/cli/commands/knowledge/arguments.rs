@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anthill_contracts::id::{ModelName, ScopePath, TenantId};
+use anthill_contracts::id::{ModelName, ScopePath, SignalId, TenantId};
 use anthill_contracts::job::spec::Quality;
 use anthill_contracts::knowledge::external::ReceiptToken;
 use anthill_contracts::knowledge::signal::{Polarity, SignalState, Visibility};
@@ -25,6 +25,9 @@ pub enum KnowledgeCommand {
         /// The lesson.
         #[command(flatten)]
         says: Says,
+        /// ID of a lesson from the same recall that this one corrects; it is no longer shown
+        #[arg(long, value_name = "ID")]
+        supersedes: Option<SignalId>,
     },
     /// List signals, strongest evidence first
     List(ListFilter),
@@ -136,6 +139,15 @@ pub struct OutcomeArguments {
     /// Report as a checker of this class [default: your API key's class; without a key, a self-report]
     #[arg(long, value_name = "CLASS")]
     pub evidence: Option<EvidenceFlag>,
+    /// Credit only these recalled lessons, separated by commas; without a value, none [default: all]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', num_args = 0..=1)]
+    pub used: Option<Vec<SignalId>>,
+    /// Advice for similar tasks, which becomes a lesson; requires the class `human`
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub comment: Option<String>,
+    /// The right answer, which becomes a lesson for similar tasks; requires the class `human`
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub answer: Option<String>,
 }
 
 /// `anthill knowledge pin` and `unpin`.

@@ -1,7 +1,8 @@
 //! `anthill knowledge recall`, `outcome` and `propose`: the calls of an agent that anthill does not run.
 
+use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::external::{
-    LessonProposal, OutcomeReport, RecallQuery, ReceiptToken, Reporting,
+    LessonProposal, OutcomeReport, Proposed, RecallQuery, ReceiptToken, Reporting,
 };
 
 use super::arguments::{OutcomeArguments, RecallArguments, Says};
@@ -57,6 +58,9 @@ pub(super) async fn outcome(
         tried: asked.tried,
         why: asked.why,
         evidence: asked.evidence.map(Into::into),
+        used: asked.used,
+        comment: asked.comment,
+        answer: asked.answer,
     };
     let response = changed(setting, None, async |knowledge| knowledge.outcome(report).await).await?;
     if console.is_json() {
@@ -67,6 +71,9 @@ pub(super) async fn outcome(
             response.counted_as.as_str(),
             response.reason
         ))?;
+        if let Some(lesson) = &response.lesson {
+            console.line(lesson_line(lesson))?;
+        }
         if let Some(job_id) = response.reflection {
             console.line(format!("started the reflection job {job_id}"))?;
         }
@@ -76,9 +83,21 @@ pub(super) async fn outcome(
     Ok(0)
 }
 
+/// Describes a lesson that was added.
+pub(in crate::commands) fn lesson_line(lesson: &Proposed) -> String {
+    format!(
+        "{} {}: {}",
+        lesson.id,
+        news((lesson.revoked, lesson.new)),
+        lesson.text
+    )
+}
+
 pub(super) async fn propose(
     setting: &Setting,
-    (receipt, said): (ReceiptToken, Says),
+    receipt: ReceiptToken,
+    said: Says,
+    supersedes: Option<SignalId>,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let (polarity, text) = said.lesson();
@@ -86,13 +105,13 @@ pub(super) async fn propose(
         receipt,
         polarity,
         text,
+        supersedes,
     };
     let proposed = changed(setting, None, async |knowledge| knowledge.propose(proposal).await).await?;
     if console.is_json() {
         console.document(&proposed)?;
     } else {
-        let news = news((proposed.revoked, proposed.new));
-        console.line(format!("{} {news}: {}", proposed.id, proposed.text))?;
+        console.line(lesson_line(&proposed))?;
     }
     Ok(0)
 }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::id::JobId;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::Resumption;
 use anthill_contracts::ports::identity::Caller;
@@ -401,17 +401,21 @@ impl Acting {
     pub(super) async fn judge(
         &self,
         job_id: JobId,
-        task_id: TaskId,
-        rating: Rating,
-    ) -> Result<(), UserError> {
+        verdict: &JobVerdict,
+    ) -> Result<VerdictResponse, UserError> {
         let shared = &self.shared;
-        let tasks = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
+        let mut rows = self.wall.pass(job_id).await?.tasks_at(ALL_ROWS).await?;
         // The knowledge finds any task by its id, also one of another tenant.
-        if !tasks.iter().any(|task| task.task_id == task_id) {
+        rows.retain(|task| match verdict.task_id {
+            Some(task_id) => task.task_id == task_id,
+            None => task.status == TaskStatus::Succeeded || task.reason.is_some_and(ReasonCode::judges_work),
+        });
+        if let Some(task_id) = verdict.task_id.filter(|_| rows.is_empty()) {
             let message = format!("no such task {task_id} in {job_id}");
             return Err(UserError::new(&codes::TASK_NOT_FOUND, message));
         }
-        shared.node.judge(&*shared.store, (job_id, task_id), rating).await
+        let tasks = rows.iter().map(|task| task.task_id).collect();
+        shared.node.judge(&*shared.store, job_id, &tasks, verdict).await
     }
 }
 

@@ -10,7 +10,7 @@ use anthill_contracts::job::call::{Finding, Resolution, Verdict};
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::provenance::ForkRequest;
 use anthill_contracts::job::spec::JobSpec;
-use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::calls::{CallRow, CallView};
 use anthill_contracts::ports::colony::{Answer, JobControl, Resumption, Submission};
 use anthill_contracts::ports::identity::{Caller, Role};
@@ -127,13 +127,15 @@ impl JobControl for Control {
         })
     }
 
-    fn judge(&self, job_id: JobId, task_id: TaskId, rating: Rating) -> Answer<'_, ()> {
+    fn judge(&self, job_id: JobId, verdict: JobVerdict) -> Answer<'_, VerdictResponse> {
         Box::pin(async move {
-            let command = format!("job verdict {task_id} {}", rating.as_str());
+            let rating = verdict.rating.as_str();
+            let command = match verdict.task_id {
+                Some(task_id) => format!("job verdict {task_id} {rating}"),
+                None => format!("job verdict {rating}"),
+            };
             let asked = self.record(&command, job_id).await?;
-            asked
-                .settled(self.0.acting.judge(job_id, task_id, rating).await)
-                .await
+            asked.settled(self.0.acting.judge(job_id, &verdict).await).await
         })
     }
 

@@ -5,9 +5,10 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::knowledge::external::{
     Counting, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Proposed, RecallQuery, Recalled,
-    ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken,
+    ReceiptCall, ReceiptRequest, ReceiptResult, ReceiptToken, RunVerdict,
 };
 use anthill_contracts::knowledge::signal::{EvidenceClass, TaskExcerpt};
+use anthill_contracts::knowledge::verdict::lesson_text;
 use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_knowledge::KnowledgeHandle;
@@ -46,21 +47,25 @@ impl ExternalCalls<'_> {
     pub(super) async fn outcome(self, report: OutcomeReport) -> Result<OutcomeResponse, UserError> {
         report.check()?;
         let class = self.class_of(&report)?;
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "both are within checked ranges"
-        )]
-        let request = ReceiptRequest::Outcome {
-            score_milli: (report.score * 1000.0).round() as u16,
-            class,
-            cost_micro: report.cost.map(|cost| (cost * 1e6).round() as u64),
-        };
-        let ReceiptResult::Outcome(status, task) = self.call(report.receipt, request).await? else {
-            return Err(not_found(report.receipt));
+        let request = self.outcome_request(&report, class)?;
+        let has_correction = report.comment.is_some() || report.answer.is_some();
+        let (status, task, lesson) = match self.call(report.receipt, request).await? {
+            ReceiptResult::Outcome(..) if has_correction => {
+                let message = "the receipt's node runs an older version, which makes no lesson from a verdict: upgrade it";
+                return Err(UserError::new(&codes::VERDICT_REFUSED, message));
+            }
+            ReceiptResult::Outcome(status, task) => (status, task, None),
+            ReceiptResult::Judged(status, task, lesson) => (status, task, lesson),
+            other => return Err(failure(other, report.receipt, "used")),
         };
         let counted = status == Counting::Counted;
-        let (mut reason, mut reflection) = (status.reason().to_owned(), None);
+        let mut reason = if counted && self.is_person(class) {
+            "a person's verdict"
+        } else {
+            status.reason()
+        }
+        .to_owned();
+        let mut reflection = None;
         if let Some(reflecting) = self.arguments.reflection.as_ref().filter(|_| counted) {
             // The outcome is durable, so a failure here must not make the caller retry.
             match reflecting.reflect(task, &report).await {
@@ -78,7 +83,43 @@ impl ExternalCalls<'_> {
             status,
             reason,
             reflection,
+            lesson,
         })
+    }
+
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "both are within checked ranges"
+    )]
+    fn outcome_request(
+        self,
+        report: &OutcomeReport,
+        class: EvidenceClass,
+    ) -> Result<ReceiptRequest, UserError> {
+        let lesson = lesson_text(report.comment.as_deref(), report.answer.as_deref())?;
+        if lesson.is_some() && !self.is_person(class) {
+            let message = "`comment` and `answer` belong to a person's verdict: use a key that was created with `--evidence human`, \
+                           or add the lesson with `propose`";
+            return Err(UserError::new(&codes::CALLER_REFUSED, message));
+        }
+        let score_milli = (report.score * 1000.0).round() as u16;
+        Ok(ReceiptRequest::Outcome {
+            score_milli,
+            class,
+            cost_micro: report.cost.map(|cost| (cost * 1e6).round() as u64),
+            used: report.used.clone(),
+            verdict: self.is_person(class).then(|| RunVerdict {
+                score_milli,
+                lesson,
+                ..RunVerdict::default()
+            }),
+        })
+    }
+
+    /// Returns whether a report is a verdict. A checker's key may claim the weaker class `human`, but cannot overrule with it.
+    fn is_person(self, class: EvidenceClass) -> bool {
+        class == EvidenceClass::Human && (self.caller.evidence == class || self.caller.is_owner)
     }
 
     pub(super) async fn propose(self, proposal: LessonProposal) -> Result<Proposed, UserError> {
@@ -87,14 +128,15 @@ impl ExternalCalls<'_> {
             receipt,
             polarity,
             text,
+            supersedes,
         } = proposal;
-        match self
-            .call(receipt, ReceiptRequest::Propose { polarity, text })
-            .await?
-        {
+        let request = match supersedes {
+            Some(old) => ReceiptRequest::Supersede { polarity, text, old },
+            None => ReceiptRequest::Propose { polarity, text },
+        };
+        match self.call(receipt, request).await? {
             ReceiptResult::Proposed(proposed) => Ok(proposed),
-            ReceiptResult::Rejected(detail) => Err(UserError::new(&codes::SIGNAL_REFUSED, detail)),
-            ReceiptResult::NotFound | ReceiptResult::Outcome(..) => Err(not_found(receipt)),
+            other => Err(failure(other, receipt, "supersedes")),
         }
     }
 
@@ -136,9 +178,19 @@ impl ExternalCalls<'_> {
     }
 }
 
-fn not_found(receipt: ReceiptToken) -> UserError {
-    UserError::new(
-        &codes::RECEIPT_NOT_FOUND,
-        format!("unknown or expired receipt `{receipt}`"),
-    )
+/// Returns the error of a call that failed. `field` is the request's field that names lessons.
+fn failure(result: ReceiptResult, receipt: ReceiptToken, field: &str) -> UserError {
+    match result {
+        ReceiptResult::Rejected(detail) => UserError::new(&codes::SIGNAL_REFUSED, detail),
+        ReceiptResult::NotShown(lesson) => UserError::new(
+            &codes::REQUEST_INVALID,
+            format!(
+                "invalid `{field}`: the receipt did not show {lesson}; use an `id` from the `lessons` of its recall"
+            ),
+        ),
+        _ => UserError::new(
+            &codes::RECEIPT_NOT_FOUND,
+            format!("unknown or expired receipt `{receipt}`"),
+        ),
+    }
 }

@@ -305,6 +305,7 @@ impl Reflection {
         let (
             Some(Params {
                 kind: Some(scope),
+                task,
                 parents,
                 ..
             }),
@@ -320,6 +321,7 @@ impl Reflection {
             polarity,
             text,
             parents,
+            task,
         };
         Ok(Some(self.knowledge.learn(lesson).await?))
     }

@@ -72,6 +72,18 @@ def test_knowledge(client):
     assert client.propose(receipt, "do", "Write dates as DD.MM.YYYY.")["id"] == lesson["id"]
 
 
+def test_a_verdict_teaches_a_lesson(client, run):
+    job = run(echo, "hello", knowledge={"use": True})
+    client.result(job)
+    assert client.verdict(job, "good")["changed"] == 1
+    task = client.tasks(job)[-1]["task_id"]
+    [lesson] = client.verdict(job, "bad", task_id=task, answer="hi", comment="Be brief.")["lessons"]
+    assert lesson["text"].endswith("hi (Be brief.)")
+    receipt = client.recall("Write the due date.", kind="invoices")["receipt"]
+    with pytest.raises(AnthillError, match="did not show"):
+        client.propose(receipt, "do", "Be polite.", supersedes=lesson["id"])
+
+
 def test_errors_and_configuration(anthill_daemon, client, monkeypatch, tmp_path):
     with pytest.raises(AnthillError) as caught:
         Client(key="wrong").jobs()

@@ -92,12 +92,48 @@ export interface Recalled {
   option?: string | null;
 }
 
-export interface OutcomeReport {
+/** A person's words, which become a lesson for similar tasks. */
+export interface Correction {
+  comment?: string;
+  /** The right answer. */
+  answer?: string;
+}
+
+export interface JobTask {
+  task_id: string;
+  node: string;
+  label?: string | null;
+  status: string;
+}
+
+export interface JobVerdict extends Correction {
+  rating: "good" | "bad" | "harmful";
+  /** Defaults to every finished task that has no verdict of its own. */
+  task_id?: string;
+}
+
+export interface VerdictResponse {
+  changed: number;
+  unchanged: number;
+  lessons: Proposed[];
+}
+
+export interface Proposed {
+  id: string;
+  text: string;
+  new: boolean;
+  revoked: boolean;
+}
+
+/** With a key of the class `human`, it replaces an earlier outcome and may carry a correction. */
+export interface OutcomeReport extends Correction {
   receipt: string;
   score: number;
   cost?: number;
   tried?: string;
   why?: string;
+  /** IDs of the recalled lessons that the agent used; only these are credited. */
+  used?: string[];
 }
 
 export interface OutcomeResponse {
@@ -105,4 +141,5 @@ export interface OutcomeResponse {
   counted_as: string;
   status: "counted" | "self_report" | "duplicate" | "distrusted";
   reason: string;
+  lesson?: Proposed | null;
 }

@@ -55,6 +55,11 @@ export class Client {
 
     why: (id: string) => this.#get<api.Why>(path`/jobs/${id}/why`),
 
+    tasks: (id: string) => this.#rows<api.JobTask>(path`/jobs/${id}/tasks`, "from", {}),
+
+    /** Records or changes a person's verdict on a job or one of its tasks. */
+    verdict: (id: string, verdict: api.JobVerdict) => this.#post<api.VerdictResponse>(path`/jobs/${id}/verdict`, verdict),
+
     /** Yields the job's events up to `end`, starting after the frame `after`. A stream that is cut resumes without gaps or repeats. */
     events: (id: string, options: Abortable & { after?: string } = {}) => this.#events(id, options.after, options.signal),
   };
@@ -76,8 +81,9 @@ export class Client {
 
     outcome: (report: api.OutcomeReport) => this.#connection.json<api.OutcomeResponse>("/knowledge/outcome", { body: JSON.stringify(report) }),
 
-    propose: (lesson: { receipt: string; polarity: api.Polarity; text: string }) =>
-      this.#connection.json<{ id: string; text: string }>("/knowledge/propose", { body: JSON.stringify(lesson) }),
+    /** `supersedes` is the ID of a recalled lesson that this one corrects. */
+    propose: (lesson: { receipt: string; polarity: api.Polarity; text: string; supersedes?: string }) =>
+      this.#connection.json<api.Proposed>("/knowledge/propose", { body: JSON.stringify(lesson) }),
   };
 
   #get<T>(route: string): Promise<T> {

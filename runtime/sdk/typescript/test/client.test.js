@@ -71,6 +71,16 @@ describe("Client", () => {
     assert.equal((await world.client.knowledge.propose({ receipt, polarity: "do", text: "Write dates as DD.MM.YYYY." })).text, "Write dates as DD.MM.YYYY.");
   });
 
+  it("makes a lesson from a verdict", async (t) => {
+    await world.serve(t, "judged", () => "hello");
+    const { jobs } = world.client;
+    const id = await world.submit("judged");
+    await jobs.result(id);
+    const { task_id } = (await all(jobs.tasks(id))).at(-1);
+    const { changed, lessons } = await jobs.verdict(id, { rating: "bad", task_id, comment: "Be brief." });
+    assert.deepEqual([changed, lessons[0].text], [1, "Be brief."]);
+  });
+
   it("reports errors with code, detail and remedy", async () => {
     const error = await new Client({ server: world.server, key: "wrong" }).jobs.show("x").catch((error) => error);
     assert.ok(error instanceof AnthillError);

@@ -118,6 +118,15 @@ pub(super) fn write(tx: &Transaction<'_>, batch: &KnowledgeBatch) -> rusqlite::R
         let hash = end_hash(*receipt_id, conclusion);
         conclude.execute(params![receipt_id.as_bytes(), conclusion, hash])?;
     }
+    for (receipt_id, conclusion) in &batch.revised {
+        let mut revise =
+            tx.prepare_cached("UPDATE receipts SET conclusion = ?2, end_hash = ?3 WHERE receipt_id = ?1")?;
+        revise.execute(params![
+            receipt_id.as_bytes(),
+            conclusion,
+            end_hash(*receipt_id, conclusion)
+        ])?;
+    }
     for receipt_id in &batch.forgotten {
         let mut forget = tx.prepare_cached("DELETE FROM receipts WHERE receipt_id = ?1")?;
         forget.execute(params![receipt_id.as_bytes()])?;
@@ -132,7 +141,11 @@ pub(super) fn bytes(batch: &KnowledgeBatch) -> u64 {
         .iter()
         .map(|row| row.key.len() + row.value.as_ref().map_or(0, Vec::len));
     let issued = batch.issued.iter().map(|row| row.receipt.len());
-    let concluded = batch.concluded.iter().map(|(_, conclusion)| conclusion.len());
+    let concluded = batch
+        .concluded
+        .iter()
+        .chain(&batch.revised)
+        .map(|(_, conclusion)| conclusion.len());
     let forgotten = batch.forgotten.iter().map(|_| REMOVAL_BYTES);
     facts
         .chain(issued)

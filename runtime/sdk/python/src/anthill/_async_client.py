@@ -44,6 +44,8 @@ class AsyncClient:
     cancel = _threaded(Client.cancel)
     resume = _threaded(Client.resume)
     why = _threaded(Client.why)
+    tasks = _threaded(Client.tasks)
+    verdict = _threaded(Client.verdict)
     approvals = _threaded(Client.approvals)
     approve = _threaded(Client.approve)
     deny = _threaded(Client.deny)

@@ -91,6 +91,23 @@ class Client:
         """Explains why a job is not progressing."""
         return dict(self._get(f"/jobs/{_part(job_id)}/why"))
 
+    def tasks(self, job_id: str) -> list[Row]:
+        """Returns a job's tasks."""
+        return list(self._rows(f"/jobs/{_part(job_id)}/tasks", "from", {}))
+
+    def verdict(
+        self,
+        job_id: str,
+        rating: Literal["good", "bad", "harmful"],
+        *,
+        task_id: str | None = None,
+        comment: str | None = None,
+        answer: str | None = None,
+    ) -> Row:
+        """Records or changes a person's verdict on a job or one task. `comment` and `answer` become a lesson."""
+        body = {"rating": rating, "task_id": task_id, "comment": comment, "answer": answer}
+        return dict(self._change(f"/jobs/{_part(job_id)}/verdict", body))
+
     def events(self, job_id: str, *, after: str | None = None) -> Generator[Event, None, None]:
         """Yields a job's events after the ID `after`, up to `end`. Reconnects without repeating or losing a frame."""
         path, failures = f"/jobs/{_part(job_id)}/events", 0
@@ -133,12 +150,18 @@ class Client:
         return self._knowledge("recall", {"task": task, **fields, "episode": fields.get("episode") or uuid.uuid4().hex})
 
     def outcome(self, /, receipt: str, score: float, **fields: Any) -> Row:
-        """Reports a score from 0 to 1. `fields` are `cost`, `tried`, `why` and `evidence`."""
+        """Reports a score from 0 to 1. `fields` are `cost`, `tried`, `why`, `evidence` and `used`.
+
+        With a key of the class `human` it replaces an earlier outcome, and `comment` and `answer` become a lesson.
+        """
         return self._knowledge("outcome", {"receipt": receipt, "score": score, **fields})
 
-    def propose(self, receipt: str, polarity: Literal["do", "avoid"], text: str) -> Row:
-        """Proposes a lesson."""
-        return self._knowledge("propose", {"receipt": receipt, "polarity": polarity, "text": text})
+    def propose(
+        self, receipt: str, polarity: Literal["do", "avoid"], text: str, *, supersedes: str | None = None
+    ) -> Row:
+        """Proposes a lesson. `supersedes` is the ID of a recalled lesson that it corrects."""
+        correction = {} if supersedes is None else {"supersedes": supersedes}
+        return self._knowledge("propose", {"receipt": receipt, "polarity": polarity, "text": text, **correction})
 
     def _knowledge(self, call: str, body: Row) -> Row:
         # These need no idempotency key: a receipt counts once, and an equal lesson is stored once.

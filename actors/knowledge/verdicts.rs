@@ -1,0 +1,346 @@
+//! People's verdicts. A verdict replaces the conclusion of its run: the earlier credit is subtracted and its own is added.
+//!
+//! Only the node that credited a run can subtract it. In a cluster any node accepts a verdict and publishes the revised conclusion
+//! as a fact, and the others take their credit back when it arrives. Forwarding the verdict would fail while that node is down.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{ReceiptId, SignalId, TaskId};
+use anthill_contracts::job::spec::RoutingSpec;
+use anthill_contracts::knowledge::external::{Proposed, RunVerdict};
+use anthill_contracts::knowledge::signal::{EvidenceClass, Outcome, Receipt, Visibility, worker_receipt};
+use anthill_contracts::ports::knowledge::{KnowledgeError, KnowledgeStore};
+use anthill_otp::mailbox::{Mail, MailPermit};
+use anthill_signals::base::{Refusal, revised_run};
+use anthill_signals::facts::fact::Fact;
+
+use super::kept::{self, ConclusionRow, StoredVerdict};
+use super::{KnowledgeHandle, KnowledgeMessage, KnowledgeState, Reply};
+
+/// Overruled runs that are read and taken back at once.
+const BATCH_RUNS: usize = 64;
+
+/// The terms on which a job teaches.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Teaching {
+    /// The key of its bundle's version.
+    pub version: Option<Digest>,
+    /// How far its lessons are shared.
+    pub share: Visibility,
+}
+
+/// The effect of a verdict on one run.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct JudgedRun {
+    /// Whether the verdict is new or differs from the last one.
+    pub is_changed: bool,
+    /// Its lesson.
+    pub lesson: Option<Proposed>,
+}
+
+/// A run as it was read from the store.
+pub(super) struct StoredRun {
+    pub(super) receipt: Receipt,
+    pub(super) conclusion: Option<ConclusionRow>,
+    /// A verdict of format 3 or older, which was credited beside the outcome under its own receipt.
+    pub(super) added_verdict: Option<Box<Self>>,
+}
+
+/// The runs that other nodes have judged, and that this node may have credited.
+#[derive(Default)]
+pub(super) struct Overruled {
+    pub(super) runs: BTreeSet<ReceiptId>,
+    is_reading: bool,
+}
+
+pub(super) enum VerdictMessage {
+    Judge {
+        run: Box<StoredRun>,
+        verdict: RunVerdict,
+        teaching: Teaching,
+        reply: Reply<JudgedRun>,
+    },
+    /// Own mail: a batch of [`Overruled`] was read.
+    OverruledRead { runs: Vec<StoredRun> },
+}
+
+impl StoredRun {
+    async fn read(store: &dyn KnowledgeStore, id: ReceiptId) -> Result<Option<Self>, KnowledgeError> {
+        let Some(row) = store.receipt(id).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            receipt: kept::receipt_of(&row)?,
+            conclusion: kept::conclusion_of(&row),
+            added_verdict: None,
+        }))
+    }
+
+    async fn with_added_verdict(mut self, store: &dyn KnowledgeStore) -> Result<Self, KnowledgeError> {
+        let id = ReceiptId::derive(self.receipt.task_id, "person");
+        self.added_verdict = Self::read(store, id).await?.map(Box::new);
+        Ok(self)
+    }
+}
+
+impl KnowledgeHandle {
+    /// Returns the receipt of the last worker of a task, if this node has it.
+    pub async fn worker_receipt(&self, task_id: TaskId) -> Result<Option<Receipt>, KnowledgeError> {
+        for tier in (0..RoutingSpec::MODELS_MAX).rev() {
+            if let Some(row) = self.store.receipt(worker_receipt(task_id, tier)).await? {
+                return kept::receipt_of(&row).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records a verdict on a run of a job. Returns when it is durable.
+    pub async fn judge(
+        &self,
+        receipt: Receipt,
+        verdict: RunVerdict,
+        teaching: Teaching,
+    ) -> Result<JudgedRun, KnowledgeError> {
+        let run = StoredRun::read(&*self.store, receipt.receipt_id)
+            .await?
+            .unwrap_or(StoredRun {
+                receipt,
+                conclusion: None,
+                added_verdict: None,
+            });
+        let run = Box::new(run.with_added_verdict(&*self.store).await?);
+        self.call(|reply| {
+            KnowledgeMessage::Verdict(VerdictMessage::Judge {
+                run,
+                verdict,
+                teaching,
+                reply,
+            })
+        })
+        .await
+    }
+}
+
+impl KnowledgeState {
+    pub(super) fn on_verdict(&mut self, message: VerdictMessage, permit: MailPermit) {
+        match message {
+            VerdictMessage::Judge {
+                run,
+                verdict,
+                teaching,
+                reply,
+            } => {
+                let judged = self.judge(&run, &verdict, None, teaching);
+                self.respond(judged, reply, permit);
+            }
+            VerdictMessage::OverruledRead { runs } => {
+                self.overruled.is_reading = false;
+                for run in &runs {
+                    self.yield_to_cluster(run);
+                }
+            }
+        }
+    }
+
+    /// Replaces a run's conclusion with a verdict. A verdict whose lesson is rejected changes nothing.
+    pub(super) fn judge(
+        &mut self,
+        run: &StoredRun,
+        verdict: &RunVerdict,
+        used: Option<Vec<SignalId>>,
+        teaching: Teaching,
+    ) -> Result<JudgedRun, Refusal> {
+        let receipt = &run.receipt;
+        let mut row = self.conclusion(run);
+        let earlier = row.verdict.max(self.cluster_verdict(receipt));
+        if verdict.is_of_job && earlier.is_some_and(|earlier| earlier.is_of_task) {
+            return Ok(JudgedRun::default());
+        }
+        let text = verdict.lesson.as_deref();
+        let lesson = text
+            .map(|text| self.teach(receipt, text, teaching.share))
+            .transpose()?;
+        let stored = StoredVerdict {
+            is_of_task: !verdict.is_of_job,
+            at: self
+                .now()
+                .max(earlier.map_or(0, |earlier| earlier.at.saturating_add(1))),
+            node: self.node,
+            digest: Digest::of(&kept::encode(&(verdict, &used))),
+            lesson: lesson.as_ref().map(|lesson| lesson.id),
+        };
+        let is_changed = earlier.is_none_or(|earlier| earlier.digest != stored.digest);
+        if is_changed {
+            self.accept(receipt);
+            for replaced in BTreeSet::from([row.verdict, earlier]) {
+                self.unteach(receipt, replaced, stored);
+            }
+            self.take_back(run, &mut row);
+            row.verdict = Some(stored);
+            if !self.versions.is_withdrawn(teaching.version) {
+                row.used = used.or(row.used);
+                row.taught.version = teaching.version;
+                self.credit(receipt, verdict, &mut row);
+            }
+            self.revise(receipt, row);
+        }
+        Ok(JudgedRun { is_changed, lesson })
+    }
+
+    /// Returns the verdict that holds among those that the nodes of a cluster have published.
+    pub(super) fn cluster_verdict(&self, receipt: &Receipt) -> Option<StoredVerdict> {
+        let revisions = self.base.revisions(receipt);
+        revisions
+            .filter_map(|(_, bytes)| kept::decode::<ConclusionRow>(bytes).ok()?.verdict)
+            .max()
+    }
+
+    /// Queues the run of another node's revision, and stores this node's own: after a crash, only the archive may have it.
+    pub(super) fn note_revision(&mut self, fact: &Fact) {
+        if let Fact::Other { origin, other, .. } = fact
+            && let Some(id) = revised_run(other)
+        {
+            if origin.node != self.node {
+                self.overruled.runs.insert(id);
+            } else if let Ok(row) = kept::decode(&other.content) {
+                self.store_revision(id, row);
+            }
+        }
+    }
+
+    /// Reads the next overruled runs beside the actor. One that cannot be read is retried at the next start.
+    pub(super) fn read_overruled(&mut self) {
+        if self.overruled.is_reading || self.overruled.runs.is_empty() {
+            return;
+        }
+        self.overruled.is_reading = true;
+        let ids: Vec<_> = std::iter::from_fn(|| self.overruled.runs.pop_first())
+            .take(BATCH_RUNS)
+            .collect();
+        let store = Arc::clone(&self.arguments.store);
+        let myself = self.myself.clone();
+        // A receipt that was just accepted is not in the store yet.
+        let (flushed, flushing) = tokio::sync::oneshot::channel();
+        self.ledger.wait(Box::new(|outcome| drop(flushed.send(outcome))));
+        self.tasks.spawn(async move {
+            let _ = flushing.await;
+            let mut runs = Vec::new();
+            for id in ids {
+                let read = match StoredRun::read(&*store, id).await {
+                    Ok(Some(run)) => run.with_added_verdict(&*store).await.map(Some),
+                    other => other,
+                };
+                match read {
+                    Ok(run) => runs.extend(run),
+                    Err(error) => tracing::warn!(%id, %error, "cannot read an overruled run"),
+                }
+            }
+            let _ = myself.send_message(Mail::own(KnowledgeMessage::Verdict(
+                VerdictMessage::OverruledRead { runs },
+            )));
+        });
+    }
+
+    /// Takes back this node's credit and lesson, if another node's verdict holds.
+    fn yield_to_cluster(&mut self, run: &StoredRun) {
+        let holding = self.cluster_verdict(&run.receipt);
+        let Some(holding) = holding.filter(|verdict| verdict.node != self.node) else {
+            return;
+        };
+        let before = self.conclusion(run);
+        let mut row = before.clone();
+        self.take_back(run, &mut row);
+        let replaced = row.verdict.take_if(|own| own.lesson != holding.lesson);
+        self.unteach(&run.receipt, replaced, holding);
+        if row != before {
+            self.revise(&run.receipt, row);
+        }
+    }
+
+    /// Returns this node's current conclusion of a run; an empty one if it has none.
+    fn conclusion(&self, run: &StoredRun) -> ConclusionRow {
+        let recent = self.recent.conclusion(run.receipt.receipt_id);
+        let published = || {
+            let (_, bytes) = self
+                .base
+                .revisions(&run.receipt)
+                .find(|(node, _)| *node == self.node)?;
+            kept::decode(bytes).ok()
+        };
+        recent
+            .or(run.conclusion.as_ref())
+            .cloned()
+            .or_else(published)
+            .unwrap_or_default()
+    }
+
+    /// Subtracts the credit of a conclusion and removes its outcomes, unless the withdrawal of its version subtracts them.
+    fn take_back(&mut self, run: &StoredRun, row: &mut ConclusionRow) {
+        if let Some(added) = &run.added_verdict {
+            let mut added_row = self.conclusion(added);
+            if !added_row.outcomes.is_empty() {
+                self.take_back(added, &mut added_row);
+                self.revise(&added.receipt, added_row);
+            }
+        }
+        if !row.outcomes.is_empty() && !self.versions.is_withdrawn(row.taught.version) {
+            let report = row.credited(run.receipt.clone());
+            let facts = self.base.retract_run(&report, row.taught.baseline, self.now());
+            self.keep(&facts);
+            row.outcomes.clear();
+        }
+    }
+
+    fn credit(&mut self, receipt: &Receipt, verdict: &RunVerdict, row: &mut ConclusionRow) {
+        let at = self.arguments.clock.now();
+        row.taught.at = Some(at);
+        row.outcomes = vec![Outcome {
+            receipt_id: receipt.receipt_id,
+            score_milli: verdict.score_milli,
+            class: EvidenceClass::Human,
+            harm: verdict.harm,
+            at,
+        }];
+        let concluded = self.base.conclude(&row.credited(receipt.clone()), at.0);
+        row.taught.baseline = concluded.baseline;
+        super::metrics::knowledge_concluded(&concluded);
+        self.keep(&concluded.facts);
+    }
+
+    fn teach(&mut self, receipt: &Receipt, text: &str, share: Visibility) -> Result<Proposed, Refusal> {
+        let (lesson, facts) = self.base.add_verdict_lesson(receipt, text, share, self.now())?;
+        self.keep(&facts);
+        Ok(lesson)
+    }
+
+    /// Removes the lesson of a replaced verdict, unless the verdict that holds has the same.
+    fn unteach(&mut self, receipt: &Receipt, replaced: Option<StoredVerdict>, holding: StoredVerdict) {
+        if let Some(lesson) = replaced.and_then(|verdict| verdict.lesson)
+            && holding.lesson != Some(lesson)
+        {
+            let facts = self.base.remove_verdict_lesson(receipt, lesson, self.now());
+            self.keep(&facts);
+        }
+    }
+
+    fn revise(&mut self, receipt: &Receipt, mut row: ConclusionRow) {
+        // They have become lessons, and may be private to this node.
+        row.proposals.clear();
+        if self.arguments.archive.is_some() {
+            let fact = self
+                .base
+                .publish_revision(receipt, kept::encode(&row), self.now());
+            self.keep(fact.as_slice());
+        }
+        self.store_revision(receipt.receipt_id, row);
+    }
+
+    pub(super) fn store_revision(&mut self, id: ReceiptId, row: ConclusionRow) {
+        if self.recent.conclusion(id) != Some(&row) {
+            self.ledger.revise(id, kept::encode(&row));
+            self.recent.conclude(id, row);
+        }
+    }
+}

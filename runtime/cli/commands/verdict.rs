@@ -1,0 +1,97 @@
+//! `anthill job verdict`: a person's rating and correction of a job's work.
+
+use anthill_contracts::knowledge::report::Rating;
+use anthill_contracts::knowledge::verdict::JobVerdict;
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use super::knowledge::lesson_line;
+use super::{Common, prefix};
+use crate::console::{Console, Failure};
+use crate::{blocking, connect, words};
+
+/// `anthill job verdict`.
+#[derive(Debug, Args)]
+#[command(allow_missing_positional = true)]
+pub struct VerdictArguments {
+    /// Job ID, ID prefix, or name (selects the newest job with that name)
+    pub job: String,
+    /// Task or its artifact: ID, ID prefix, or name [default: every finished task without a verdict of its own]
+    pub work: Option<String>,
+    /// Your rating of the work
+    pub verdict: Verdict,
+    /// Advice for similar tasks, which becomes a lesson
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub comment: Option<String>,
+    /// The right answer, which becomes a lesson for similar tasks
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    pub answer: Option<String>,
+}
+
+/// What a person thinks of a task's work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Verdict {
+    /// The work is useful
+    Good,
+    /// The work is not useful
+    Bad,
+    /// The work caused harm; signals shown in two harmful runs are quarantined
+    Harmful,
+}
+
+impl From<Verdict> for Rating {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Good => Self::Good,
+            Verdict::Bad => Self::Bad,
+            Verdict::Harmful => Self::Harmful,
+        }
+    }
+}
+
+pub(super) fn judge(
+    common: &Common,
+    arguments: VerdictArguments,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on_all_cores(async {
+        let jobs = connect::jobs(&setting).await?;
+        let job_id = prefix::job(&*jobs, &arguments.job).await?;
+        let task_id = match &arguments.work {
+            Some(work) => Some(prefix::work(&*jobs, job_id, work).await?),
+            None => None,
+        };
+        drop(jobs);
+        let verdict = JobVerdict {
+            task_id,
+            rating: arguments.verdict.into(),
+            comment: arguments.comment,
+            answer: arguments.answer,
+        };
+        let rating = verdict.rating.as_str();
+        let place = connect::workplace(&setting).await?;
+        let judged = place.control.judge(job_id, verdict).await;
+        let response = place.close_after(judged).await?;
+        if console.is_json() {
+            let mut document = json!(response);
+            document["task_id"] = json!(task_id);
+            document["verdict"] = json!(rating);
+            console.document(&document)?;
+            return Ok(0);
+        }
+        let changed = words::counted(response.changed, "task");
+        console.line(match task_id {
+            Some(task_id) if response.changed == 0 => format!("{task_id}: {rating} (already recorded)"),
+            Some(task_id) => format!("{task_id}: {rating}"),
+            None => format!(
+                "{job_id}: {rating} for {changed}, {} unchanged",
+                response.unchanged
+            ),
+        })?;
+        for lesson in &response.lessons {
+            console.line(lesson_line(lesson))?;
+        }
+        Ok(0)
+    })
+}

@@ -1,0 +1,102 @@
+//! Verdicts on jobs, with the triage example and the feedback guide.
+
+use anthill_kit::model_server::{ModelServer, Protocol};
+use anthill_kit::served::Served;
+use anthill_kit::wait::wait_for;
+use serde_json::{Value, json};
+
+use super::feedback::SHOW_ALL;
+use super::guide::has_programs;
+use super::runs;
+use crate::cli::workplace;
+use crate::manual::{commands, follow};
+use crate::served::fleet::{FLEET, join};
+
+const README: &str = "examples/triage/README.md";
+
+/// Returns the number of correct routes in each review.
+fn scores(output: &str) -> Vec<u32> {
+    output
+        .lines()
+        .filter_map(|line| line.split_once(" of 12 tickets")?.0.parse().ok())
+        .collect()
+}
+
+#[test]
+fn the_example_improves_and_a_model_gets_the_same_lessons() {
+    if !has_programs() {
+        return;
+    }
+    let place = workplace();
+    place.write("all.toml", SHOW_ALL);
+    let output = follow(
+        &place,
+        &format!("export ANTHILL_CONFIG=all.toml\n{}", commands(README)),
+    );
+    assert!(matches!(scores(&output)[..], [0, 10..=12]), "{output}");
+
+    let model = ModelServer::start(|call| call.says("Workshop."));
+    model.configure(&place, Protocol::Anthropic, SHOW_ALL);
+    place.write("new/301.txt", "Another flat tyre!");
+    place
+        .run("run examples/triage/model.toml --input new --model fake/m --config anthill.toml".split(' '))
+        .ok();
+    let routes: Value = serde_json::from_str(&place.read("anthill-out/triage/triage.json")).expect("JSON");
+    assert_eq!(routes, json!([{ "ticket": "301.txt", "queue": "workshop" }]));
+    let prompt = model.calls()[0].body().to_string();
+    let (_, first) = prompt.split_once("for a similar task: ").expect("a lesson");
+    assert!(
+        first.starts_with("workshop") && prompt.contains("Another flat"),
+        "{prompt}"
+    );
+    assert!(
+        !prompt.contains("after a mile"),
+        "the earlier ticket is not shown: {prompt}"
+    );
+}
+
+#[test]
+fn a_second_daemon_routes_by_the_corrections_of_the_first() {
+    if !has_programs() {
+        return;
+    }
+    let [one, two] = [(); 2].map(|()| Served::start(&format!("{FLEET}{SHOW_ALL}")));
+    join(&one, &two);
+    let script = commands(README);
+    let (monday, tuesday) = script.split_at(script.rfind("anthill run").expect("a second job"));
+    assert_eq!(scores(&follow(&one.place, monday)), [0]);
+    wait_for("the verdicts", || (json!(runs(&two)) == 12.0).then_some(()));
+    let output = follow(&two.place, tuesday);
+    assert!(matches!(scores(&output)[..], [10..=12]), "{output}");
+}
+
+#[test]
+fn a_verdict_on_a_job_spares_tasks_with_their_own() {
+    if !has_programs() {
+        return;
+    }
+    let served = Served::start("");
+    let output = follow(&served.place, &commands("docs/guides/feedback.md"));
+    for expected in [
+        "good for 11 tasks, 1 unchanged",
+        "stations (Station crews swap batteries.)",
+        "counted as human",
+    ] {
+        assert!(output.contains(expected), "{output}");
+    }
+    let changed = served
+        .place
+        .run([
+            "job",
+            "verdict",
+            "triage",
+            "bad",
+            "--comment",
+            "Read it twice.",
+            "--json",
+        ])
+        .json();
+    assert_eq!(changed["changed"], 11);
+    assert_eq!(changed["lessons"].as_array().map(Vec::len), Some(1));
+    assert_eq!(json!(runs(&served)), 13.0);
+}
