@@ -32,3 +32,18 @@ def test_the_gain_of_outside_agents_is_shown(daemon: Daemon, page: Page) -> None
     page.locator("#by-kind").get_by_role("link", name="sums").click()
     expect(page.locator("#over-time")).to_contain_text("Only sums")
     expect(page.locator("#over-time tbody")).to_contain_text("too little data")
+
+
+def test_the_score_follows_a_changed_verdict(daemon: Daemon, page: Page) -> None:
+    daemon.start("[knowledge]\ncontrol_share = 0.0")
+    checker = daemon.key("default", evidence="verifier")
+    person = daemon.key("default", evidence="human")
+    for _ in range(2):
+        receipt = daemon.api("knowledge/recall", {"task": "Add."}, checker)["receipt"]
+        daemon.api("knowledge/outcome", {"receipt": receipt, "score": 1}, checker)
+    sign_in(page, f"{daemon.url}/console/knowledge", person)
+    expect(page.locator("#advice")).to_contain_text("The control group is off")
+    for score, mean in [(0, 50), (0.5, 75)]:
+        daemon.api("knowledge/outcome", {"receipt": receipt, "score": score}, person)
+        page.reload()
+        expect(page.locator(".stats")).to_contain_text(f"lessons{mean} % 2 runs")
