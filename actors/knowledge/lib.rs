@@ -41,6 +41,7 @@ use withdrawal::WithdrawalMessage;
 
 mod archive;
 mod arguments;
+mod backlog;
 mod bundle_versions;
 mod cuts;
 mod exchange;
@@ -221,6 +222,7 @@ impl Actor for KnowledgeActor {
         state.keep(&upgraded);
         state.overruled.runs.extend(state.base.revised_elsewhere());
         state.read_overruled();
+        state.embed_backlog().await;
         state.flush();
         state.begin_ticking();
         state.begin_exchange();

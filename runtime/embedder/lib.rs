@@ -79,6 +79,10 @@ impl Embedder for StaticEmbedder {
     fn maker(&self) -> String {
         format!("model2vec/{}", self.digest)
     }
+
+    fn is_in_process(&self) -> bool {
+        true
+    }
 }
 
 /// Returns one more than the largest token ID of a `tokenizer.json`.

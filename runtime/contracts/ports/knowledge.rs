@@ -37,6 +37,11 @@ pub trait Embedder: Send + Sync {
 
     /// What makes them: directions of two makers cannot be compared, and those of one maker can be kept.
     fn maker(&self) -> String;
+
+    /// Returns whether the model runs in this process, and is fast enough for a start to wait for it.
+    fn is_in_process(&self) -> bool {
+        false
+    }
 }
 
 /// One row of facts: a key that sorts, and a value that only the knowledge itself understands.

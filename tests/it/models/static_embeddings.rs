@@ -152,3 +152,23 @@ fn dimensions_need_a_provider() {
             .contains("needs a `provider`")
     );
 }
+
+#[test]
+fn a_command_without_a_daemon_embeds_stored_lessons_with_the_current_model() {
+    let place = Workplace::default();
+    place.write("etc/anthill.toml", config("./tiny"));
+    contribute_lessons(&place);
+    place
+        .run([
+            "knowledge",
+            "contribute",
+            "general",
+            "--do",
+            "Only unknown words.",
+        ])
+        .ok();
+    for (topics, lesson) in [(TOPICS, LESSONS[0]), (["apples truck", "lorry"], LESSONS[1])] {
+        write_model(&place, "etc/tiny", &topics);
+        assert_eq!(first_lesson(&place).as_deref(), Some(lesson));
+    }
+}
