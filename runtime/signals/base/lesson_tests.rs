@@ -208,7 +208,7 @@ fn a_convention_is_discovered_among_specific_lessons_and_reaches_another_node() 
         let mut other = Agent::new(node + 100);
         other.pull(&agent);
         assert!(
-            other.reach(TASK, convention) > 55,
+            other.reach(TASK, convention) > 85,
             "{node}: {:?}",
             other.row(convention)
         );

@@ -100,14 +100,14 @@ pub struct Replica {
     params: Params,
     logs: Logs,
     cells: Cells,
-    signals: SharedMap<Proposed>,
+    signals: SharedMap<SignalId, Proposed>,
     scopes: BTreeMap<ScopeId, Claims<(Stamp, ScopePath)>>,
     scope_cells: BTreeMap<ScopeId, Claims<ScopeCell>>,
     aliases: BTreeMap<Alias, Claims<(Stamp, ())>>,
     tombs: BTreeMap<Target, Claims<(Stamp, Tomb)>>,
     others: Others,
     /// The signals of each scope tree.
-    trees: BTreeSet<(ScopeId, SignalId)>,
+    trees: SharedMap<(ScopeId, SignalId)>,
     /// The signals whose body is an action.
     actions: BTreeSet<SignalId>,
     /// The signals that each job proposed. Copies for reports lack it.
@@ -280,8 +280,11 @@ impl Replica {
 
     /// Returns the signals of a scope tree, by ID.
     pub fn tree(&self, tree: ScopeId) -> impl Iterator<Item = &Arc<Signal>> {
-        let ids = self.trees.range((tree, FIRST_ID)..=(tree, LAST_ID));
-        ids.filter_map(|(_, id)| self.signal(*id))
+        let ids = self
+            .trees
+            .starting_at((tree, FIRST_ID))
+            .take_while(move |((of, _), ())| *of == tree);
+        ids.filter_map(|((_, id), ())| self.signal(*id))
     }
 
     /// Returns the signals whose body is an action, by ID.
@@ -542,13 +545,13 @@ impl Replica {
         entries
     }
 
-    /// Returns a copy for reports, without the undo log and the order of the streams.
+    /// Returns a copy for reports, without the undo log and the order of the streams. It shares signals, evidence and notes.
     #[must_use]
     pub fn for_reading(&self) -> Self {
         Self {
             params: self.params.clone(),
             logs: self.logs.without_entries(),
-            cells: self.cells.clone(),
+            cells: self.cells.for_reading(),
             signals: self.signals.clone(),
             scopes: self.scopes.clone(),
             scope_cells: self.scope_cells.clone(),

@@ -42,6 +42,10 @@ const BUSY_RUNS: f64 = 12.0;
 /// Slots that conventions can take from matches.
 const CONVENTION_SLOTS: u32 = 3;
 
+/// The propensities from which a shortlisted lesson is retried even if few tasks fail, and from which it has a slot of its own.
+const PROMISING_FROM: f64 = 0.7;
+const LIKELY_FROM: f64 = 0.95;
+
 /// In a named kind with no more lessons than this, each of them may be a convention.
 const SMALL_KIND_MAX: usize = 16;
 
@@ -237,7 +241,7 @@ impl<'a> LessonSelector<'a> {
             .iter()
             .filter_map(|id| self.weigh_convention(*id, MARGIN, matches));
         let (unproven, mut conventions): (Vec<_>, Vec<_>) =
-            weighed.partition(|one| one.priority == Priority::Unproven);
+            weighed.partition(|one| one.priority == Priority::Unproven && one.propensity < LIKELY_FROM);
         let runs = credit::outcomes(&self.reading, scope);
         let failures = ((runs.n - runs.y) / (runs.n + 2.0)).max(self.held.params.probation_share);
         // A task that nothing matches may not belong to the kind at all.
@@ -247,7 +251,9 @@ impl<'a> LessonSelector<'a> {
             failures
         };
         let retry = unproven.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
-        conventions.extend(retry.filter(|one| one.propensity > 0.7 || self.chance(b"retry") < share));
+        conventions.extend(retry.filter(|one| {
+            (one.propensity > PROMISING_FROM && !matches.is_empty()) || self.chance(b"retry") < share
+        }));
         if self.chance(b"sample") < share {
             // Other lessons gather runs as matches, so a convention is among those with the fewest.
             let new = sample

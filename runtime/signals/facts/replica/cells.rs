@@ -3,13 +3,13 @@
 //! Most of a replica is cells, so their key is kept once for all origins and an origin is a number of four bytes. The
 //! choice rejected was one map over (key, origin), which pays for the key with every origin.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Origin;
 
 use super::log::{Item, Logs, node_share};
-use super::shared::SharedVec;
+use super::shared::{SharedMap, SharedVec};
 use crate::facts::fact::{Cell, CellKey, Stamp, Sums};
 
 /// Most origins whose evidence of one key is kept.
@@ -93,15 +93,26 @@ pub(super) type Place = Result<usize, usize>;
 /// All the evidence.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cells {
+    /// Speeds up `by_signal`. Empty in a copy for reports.
     index: HashMap<CellKey, u32>,
     slots: SharedVec<Slot>,
     free: Vec<u32>,
     /// One set of pairs: a list for each signal would be an allocation for each.
-    by_signal: BTreeSet<(SignalId, u32)>,
+    by_signal: SharedMap<(SignalId, u32)>,
     count: usize,
 }
 
 impl Cells {
+    /// Returns a copy that shares the evidence. No cell may be added to it.
+    pub(super) fn for_reading(&self) -> Self {
+        Self {
+            slots: self.slots.clone(),
+            by_signal: self.by_signal.clone(),
+            count: self.count,
+            ..Self::default()
+        }
+    }
+
     /// Every key, in no order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &CellKey> {
         let filled = self.slots.iter().filter(|slot| !slot.cells.is_empty());
@@ -123,6 +134,9 @@ impl Cells {
 
     /// The slot of a key.
     pub(super) fn slot(&self, key: &CellKey) -> Option<u32> {
+        if self.index.is_empty() {
+            return self.slots_of(key.signal).find(|slot| self.key_of(*slot) == key);
+        }
         self.index.get(key).copied()
     }
 
@@ -246,24 +260,24 @@ impl Cells {
         held.cells = Vec::new();
         held.streams = Vec::new();
         let key = held.key;
-        if self.index.remove(&key).is_none() {
+        if !self.by_signal.remove((key.signal, slot)) {
             return;
         }
         self.free.push(slot);
-        self.by_signal.remove(&(key.signal, slot));
+        self.index.remove(&key);
     }
 
     /// Every slot that is in use.
     pub(super) fn slots(&self) -> Vec<u32> {
-        let mut slots: Vec<u32> = self.index.values().copied().collect();
+        let mut slots: Vec<u32> = self.by_signal.iter().map(|((_, slot), ())| *slot).collect();
         slots.sort_unstable();
         slots
     }
 
     /// Slots of a signal.
     pub(super) fn slots_of(&self, signal: SignalId) -> impl Iterator<Item = u32> + '_ {
-        let slots = self.by_signal.range((signal, 0)..=(signal, u32::MAX));
-        slots.map(|(_, slot)| *slot)
+        let slots = self.by_signal.starting_at((signal, 0));
+        slots.map_while(move |((of, slot), ())| (*of == signal).then_some(*slot))
     }
 
     /// Bytes that they take, spare room and the allocator's own words included.

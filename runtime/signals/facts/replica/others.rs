@@ -4,7 +4,7 @@
 //! node, and one origin must not fill what all of them share. Beside the facts stands whom they are about, so that
 //! erasing a signal costs what was said of it and not a look at everything.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anthill_contracts::id::{JobId, SignalId};
@@ -12,6 +12,7 @@ use anthill_contracts::knowledge::signal::Origin;
 
 use super::Entry;
 use super::claims::{Claims, Order, Stamped};
+use super::shared::SharedMap;
 use crate::facts::fact::{Other, OtherId, Stamp, TALLY_KIND};
 use crate::facts::notes;
 use crate::params::Params;
@@ -42,8 +43,8 @@ pub(super) type Carried = (Stamp, Arc<Other>);
 /// All of them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Others {
-    claims: BTreeMap<OtherId, Claims<Carried>>,
-    by_signal: BTreeSet<(SignalId, OtherId, Origin)>,
+    claims: SharedMap<OtherId, Claims<Carried>>,
+    by_signal: SharedMap<(SignalId, OtherId, Origin)>,
     by_origin: BTreeMap<Origin, usize>,
     bytes: usize,
 }
@@ -51,7 +52,7 @@ pub(super) struct Others {
 impl Others {
     /// One origin's value of a name.
     pub(super) fn get(&self, id: OtherId, origin: Origin) -> Option<&Carried> {
-        self.claims.get(&id)?.get(origin)
+        self.claims.get(id)?.get(origin)
     }
 
     /// All names and who wrote them, in order.
@@ -67,7 +68,7 @@ impl Others {
     }
 
     pub(super) fn starting_at(&self, first: OtherId) -> impl Iterator<Item = (OtherId, Origin, &Carried)> {
-        self.claims.range(first..).flat_map(|(id, claims)| {
+        self.claims.starting_at(first).flat_map(|(id, claims)| {
             let claims = claims.all().iter();
             claims.map(|(origin, carried)| (*id, *origin, carried))
         })
@@ -77,7 +78,7 @@ impl Others {
     pub(super) fn about(&self, signal: SignalId, kind: u8) -> impl Iterator<Item = Entry> + '_ {
         let least = OtherId { kind, hash: [0; 16] };
         let from = (signal, least, Origin::default());
-        let about = self.by_signal.range(from..);
+        let about = self.by_signal.starting_at(from).map(|(key, ())| key);
         about
             .take_while(move |(of, _, _)| *of == signal)
             .map(|(_, id, origin)| Entry::Other(*id, *origin))
@@ -115,7 +116,7 @@ impl Others {
     pub(super) fn settle(&mut self, origin: Origin, stamp: Stamp, other: &Other) -> Order {
         let id = other.id();
         let before = self.held_bytes(id, origin);
-        let claims = self.claims.entry(id).or_default();
+        let claims = self.claims.get_or_default(id);
         let order = claims.settle(origin, (stamp, Arc::new(other.clone())));
         self.count(origin, before, self.held_bytes(id, origin));
         if let Some(signal) = other.about {
@@ -135,14 +136,14 @@ impl Others {
 
     /// Drops one origin's value. Answers the stamp that it had.
     pub(super) fn remove(&mut self, id: OtherId, origin: Origin) -> Option<Stamp> {
-        let claims = self.claims.get_mut(&id)?;
+        let claims = self.claims.get_mut(id)?;
         let (stamp, other) = claims.get(origin)?.clone();
         claims.remove(origin);
         if claims.all().is_empty() {
-            self.claims.remove(&id);
+            self.claims.remove(id);
         }
         if let Some(signal) = other.about {
-            self.by_signal.remove(&(signal, id, origin));
+            self.by_signal.remove((signal, id, origin));
         }
         self.count(origin, bytes_of(&other), 0);
         Some(stamp)

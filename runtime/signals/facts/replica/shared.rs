@@ -1,11 +1,8 @@
 //! Collections whose copies share their content in small pieces, so that copying a replica does not stall its owner. A write
 //! copies only the piece that it changes, and only while a copy exists.
 
-use std::collections::BTreeMap;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
-
-use anthill_contracts::id::SignalId;
 
 /// Elements per piece of a [`SharedVec`].
 const PIECE: usize = 16;
@@ -53,60 +50,105 @@ impl<T: Clone> IndexMut<usize> for SharedVec<T> {
     }
 }
 
-/// An ordered map. IDs are hashes, so their first 12 bits divide it evenly.
-#[derive(Debug, Clone, Default)]
-pub(super) struct SharedMap<V> {
-    pieces: BTreeMap<u16, Arc<Vec<(SignalId, V)>>>,
+/// A piece of a [`SharedMap`] with this many entries is split.
+const MAP_PIECE_MAX: usize = if cfg!(test) { 4 } else { 128 };
+
+type MapPiece<K, V> = Arc<Vec<(K, V)>>;
+
+/// An ordered map, or without values an ordered set.
+#[derive(Debug, Clone)]
+pub(super) struct SharedMap<K, V = ()> {
+    /// Each piece after the least key that belongs in it. Smaller keys belong in the first.
+    pieces: Vec<(K, MapPiece<K, V>)>,
     len: usize,
 }
 
-impl<V: Clone + Default> SharedMap<V> {
-    pub(super) const fn len(&self) -> usize {
-        self.len
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &(SignalId, V)> {
-        self.pieces.values().flat_map(|piece| piece.iter())
-    }
-
-    pub(super) fn get(&self, id: SignalId) -> Option<&V> {
-        let piece = self.pieces.get(&prefix(id))?;
-        Some(&piece[find(piece, id).ok()?].1)
-    }
-
-    pub(super) fn get_mut(&mut self, id: SignalId) -> Option<&mut V> {
-        let piece = self.pieces.get_mut(&prefix(id))?;
-        let place = find(piece, id).ok()?;
-        Some(&mut Arc::make_mut(piece)[place].1)
-    }
-
-    pub(super) fn get_or_default(&mut self, id: SignalId) -> &mut V {
-        let piece = Arc::make_mut(self.pieces.entry(prefix(id)).or_default());
-        let place = find(piece, id).unwrap_or_else(|place| {
-            piece.insert(place, (id, V::default()));
-            self.len += 1;
-            place
-        });
-        &mut piece[place].1
-    }
-
-    pub(super) fn remove(&mut self, id: SignalId) {
-        if let Some(piece) = self.pieces.get_mut(&prefix(id))
-            && let Ok(place) = find(piece, id)
-        {
-            Arc::make_mut(piece).remove(place);
-            self.len -= 1;
+impl<K, V> Default for SharedMap<K, V> {
+    fn default() -> Self {
+        Self {
+            pieces: Vec::new(),
+            len: 0,
         }
     }
 }
 
-fn prefix(id: SignalId) -> u16 {
-    let [first, second, ..] = *id.as_bytes();
-    u16::from_be_bytes([first, second]) >> 4
-}
+impl<K: Ord + Copy, V: Clone + Default> SharedMap<K, V> {
+    pub(super) const fn len(&self) -> usize {
+        self.len
+    }
 
-fn find<V>(piece: &[(SignalId, V)], id: SignalId) -> Result<usize, usize> {
-    piece.binary_search_by_key(&id, |(id, _)| *id)
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        self.pieces.iter().flat_map(|(_, piece)| piece.iter())
+    }
+
+    /// Returns the entries from a key on.
+    pub(super) fn starting_at(&self, key: K) -> impl Iterator<Item = &(K, V)> {
+        let (piece, Ok(mut skipped) | Err(mut skipped)) = self.find(key);
+        self.pieces[piece..]
+            .iter()
+            .flat_map(move |(_, piece)| &piece[std::mem::take(&mut skipped)..])
+    }
+
+    pub(super) fn get(&self, key: K) -> Option<&V> {
+        let (piece, place) = self.find(key);
+        place.ok().map(|place| &self.pieces[piece].1[place].1)
+    }
+
+    pub(super) fn get_mut(&mut self, key: K) -> Option<&mut V> {
+        let (piece, place) = self.find(key);
+        place
+            .ok()
+            .map(|place| &mut Arc::make_mut(&mut self.pieces[piece].1)[place].1)
+    }
+
+    pub(super) fn get_or_default(&mut self, key: K) -> &mut V {
+        self.insert(key);
+        self.get_mut(key).expect("it was just inserted")
+    }
+
+    /// Adds a key with the default value, unless it is present.
+    pub(super) fn insert(&mut self, key: K) {
+        let (piece, Err(place)) = self.find(key) else {
+            return;
+        };
+        if self.pieces.is_empty() {
+            self.pieces.push((key, Arc::default()));
+        }
+        let (least, entries) = &mut self.pieces[piece];
+        *least = key.min(*least);
+        let entries = Arc::make_mut(entries);
+        entries.insert(place, (key, V::default()));
+        self.len += 1;
+        if entries.len() == MAP_PIECE_MAX {
+            let upper = entries.split_off(MAP_PIECE_MAX / 2);
+            self.pieces.insert(piece + 1, (upper[0].0, Arc::new(upper)));
+        }
+    }
+
+    /// Removes a key, and returns whether it was present.
+    pub(super) fn remove(&mut self, key: K) -> bool {
+        let (piece, Ok(place)) = self.find(key) else {
+            return false;
+        };
+        let entries = Arc::make_mut(&mut self.pieces[piece].1);
+        entries.remove(place);
+        if entries.is_empty() {
+            self.pieces.remove(piece);
+        }
+        self.len -= 1;
+        true
+    }
+
+    fn find(&self, key: K) -> (usize, Result<usize, usize>) {
+        let piece = self
+            .pieces
+            .partition_point(|(least, _)| *least <= key)
+            .saturating_sub(1);
+        let place = self.pieces.get(piece).map_or(Err(0), |(_, entries)| {
+            entries.binary_search_by(|(held, _)| held.cmp(&key))
+        });
+        (piece, place)
+    }
 }
 
 #[cfg(test)]

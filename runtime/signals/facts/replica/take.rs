@@ -440,7 +440,7 @@ impl Replica {
         }
         match &fact {
             Fact::Signal { signal, .. } if self.signals.get(signal.id).is_none() => {
-                self.trees.remove(&(ScopeId::tree_of(&signal.scope), signal.id));
+                self.trees.remove((ScopeId::tree_of(&signal.scope), signal.id));
                 self.actions.remove(&signal.id);
             }
             Fact::Alias { alias, .. } if !self.aliases.contains_key(alias) => {

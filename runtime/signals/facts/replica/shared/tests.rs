@@ -2,12 +2,16 @@
 
 use proptest::prelude::*;
 
+use std::collections::BTreeMap;
+
+use anthill_contracts::id::SignalId;
+
 use super::*;
 
 proptest! {
     #[test]
     fn they_act_like_plain_ones_and_copies_do_not_change(steps in prop::collection::vec((0..3_u8, 0..40_u8, 0..3_u8), 0..120)) {
-        let (mut map, mut list) = (SharedMap::<u32>::default(), SharedVec::default());
+        let (mut map, mut list) = (SharedMap::<SignalId, u32>::default(), SharedVec::default());
         let (mut plain_map, mut plain_list) = (BTreeMap::<SignalId, u32>::new(), Vec::new());
         let mut copies = Vec::new();
         for (step, (verb, high, low)) in (0..).zip(steps) {
@@ -27,6 +31,7 @@ proptest! {
                 ),
             }
             prop_assert_eq!(map.get(id), plain_map.get(&id));
+            prop_assert!(map.starting_at(id).map(|(id, value)| (id, value)).eq(plain_map.range(id..)));
             list.push(step);
             plain_list.push(step);
             let place = usize::from(high) % list.len();
