@@ -188,7 +188,8 @@ impl KnowledgeBase {
     /// Takes signals out of use for a tenant's fleet, with everything that was made of them. They stay readable for
     /// the record; with [`Why::Erasure`] their content goes, too.
     pub fn revoke(&mut self, what: &Revocation, why: Why, tenant: u128, now: u64) -> Revoked {
-        let revoked = self.held.revoke(what, why, tenant, now);
+        let mut revoked = self.held.revoke(what, why, tenant, now);
+        revoked.facts.extend(self.erase_inherited_tasks(now));
         self.views.clear();
         revoked
     }

@@ -1,7 +1,7 @@
 //! Maintains the shortlist of lessons that may be conventions of their kind.
 //!
-//! A recall cannot weigh every lesson of a large kind. A lesson is listed when a task that it did not match went well with it, or
-//! when several tasks taught it, and stays while its measured effect is among the best.
+//! A recall cannot weigh every lesson of a large kind. A lesson is listed when a task that it did not match went well with it, when
+//! it matches much of its kind, or when several tasks taught it. It stays while its measured effect is among the best.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use anthill_contracts::knowledge::signal::SignalState;
 
 use super::KnowledgeBase;
 use super::holdings::Holdings;
-use crate::beliefs::contrast::{Contrast, MARGIN, Role};
+use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::lifecycle;
 use crate::beliefs::view::BeliefCache;
 use crate::facts::fact::{Fact, ScopeId, Sums};
@@ -36,16 +36,11 @@ pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId
         .copied()
         .chain((!listed.contains(&lesson)).then_some(lesson));
     let all = all.filter(|id| held.is_in_use(*id, view.own().tenant));
-    let mut ranked: Vec<_> = all
-        .map(|id| {
-            (
-                Contrast::of(&reading, id, Role::Convention)
-                    .gain(&held.params)
-                    .above(MARGIN),
-                id,
-            )
-        })
-        .collect();
+    let promise = |id| {
+        let contrast = Contrast::as_convention(&reading, id);
+        contrast.gain(&held.params).above(contrast.worthwhile_gain())
+    };
+    let mut ranked: Vec<_> = all.map(|id| (promise(id), id)).collect();
     ranked.retain(|(helps, _)| *helps >= PROMISING_FROM);
     ranked.sort_by(|a, b| b.0.total_cmp(&a.0).then((b.1 == lesson).cmp(&(a.1 == lesson))));
     let mut best: Vec<SignalId> = ranked.into_iter().take(SHORTLIST_MAX).map(|(_, id)| id).collect();

@@ -7,7 +7,7 @@ use anthill_contracts::id::{JobId, SignalId};
 use super::learn::Learner;
 use super::{KnowledgeBase, Refusal, conventions};
 use crate::beliefs::pins;
-use crate::facts::fact::{Fact, Other};
+use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::notes::{self, TASK, TASK_BYTES_MAX};
 
 /// Most tasks of one lesson on one node. A further one replaces the oldest.
@@ -47,10 +47,12 @@ impl Learner<'_> {
             return Vec::new();
         }
         let is_repeated = !own.is_empty();
-        let oldest = own.iter().min_by_key(|note| (!note.content.is_empty(), note.at));
+        let reusable = own.iter().filter(|note| note.key.starts_with(lesson.as_bytes()));
+        let oldest = reusable.min_by_key(|note| (!note.content.is_empty(), note.at));
+        let hash = blake3::hash(&[&now.to_le_bytes(), task.as_bytes()].concat());
         let key = match oldest.filter(|note| note.content.is_empty() || own.len() >= TASKS_MAX) {
             Some(note) => note.key.clone(),
-            None => blake3::hash(&[&now.to_le_bytes(), task.as_bytes()].concat()).as_bytes()[..8].to_vec(),
+            None => [lesson.as_bytes(), &hash.as_bytes()[..8]].concat(),
         };
         let note = Other {
             key,
@@ -125,6 +127,43 @@ impl KnowledgeBase {
             facts.extend(self.held.note(tenant, note, now));
         }
         self.held.reindex(to);
+        facts
+    }
+
+    /// Withdraws the tasks that lessons on this node have inherited from erased ones.
+    pub(super) fn erase_inherited_tasks(&mut self, now: u64) -> Vec<Fact> {
+        let replica = &self.held.replica;
+        let is_erased = |id| {
+            replica
+                .tomb(Target::Signal(id))
+                .is_some_and(|tomb| tomb.why == Why::Erasure)
+        };
+        if !replica.tombs().any(|tomb| tomb.why == Why::Erasure) {
+            return Vec::new();
+        }
+        let own = replica
+            .others(TASK)
+            .filter(|(origin, note)| origin.node == self.held.node && !note.content.is_empty());
+        let due = own.filter(|(_, note)| notes::ids(&note.key).any(is_erased));
+        let due: Vec<_> = due
+            .map(|(origin, note)| {
+                (
+                    origin.tenant,
+                    Other {
+                        content: Vec::new(),
+                        ..note.clone()
+                    },
+                )
+            })
+            .collect();
+        let lessons: BTreeSet<SignalId> = due.iter().filter_map(|(_, note)| note.about).collect();
+        let facts = due
+            .into_iter()
+            .filter_map(|(tenant, note)| self.held.note(tenant, note, now))
+            .collect();
+        for lesson in lessons {
+            self.held.reindex(lesson);
+        }
         facts
     }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::holdings::{Holdings, tokens};
 use super::views::Views;
 use super::{Counts, conventions};
-use crate::beliefs::contrast::Role;
+use crate::beliefs::contrast::{Role, is_widespread};
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::beliefs::{credit, votes, writers};
 use crate::choice::outage::Outage;
@@ -184,9 +184,8 @@ impl Learner<'_> {
     /// Records what a run says about the writer of its first lesson, about unchecked lessons and about possible conventions.
     fn review_lessons(&mut self, view: &BeliefCache, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
         let tenant = view.own().tenant;
-        let usual = credit::outcomes(&self.held.reading(view, run.now), run.scope)
-            .mean()
-            .unwrap_or(0.0);
+        let kind = credit::outcomes(&self.held.reading(view, run.now), run.scope);
+        let usual = kind.mean().unwrap_or(0.0);
         let shown = run.shown.iter().filter(|shown| shown.kept && !shown.own);
         let lessons = shown.filter_map(|shown| Some((shown.signal, shown.lesson?)));
         if let Some((id, first)) = lessons.clone().find(|(_, lesson)| lesson.credit > 0.0) {
@@ -208,7 +207,7 @@ impl Learner<'_> {
             if lesson.credit > 0.5 {
                 facts.extend(self.mark_checked(id, tenant, run.now));
             }
-            if lesson.role == Role::Convention {
+            if lesson.role == Role::Convention || is_widespread(&self.held.reading(view, run.now), id) {
                 facts.extend(conventions::nominate(self.held, view, id, run.now));
             }
         }
@@ -259,7 +258,16 @@ impl Learner<'_> {
                     concluded.signals.push(contributed.signal);
                     concluded.facts.extend(contributed.facts);
                     let tenant = Origin::tenant_number(&receipt.tenant);
-                    let task = receipt.task_text().unwrap_or_default();
+                    // A task travels as far as its lesson, which another job may have shared.
+
+                    let may_link = conclusion.share != Visibility::Private
+                        || self
+                            .held
+                            .replica
+                            .claims(contributed.signal)
+                            .all(|claim| claim.share == Visibility::Private);
+
+                    let task = receipt.task_text().filter(|_| may_link).unwrap_or_default();
                     concluded.facts.extend(self.link_task(
                         contributed.signal,
                         tenant,

@@ -2,7 +2,9 @@
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::knowledge::external::RecallQuery;
-use anthill_contracts::knowledge::signal::{Polarity, Proposal, SignalBody, Trigger, Visibility};
+use anthill_contracts::knowledge::signal::{
+    EvidenceClass, Polarity, Proposal, SignalBody, Trigger, Visibility,
+};
 
 use super::external::tests::{NOW, base, conclude, tenant};
 use super::*;
@@ -258,6 +260,11 @@ fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
             .any(|fact| String::from_utf8_lossy(&codec::row(fact).1).contains("parcel"))
     };
     assert!(has_task(agent.base.facts()) && !has_task(agent.base.shared(tenant())));
+    let heir = agent.teach("Ask the carrier first.");
+    agent
+        .base
+        .supersede(lesson, heir, tenant(), agent.now)
+        .expect("both are lessons");
     agent
         .base
         .revoke(&Revocation::Signal(lesson), Why::Erasure, tenant(), agent.now);
@@ -390,6 +397,70 @@ fn a_text_of_format_3_keeps_its_id_and_its_revocation_but_not_its_variants() {
             ["Run git branch -d.", "Run git branch -D."]
                 .map(|text| agent.contribute(text, |_| {}).is_revoked),
             [true, false]
+        );
+    }
+}
+
+#[test]
+fn a_correction_that_adds_a_word_is_shown() {
+    let mut agent = Agent::new(1);
+    agent.teach("Refund orders within thirty days of delivery.");
+    let correction = agent.teach("Refund unopened orders within thirty days of delivery.");
+    assert!(agent.reach("Refund my order.", correction) > 90);
+}
+
+#[test]
+fn closer_matches_do_not_crowd_out_a_convention() {
+    for node in 1..=10 {
+        let mut agent = Agent::new(node);
+        let convention = agent.teach("Give the warehouse of a parcel as a code.");
+        for round in 0..2 {
+            let successes = (0..150)
+                .filter(|_| agent.run(TASK, |shown| f64::from(shown.contains(&convention))))
+                .count();
+            assert!(successes > 120, "{node}, {round}: {successes}");
+            for number in 0..20 {
+                agent.teach(&format!("{TASK} {number}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn more_conventions_than_slots_are_learned_together() {
+    for node in 1..=10 {
+        let mut agent = Agent::new(node);
+        for number in 0..5 {
+            agent.teach(&topic(number));
+        }
+        let results: Vec<bool> = (0..300)
+            .map(|_| agent.run(TASK, |shown| f64::from(shown.len() == 5)))
+            .collect();
+        let late = results[200..].iter().filter(|succeeded| **succeeded).count();
+        assert!(late > 75, "{node}: {late}");
+    }
+}
+
+#[test]
+fn a_convention_with_a_small_graded_gain_stays_when_its_kind_grows() {
+    for node in 1..=10 {
+        let mut agent = Agent::new(node);
+        let convention = agent.teach(RULE);
+        for _ in 0..200 {
+            let receipt = agent.recall(TASK);
+            let score = if shown(&receipt).is_empty() { 800 } else { 900 };
+            agent.base.conclude(
+                &tests::conclusion(&receipt, score, EvidenceClass::Test),
+                agent.now,
+            );
+        }
+        for number in 0..20 {
+            agent.teach(&topic(number));
+        }
+        assert!(
+            agent.reach(TASK, convention) > 80,
+            "{node}: {:?}",
+            agent.row(convention).gain
         );
     }
 }

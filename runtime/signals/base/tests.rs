@@ -90,7 +90,7 @@ fn option(model: &str) -> ModelOption {
     }
 }
 
-fn conclusion(receipt: &Receipt, score_milli: u16, class: EvidenceClass) -> RunReport {
+pub(super) fn conclusion(receipt: &Receipt, score_milli: u16, class: EvidenceClass) -> RunReport {
     RunReport {
         receipt: receipt.clone(),
         outcomes: vec![Outcome {

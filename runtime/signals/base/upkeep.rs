@@ -122,7 +122,7 @@ impl KnowledgeBase {
         if !tombs.is_empty() {
             self.views.clear();
         }
-        [tombs, self.renew_notes(now)].concat()
+        [tombs, self.erase_inherited_tasks(now), self.renew_notes(now)].concat()
     }
 
     /// Returns the tenants whose turn it is.

@@ -6,6 +6,7 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
 
+use super::credit;
 use super::evidence::Evidence;
 use super::posterior::{Posterior, noise};
 use super::view::Reading;
@@ -25,8 +26,8 @@ const RUNS_MIN: f64 = 2.0;
 /// The probability from which an effect counts as proven.
 const PROVEN_FROM: f64 = 0.97;
 
-/// A smaller effect justifies neither a slot in every prompt of a large kind nor a quarantine.
-pub const MARGIN: f64 = 0.1;
+/// A smaller loss does not justify a quarantine.
+const MARGIN: f64 = 0.1;
 
 /// The share of runs from which a lesson is withheld when it has suddenly stopped working.
 const RETEST_SHARE: f64 = 0.4;
@@ -80,7 +81,7 @@ impl Contrast {
             .filter(|(origin, _)| origin.tenant == view.own().tenant)
         {
             let cell = cell.brought_to(reading.by.now, reading.by.params);
-            let believed = |n: u32, y: u32| {
+            let believed = |Sums { n, y, adv }| {
                 let share = if origin == view.own() {
                     fixed::ONE
                 } else {
@@ -88,14 +89,37 @@ impl Contrast {
                 };
                 let weight = fixed::to_f64(share) * fixed::to_f64(view.weight(origin));
                 let [n, y] = [n, y.min(n)].map(|sum| weight * fixed::to_f64(sum.into()));
-                Evidence { n, y, adv: 0.0 }.at_most(WINDOW_RUNS)
+                Evidence {
+                    n,
+                    y,
+                    adv: weight * fixed::to_f64(adv),
+                }
+                .at_most(WINDOW_RUNS)
             };
-            sum.with = sum.with.plus(believed(cell.slow.n, cell.slow.y));
-            sum.without = sum.without.plus(believed(cell.held_n, cell.held_y));
-            sum.recent = sum.recent.plus(believed(cell.fast.n, cell.fast.y));
+            sum.with = sum.with.plus(believed(cell.slow));
+            sum.without = sum.without.plus(believed(Sums {
+                n: cell.held_n,
+                y: cell.held_y,
+                adv: 0,
+            }));
+            sum.recent = sum.recent.plus(believed(cell.fast));
             sum.shown = sum.shown.saturating_add(cell.total);
         }
         sum
+    }
+
+    /// Reads a lesson's comparison as a convention. Until that is measured, a widespread match has its other one added.
+    pub fn as_convention(reading: &Reading<'_>, lesson: SignalId) -> Self {
+        let own = Self::of(reading, lesson, Role::Convention);
+        if own.is_measured() || !is_widespread(reading, lesson) {
+            return own;
+        }
+        let matched = Self::of(reading, lesson, Role::Match);
+        Self {
+            with: own.with.plus(matched.with),
+            without: own.without.plus(matched.without),
+            ..own
+        }
     }
 
     /// Returns the estimate of the effect.
@@ -104,7 +128,11 @@ impl Contrast {
             (Some(with), Some(without)) => {
                 let variance =
                     noise(self.with, params) / self.with.n + noise(self.without, params) / self.without.n;
-                (with - without, variance.recip())
+                let graded = self.with.adv / ((self.with.n + 1.0) * noise(self.with, params));
+                (
+                    with - without,
+                    (variance * (1.0 - graded.clamp(0.0, 0.9))).recip(),
+                )
             }
             _ => (0.0, 0.0),
         };
@@ -115,6 +143,13 @@ impl Contrast {
             runs: self.shown.into(),
             seen,
         }
+    }
+
+    /// Returns the gain that justifies a slot in every prompt of a large kind. It is smaller where little is left to gain.
+    pub fn worthwhile_gain(&self) -> f64 {
+        MARGIN
+            .min((1.0 - self.with.plus(self.without).mean().unwrap_or(0.0)) / 4.0)
+            .max(0.02)
     }
 
     /// Returns whether both groups have enough runs to compare.
@@ -148,12 +183,24 @@ impl Contrast {
     }
 }
 
+/// Returns whether a lesson has matched at least a quarter of the tasks of its kind.
+pub fn is_widespread(reading: &Reading<'_>, lesson: SignalId) -> bool {
+    let scope = reading
+        .replica
+        .signal(lesson)
+        .map(|lesson| ScopeId::of(&lesson.scope));
+    scope.is_some_and(|scope| {
+        reading.slow(lesson, scope).n >= (credit::outcomes(reading, scope).n / 4.0).max(4.0)
+    })
+}
+
 /// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson.
+/// In place of advantages it sums `y(1 - y)`, by which graded scores vary less than passes and failures.
 pub fn record(cell: &mut Cell, is_shown: bool, propensity: f64, y: f64) {
     let other_choice = if is_shown { 1.0 - propensity } else { propensity };
     let weight = other_choice / propensity.max(1.0 - propensity);
     let add = |sums: Sums| {
-        let sums = sums.with_weight(weight, y, 0.0);
+        let sums = sums.with_weight(weight, y, y * (1.0 - y));
         sums.scaled((WINDOW_RUNS / fixed::to_f64(sums.n.into())).min(1.0))
     };
     if is_shown {

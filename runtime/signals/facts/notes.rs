@@ -9,7 +9,8 @@ use anthill_contracts::knowledge::signal::Origin;
 use super::fact::{Other, ScopeId};
 use super::replica::Replica;
 
-/// A task that taught a lesson. The key is arbitrary, and the content the job's ID and the masked task.
+/// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the lesson
+/// that it taught first, from which others may have inherited it.
 pub const TASK: u8 = 145;
 
 /// The lesson that supersedes this one. The content is the time of the decision and that lesson's ID, if there is one.

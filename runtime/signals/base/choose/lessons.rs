@@ -14,7 +14,7 @@ use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState}
 use super::{Choice, Room, Selection};
 use crate::base::conventions::SHORTLIST_MAX;
 use crate::base::holdings::Holdings;
-use crate::beliefs::contrast::{Contrast, MARGIN, Role};
+use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::evidence::Evidence;
 use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::Reading;
@@ -36,15 +36,21 @@ const CREDIT_MIN: f64 = 0.1;
 /// A match is shown to at least this share of its tasks until it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
 
-/// A match with this many runs is withheld more often until its effect is measured.
+/// A match with this many runs is withheld more often until it has as many without it, or its effect is clear.
 const BUSY_RUNS: f64 = 12.0;
 
 /// Slots that conventions can take from matches.
 const CONVENTION_SLOTS: u32 = 3;
 
-/// The propensities from which a shortlisted lesson is retried even if few tasks fail, and from which it has a slot of its own.
+/// The propensity from which a shortlisted lesson is retried even if few tasks fail.
 const PROMISING_FROM: f64 = 0.7;
-const LIKELY_FROM: f64 = 0.95;
+
+/// The probability of a gain from which a convention keeps a slot.
+const LIKELY_FROM: f64 = 0.85;
+
+/// The same for one that has had this many runs, since a small gain takes long to prove.
+const ESTABLISHED_FROM: f64 = 0.7;
+const ESTABLISHED_RUNS: u32 = 100;
 
 /// In a named kind with no more lessons than this, each of them may be a convention.
 const SMALL_KIND_MAX: usize = 16;
@@ -74,11 +80,18 @@ struct Candidate {
     priority: Priority,
 }
 
+/// The size of a kind, which decides how much a convention must gain.
+#[derive(Clone, Copy)]
+enum KindSize {
+    Small,
+    Large,
+}
+
 /// The order in which candidates get room.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
     Pinned,
-    Proven,
+    Likely,
     Unproven,
 }
 
@@ -90,33 +103,55 @@ impl<'a> LessonSelector<'a> {
             .filter_map(|(lesson, relevance)| self.weigh_match(lesson, *relevance))
             .collect();
         self.rank(&mut matches);
+        let reserved = CONVENTION_SLOTS.min(self.room.slots / 2);
+        let fair = self.in_turn(&matches);
+        let mut taken = BTreeMap::new();
+        let pinned = pins::all(&self.held.replica, self.reading.by.view.own().tenant);
+        for candidate in matches.iter().filter(|one| one.priority == Priority::Pinned) {
+            self.take(*candidate, &mut taken);
+        }
+        let pinned: Vec<Candidate> = pinned
+            .into_iter()
+            .filter_map(|id| self.weigh_convention(id, KindSize::Small, &[]))
+            .collect();
+        for candidate in pinned.iter().chain(fair.first()) {
+            self.take(*candidate, &mut taken);
+        }
+        let reserved_tokens = self.room.tokens / 3;
+        for candidate in &fair {
+            let tokens = u32::from(self.choice.considered[candidate.place].tokens);
+            if self.room.slots <= reserved || self.room.tokens < reserved_tokens + tokens {
+                break;
+            }
+            self.take(*candidate, &mut taken);
+        }
         let mut conventions = self.conventions(&matches);
         self.rank(&mut conventions);
         conventions.sort_by_key(|one| one.priority);
-        let pinned = conventions.partition_point(|one| one.priority == Priority::Pinned);
-        let reserved = CONVENTION_SLOTS.min(self.room.slots.div_ceil(2)) as usize;
-        let (first, rest) = conventions.split_at(conventions.len().min(pinned + reserved));
-        let order = matches
+        // A kind may need more conventions at once than have slots of their own.
+        let tries_all = self.chance(b"all") < self.failure_rate(ScopeId::of(self.query.scope));
+        let wanted = (0..)
+            .zip(&conventions)
+            .filter(|(nth, one)| tries_all || *nth < CONVENTION_SLOTS || one.priority == Priority::Likely);
+        for candidate in conventions
             .iter()
-            .chain(first)
-            .filter(|one| one.priority == Priority::Pinned);
-        let mut order: Vec<Candidate> = order.chain(matches.first()).copied().collect();
-        order.extend(first.iter().filter(|one| one.priority == Priority::Proven));
-        let fair = self.in_turn(&matches);
-        order.extend(fair.iter().take(reserved).chain(first).chain(&fair));
-        order.extend(rest.iter().filter(|one| one.priority == Priority::Proven));
-        let mut taken = BTreeSet::new();
-        for candidate in order {
-            self.take(candidate, &mut taken);
+            .take(reserved as usize)
+            .chain(&fair)
+            .chain(wanted.map(|(_, one)| one))
+        {
+            self.take(*candidate, &mut taken);
         }
         let mut best = None;
-        for candidate in matches
-            .iter()
-            .chain(&conventions)
-            .filter(|one| taken.remove(&one.place))
-        {
-            self.expose(candidate, &mut best);
+        for candidate in matches.iter().chain(&pinned).chain(&conventions) {
+            if taken.get(&candidate.place) == Some(&candidate.role) {
+                self.expose(candidate, &mut best);
+            }
         }
+    }
+
+    fn failure_rate(&self, scope: ScopeId) -> f64 {
+        let runs = credit::outcomes(&self.reading, scope);
+        (runs.n - runs.y) / (runs.n + 2.0)
     }
 
     /// Adds a lesson to the considered ones. Returns it as a candidate if it may be shown.
@@ -183,7 +218,7 @@ impl<'a> LessonSelector<'a> {
             };
             // A single failure may be the fault of the task or of the checker.
             let doubt = (1.0 - success).powi(2) * ((all.n - 1.0) / 2.0).clamp(0.0, 1.0);
-            let curiosity = if all.n >= BUSY_RUNS && !contrast.is_measured() {
+            let curiosity = if all.n >= BUSY_RUNS && contrast.without.n < BUSY_RUNS {
                 0.1
             } else {
                 0.0
@@ -197,13 +232,9 @@ impl<'a> LessonSelector<'a> {
         Some(candidate)
     }
 
-    /// Returns the pinned lessons, and the conventions of the task's kind and of the kinds above it.
+    /// Returns the conventions of the task's kind and of the kinds above it.
     fn conventions(&mut self, matches: &[Candidate]) -> Vec<Candidate> {
-        let pinned = pins::all(&self.held.replica, self.reading.by.view.own().tenant);
-        let mut conventions: Vec<Candidate> = pinned
-            .into_iter()
-            .filter_map(|id| self.weigh_convention(id, 0.0, matches))
-            .collect();
+        let mut conventions = Vec::new();
         let start = SignalId::of_parts(&[self.lot.as_bytes()]);
         for scope in self.query.scope.lineage() {
             let lessons = self.held.lessons_from(&scope, start, self.query);
@@ -212,7 +243,7 @@ impl<'a> LessonSelector<'a> {
                 conventions.extend(
                     sample
                         .into_iter()
-                        .filter_map(|id| self.weigh_convention(id, 0.0, matches)),
+                        .filter_map(|id| self.weigh_convention(id, KindSize::Small, matches)),
                 );
             } else {
                 conventions.extend(self.search_conventions(&scope, &sample, matches));
@@ -221,7 +252,7 @@ impl<'a> LessonSelector<'a> {
         conventions
     }
 
-    /// Returns the proven conventions of a large kind. The more of its tasks fail, the more often it adds one more lesson from
+    /// Returns the likely conventions of a large kind. The more of its tasks fail, the more often it adds one more lesson from
     /// the shortlist and one from the sample.
     fn search_conventions(
         &mut self,
@@ -234,16 +265,20 @@ impl<'a> LessonSelector<'a> {
         let scope = ScopeId::of(scope);
         let lists = notes::shortlists(replica, scope)
             .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
-        let listed: BTreeSet<SignalId> = lists
+        let mut listed: BTreeSet<SignalId> = lists
             .flat_map(|(_, list)| notes::ids(&list.content).take(SHORTLIST_MAX))
             .collect();
+        listed.retain(|id| {
+            replica
+                .signal(*id)
+                .is_some_and(|lesson| ScopeId::of(&lesson.scope) == scope)
+        });
         let weighed = listed
             .iter()
-            .filter_map(|id| self.weigh_convention(*id, MARGIN, matches));
+            .filter_map(|id| self.weigh_convention(*id, KindSize::Large, matches));
         let (unproven, mut conventions): (Vec<_>, Vec<_>) =
-            weighed.partition(|one| one.priority == Priority::Unproven && one.propensity < LIKELY_FROM);
-        let runs = credit::outcomes(&self.reading, scope);
-        let failures = ((runs.n - runs.y) / (runs.n + 2.0)).max(self.held.params.probation_share);
+            weighed.partition(|one| one.priority == Priority::Unproven);
+        let failures = self.failure_rate(scope).max(self.held.params.probation_share);
         // A task that nothing matches may not belong to the kind at all.
         let share = if matches.is_empty() {
             failures / 3.0
@@ -256,11 +291,9 @@ impl<'a> LessonSelector<'a> {
         }));
         if self.chance(b"sample") < share {
             // Other lessons gather runs as matches, so a convention is among those with the fewest.
-            let new = sample
-                .iter()
-                .filter(|id| !self.choice.considered.iter().any(|known| known.signal == **id));
+            let new = sample.iter().filter(|id| !listed.contains(id));
             let least = new.min_by_key(|id| replica.run_count(**id)).copied();
-            let sampled = least.and_then(|id| self.weigh_convention(id, MARGIN, matches));
+            let sampled = least.and_then(|id| self.weigh_convention(id, KindSize::Large, matches));
             conventions.extend(sampled.map(|one| Candidate {
                 propensity: 1.0,
                 ..one
@@ -269,44 +302,47 @@ impl<'a> LessonSelector<'a> {
         conventions
     }
 
-    /// Weighs a lesson that must gain more than `margin` to be a convention.
-    fn weigh_convention(&mut self, id: SignalId, margin: f64, matches: &[Candidate]) -> Option<Candidate> {
+    /// Weighs a lesson as a convention. It may be one of `matches` that closer ones have left no room.
+    fn weigh_convention(&mut self, id: SignalId, size: KindSize, matches: &[Candidate]) -> Option<Candidate> {
         let params = &self.held.params;
-        let contrast = Contrast::of(&self.reading, id, Role::Convention);
-        let priority = if contrast.helps(margin, params) {
-            Priority::Proven
-        } else {
-            Priority::Unproven
+        let mut candidate = match self.choice.considered.iter().position(|known| known.signal == id) {
+            Some(place) if self.choice.considered[place].verdict != Verdict::NoRoom => return None,
+            Some(place) => Candidate {
+                role: Role::Convention,
+                ..*matches.iter().find(|one| one.place == place)?
+            },
+            None => self.consider(self.held.usable_lesson(id, self.query)?, 0.0, Role::Convention)?,
         };
-        if let Some(place) = self.choice.signals.iter().position(|known| known.id == id) {
-            // A convention keeps its slot when it happens to be a weak match too.
-            let known = matches
-                .iter()
-                .find(|one| one.place == place && priority == Priority::Proven);
-            return known.map(|one| Candidate { priority, ..*one });
-        }
-        let mut candidate = self.consider(self.held.usable_lesson(id, self.query)?, 0.0, Role::Convention)?;
         if candidate.priority == Priority::Pinned {
             return Some(candidate);
         }
-        // Nothing can be measured before outcomes arrive.
-        let odds = if margin > 0.0 {
-            0.5
-        } else {
-            f64::from(contrast.shown.min(2)) / 6.0
+        let contrast = Contrast::as_convention(&self.reading, id);
+        let (odds, margin) = match size {
+            // Nothing can be measured before outcomes arrive.
+            KindSize::Small => (f64::from(contrast.shown.min(2)) / 6.0, 0.0),
+            KindSize::Large => (0.5, contrast.worthwhile_gain()),
         };
-        candidate.propensity = candidate
-            .propensity
-            .min(1.0 - contrast.withheld_share(odds, margin, params));
-        candidate.score = draw::normal(self.lot, id, &contrast.gain(params));
-        candidate.priority = priority;
-        let known = &mut self.choice.considered[candidate.place];
-        known.draw = candidate.score;
-        if contrast.harms(params) || candidate.propensity < 0.02 {
-            known.verdict = Verdict::BelowZero;
-            return None;
+        let gain = contrast.gain(params);
+        candidate.propensity =
+            (1.0 - params.audit_share).min(1.0 - contrast.withheld_share(odds, margin, params));
+        candidate.score = draw::normal(self.lot, id, &gain);
+        let likely_from = if contrast.shown >= ESTABLISHED_RUNS {
+            ESTABLISHED_FROM
+        } else {
+            LIKELY_FROM
+        };
+        if gain.above(margin) >= likely_from {
+            candidate.priority = Priority::Likely;
         }
-        Some(candidate)
+        let is_refuted = contrast.harms(params) || candidate.propensity < 0.02;
+        let known = &mut self.choice.considered[candidate.place];
+        if known.relevance == 0.0 {
+            known.draw = candidate.score;
+            if is_refuted {
+                known.verdict = Verdict::BelowZero;
+            }
+        }
+        (!is_refuted).then_some(candidate)
     }
 
     /// Sorts by score. Among equals the newer lesson comes first, since it may correct the older.
@@ -327,21 +363,23 @@ impl<'a> LessonSelector<'a> {
         [first, rest].concat()
     }
 
-    fn take(&mut self, candidate: Candidate, taken: &mut BTreeSet<usize>) {
+    fn take(&mut self, candidate: Candidate, taken: &mut BTreeMap<usize, Role>) {
         let known = &mut self.choice.considered[candidate.place];
         if known.verdict != Verdict::NoRoom || !self.room.fits(known.tokens) {
             return;
         }
+        // Only a consolidation counts: a lesson that merely resembles another may correct it.
+        let lesson = &self.choice.signals[candidate.place];
         let is_duplicate = |other: &usize| {
-            self.held
-                .replica
-                .are_linked(known.signal, self.choice.signals[*other].id)
+            let other = &self.choice.signals[*other];
+            (lesson.parents.contains(&other.id) || other.parents.contains(&lesson.id))
+                && self.held.replica.are_linked(lesson.id, other.id)
         };
-        if candidate.priority != Priority::Pinned && taken.iter().any(is_duplicate) {
+        if candidate.priority != Priority::Pinned && taken.keys().any(is_duplicate) {
             known.verdict = Verdict::SaidAlready;
             return;
         }
-        taken.insert(candidate.place);
+        taken.insert(candidate.place, candidate.role);
         if draw::uniform(*b"show", self.lot, known.signal) > candidate.propensity {
             known.verdict = Verdict::Withheld;
             return;
@@ -367,7 +405,11 @@ impl<'a> LessonSelector<'a> {
         self.choice.lessons.push(Selection {
             place: candidate.place,
             propensity: candidate.propensity,
-            credit: Some(if credit >= CREDIT_MIN { credit } else { 0.0 }),
+            credit: Some(if candidate.role == Role::Match && credit >= CREDIT_MIN {
+                credit
+            } else {
+                0.0
+            }),
             reason: match candidate.role {
                 Role::Match => SelectionReason::Drawn,
                 Role::Convention => SelectionReason::Convention,

@@ -371,9 +371,9 @@ impl Replica {
 
     /// Returns whether a fact's tenant has evicted its signal since the fact was written.
     fn is_evicted(&self, fact: &Fact) -> bool {
-        let is_eviction = matches!(fact, Fact::Other { other, .. } if other.kind == notes::EVICTION);
+        let is_decision = matches!(fact, Fact::Other { other, .. } if [notes::EVICTION, notes::SUCCESSOR, PIN_KIND].contains(&other.kind));
         let evicted_at = subject(fact).and_then(|id| self.evicted_at(id, fact.origin().tenant));
-        !is_eviction && evicted_at >= Some(fact.at())
+        !is_decision && evicted_at >= Some(fact.at())
     }
 
     /// Returns whether an origin should leave the rest of its stream to evidence and tombstones.
