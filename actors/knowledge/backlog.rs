@@ -19,15 +19,7 @@ impl KnowledgeState {
             return;
         };
         let wanted = self.base.without_vector(TEXTS_MAX, None);
-        // Background batches retry after a failure, and report it.
-        let (texts, Ok(vectors)) = meaning::of_signals(&*embedder, wanted).await else {
-            return;
-        };
-        // The zero vector of a text without known tokens would fail the whole batch.
-        let embedded = texts.into_iter().zip(vectors);
-        let (usable, nonzero): (Vec<_>, Vec<_>) = embedded
-            .filter(|(_, vector)| vector.iter().any(|value| *value != 0))
-            .unzip();
-        self.on_signals_embedded(&usable, Ok(nonzero));
+        let (texts, vectors) = meaning::of_signals(&*embedder, wanted).await;
+        self.on_signals_embedded(&texts, vectors);
     }
 }

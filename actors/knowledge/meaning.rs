@@ -143,7 +143,18 @@ impl Embedding {
     ) -> bool {
         self.under_way = None;
         self.after = signals.last().map(|(id, _)| *id);
-        let vectors = whole(vectors, signals.len());
+        // A text without known tokens has no direction. A vector of another size matches no task, so its keywords decide.
+        let or_placeholder = |numbers: Vec<i8>| {
+            if numbers.iter().all(|number| *number == 0) {
+                vec![1]
+            } else {
+                numbers
+            }
+        };
+        let vectors = whole(
+            vectors.map(|all| all.into_iter().map(or_placeholder).collect()),
+            signals.len(),
+        );
         metrics::knowledge_embedded("signal", &vectors, signals.len());
         match vectors {
             Ok(vectors) => {
@@ -180,7 +191,10 @@ pub(super) async fn of_signals(
     embedder: &dyn Embedder,
     wanted: Vec<(DocumentId, String)>,
 ) -> (Vec<(DocumentId, String)>, Result<Vec<Vec<i8>>, KnowledgeError>) {
-    let texts = wanted.iter().map(|(_, text)| text.clone()).collect();
+    let texts = wanted
+        .iter()
+        .map(|(_, text)| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned())
+        .collect();
     let answer = timeout(BATCH_DEADLINE, embedder.embed(texts)).await;
     (wanted, answer.unwrap_or(Err(KnowledgeError::Away)))
 }

@@ -53,7 +53,7 @@ pub struct EmbeddingsConfig {
     /// Number of dimensions to request from a provider, for models that support several. Default: the model's default.
     #[serde(default)]
     pub dimensions: Option<u32>,
-    /// Minimum cosine similarity, from 0 to 1, at which two texts are considered related. Models differ widely in how
+    /// Cosine, from 0 to 1, at which texts without common words are considered related. Models differ widely in how
     /// they score unrelated texts. Default: 0.5.
     #[serde(default)]
     pub similarity_min: Option<f64>,

@@ -28,7 +28,7 @@ use crate::choice::outage::Outage;
 use crate::choice::retrieval::{DocumentId, Vector};
 use crate::facts::exchange::Exchange;
 use crate::facts::fact::{Fact, Why};
-use crate::facts::notes::TASK_BYTES_MAX;
+use crate::facts::replica::notes::TASK_BYTES_MAX;
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 

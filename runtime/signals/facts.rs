@@ -8,7 +8,6 @@ pub mod fixed;
 #[cfg(test)]
 pub mod laws;
 pub mod lineage;
-pub mod notes;
 pub mod redact;
 pub mod replica;
 pub mod short;

@@ -13,8 +13,9 @@ use super::holdings::Holdings;
 use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::lifecycle;
 use crate::beliefs::view::BeliefCache;
+use crate::facts::dedup;
 use crate::facts::fact::{Fact, ScopeId, Sums};
-use crate::facts::{dedup, notes};
+use crate::facts::replica::notes;
 
 /// Most lessons on one origin's list for a scope.
 pub(super) const SHORTLIST_MAX: usize = 8;

@@ -8,7 +8,7 @@ use super::learn::Learner;
 use super::{KnowledgeBase, Refusal, conventions};
 use crate::beliefs::pins;
 use crate::facts::fact::{Fact, Other, Target, Why};
-use crate::facts::notes::{self, TASK, TASK_BYTES_MAX};
+use crate::facts::replica::notes::{self, TASK, TASK_BYTES_MAX};
 
 /// Most tasks of one lesson on one node. A further one replaces the oldest.
 const TASKS_MAX: usize = 2048;

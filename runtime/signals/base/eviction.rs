@@ -6,7 +6,8 @@ use anthill_contracts::knowledge::signal::Signal;
 use super::holdings::Holdings;
 use crate::beliefs::pins;
 use crate::facts::fact::{Fact, ScopeId};
-use crate::facts::{fixed, notes};
+use crate::facts::fixed;
+use crate::facts::replica::notes;
 
 /// One in this many lessons is evicted at once, because finding them reads the whole kind.
 const BATCH_DIVISOR: usize = 500;

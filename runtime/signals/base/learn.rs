@@ -184,7 +184,7 @@ impl Learner<'_> {
     /// Records what a run says about the writer of its first lesson, about unchecked lessons and about possible conventions.
     fn review_lessons(&mut self, view: &BeliefCache, run: &credit::Run<'_>, facts: &mut Vec<Fact>) {
         let tenant = view.own().tenant;
-        let kind = credit::outcomes(&self.held.reading(view, run.now), run.scope);
+        let kind = self.held.reading(view, run.now).outcomes(run.scope);
         let usual = kind.mean().unwrap_or(0.0);
         let shown = run.shown.iter().filter(|shown| shown.kept && !shown.own);
         let lessons = shown.filter_map(|shown| Some((shown.signal, shown.lesson?)));

@@ -10,7 +10,7 @@ use super::{Contribution, KnowledgeBase, Refusal};
 use crate::beliefs::pins;
 use crate::choice::hygiene;
 use crate::facts::fact::{Fact, Other};
-use crate::facts::notes::REVISION;
+use crate::facts::replica::notes::REVISION;
 
 /// The source of lessons that are made from verdicts.
 const VERDICT_SOURCE: &str = "verdict";

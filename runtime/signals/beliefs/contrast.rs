@@ -6,7 +6,6 @@
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
 
-use super::credit;
 use super::evidence::Evidence;
 use super::posterior::{Posterior, noise};
 use super::view::Reading;
@@ -189,9 +188,7 @@ pub fn is_widespread(reading: &Reading<'_>, lesson: SignalId) -> bool {
         .replica
         .signal(lesson)
         .map(|lesson| ScopeId::of(&lesson.scope));
-    scope.is_some_and(|scope| {
-        reading.slow(lesson, scope).n >= (credit::outcomes(reading, scope).n / 4.0).max(4.0)
-    })
+    scope.is_some_and(|scope| reading.slow(lesson, scope).n >= (reading.outcomes(scope).n / 4.0).max(4.0))
 }
 
 /// Adds a run with the outcome `y` to a comparison. `propensity` was the probability of showing the lesson.

@@ -14,8 +14,6 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Arm, BundleClass, EvidenceClass, Origin, Outcome};
 
 use super::contrast::{self, Role};
-use super::evidence::{Evidence, Total};
-use super::view::Reading;
 use crate::facts::fact::{CellKey, Fact, ScopeId, Sums};
 use crate::facts::fixed;
 use crate::facts::replica::Replica;
@@ -158,20 +156,6 @@ pub fn baseline(
         worth = params.backoff_runs;
     }
     mean
-}
-
-/// Returns the runs and outcomes of the reader's tenant in a scope.
-pub fn outcomes(reading: &Reading<'_>, scope: ScopeId) -> Evidence {
-    let by = reading.by;
-    let mut total = Total::default();
-    for (origin, cell) in reading
-        .replica
-        .scope_cells(scope)
-        .filter(|(origin, _)| origin.tenant == by.view.own().tenant)
-    {
-        total.add(cell.slow_at(by.now, by.params), by.view.weight(*origin));
-    }
-    total.evidence()
 }
 
 /// Runs of a scope and their outcomes beyond expectation, Q16.16. No run is taken to be further off than runs can be.

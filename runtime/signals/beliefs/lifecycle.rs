@@ -19,11 +19,12 @@ use anthill_contracts::knowledge::signal::{Origin, Polarity, Signal, SignalState
 use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
-use crate::beliefs::{credit, pins, regime};
+use crate::beliefs::{pins, regime};
 use crate::choice::route;
 use crate::facts::fact::{CellKey, ScopeId};
+use crate::facts::fixed;
 use crate::facts::replica::Replica;
-use crate::facts::{fixed, notes};
+use crate::facts::replica::notes;
 use crate::params::Params;
 
 /// Probability of a gain from which a signal is active.
@@ -355,7 +356,7 @@ impl Record {
         }
         let is_futile = self.n >= FUTILE_RUNS
             && self.y <= FUTILE_SUCCESS_MAX * self.n
-            && credit::outcomes(reading, ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
+            && reading.outcomes(ScopeId::of(&signal.scope)).mean() >= Some(KIND_SUCCESS_MIN);
         is_futile.then_some((SignalState::Quarantined, Reason::Futile))
     }
 

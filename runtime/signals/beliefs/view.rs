@@ -266,6 +266,20 @@ impl Reading<'_> {
         self.sums(signal, scope, Cell::fast_at)
     }
 
+    /// Returns the runs and outcomes of the reader's tenant in a scope.
+    pub fn outcomes(&self, scope: ScopeId) -> Evidence {
+        let by = self.by;
+        let mut total = Total::default();
+        for (origin, cell) in self
+            .replica
+            .scope_cells(scope)
+            .filter(|(origin, _)| origin.tenant == by.view.own().tenant)
+        {
+            total.add(cell.slow_at(by.now, by.params), by.view.weight(*origin));
+        }
+        total.evidence()
+    }
+
     /// What the signal is expected to add in a scope, leaning on the scopes above.
     pub fn posterior(&self, signal: SignalId, scope: ScopeId) -> Posterior {
         let mut scopes: Vec<ScopeId> = match self.replica.scope(scope) {

@@ -6,7 +6,8 @@ use anthill_contracts::knowledge::signal::{BundleClass, Origin, Signal};
 use super::evidence;
 use super::view::Reading;
 use crate::facts::fact::{CellKey, ScopeId};
-use crate::facts::{fixed, notes};
+use crate::facts::fixed;
+use crate::facts::replica::notes;
 
 /// The reach of an unchecked lesson, and of one that only another tenant has claimed.
 const LIMITED_SHARE: f64 = 0.5;

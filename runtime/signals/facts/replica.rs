@@ -37,6 +37,7 @@ mod changes;
 mod claims;
 mod history;
 mod log;
+pub mod notes;
 mod others;
 mod shared;
 mod take;

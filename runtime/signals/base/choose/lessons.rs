@@ -18,11 +18,11 @@ use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::evidence::Evidence;
 use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::Reading;
-use crate::beliefs::{credit, pins, writers};
+use crate::beliefs::{pins, writers};
 use crate::choice::draw::{self, Lot, chance};
 use crate::choice::retrieval::Query;
 use crate::facts::fact::ScopeId;
-use crate::facts::notes;
+use crate::facts::replica::notes;
 
 /// The power of the success rate by which relevance is multiplied. Larger values let luck outrank closer matches.
 const EVIDENCE_POWER: f64 = 0.2;
@@ -150,7 +150,7 @@ impl<'a> LessonSelector<'a> {
     }
 
     fn failure_rate(&self, scope: ScopeId) -> f64 {
-        let runs = credit::outcomes(&self.reading, scope);
+        let runs = self.reading.outcomes(scope);
         (runs.n - runs.y) / (runs.n + 2.0)
     }
 

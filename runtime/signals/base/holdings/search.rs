@@ -15,7 +15,7 @@ use crate::choice::retrieval::{DocumentId, Hidden, Index, Query, Vector};
 use crate::choice::{hygiene, route};
 use crate::facts::dedup::near::says_the_same;
 use crate::facts::fact::{Alias, Fact, Other, ScopeId};
-use crate::facts::notes;
+use crate::facts::replica::notes;
 use crate::facts::replica::{Earlier, Replica, Subject};
 
 /// The search structures of the trees that have been used.

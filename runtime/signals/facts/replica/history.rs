@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entry, FIRST_ID, Replica};
 use crate::facts::fact::{Cell, Fact, Other, ScopeCell, ScopeId};
-use crate::facts::notes::SHORTLIST;
+use crate::facts::replica::notes::SHORTLIST;
 
 /// The thing whose earlier value is recorded. Signals and embeddings are ordered by their scope tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -14,7 +14,7 @@ use super::Entry;
 use super::claims::{Claims, Order, Stamped};
 use super::shared::SharedMap;
 use crate::facts::fact::{Other, OtherId, Stamp, TALLY_KIND};
-use crate::facts::notes;
+use crate::facts::replica::notes;
 use crate::params::Params;
 
 /// Most bytes that facts of unknown kinds take in one replica, all together.

@@ -14,8 +14,8 @@ use crate::facts::fact::{
     Cell, CellKey, Fact, Other, PIN_KIND, ScopeId, Stamp, TALLY_KIND, Target, Tomb, VOTES_MAX, Why,
 };
 use crate::facts::fixed::HALF_LIVES_MAX;
-use crate::facts::notes;
 use crate::facts::replica::OtherId;
+use crate::facts::replica::notes;
 
 /// Evidence and signals that may have faded.
 #[derive(Debug, Clone, Default)]

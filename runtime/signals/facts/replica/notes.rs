@@ -6,8 +6,8 @@
 use anthill_contracts::id::{JobId, SignalId};
 use anthill_contracts::knowledge::signal::Origin;
 
-use super::fact::{Other, ScopeId};
-use super::replica::Replica;
+use super::Replica;
+use crate::facts::fact::{Other, ScopeId};
 
 /// A task that taught a lesson. The content is the job's ID and the masked task. The key starts with the ID of the lesson
 /// that it taught first, from which others may have inherited it.
