@@ -63,6 +63,14 @@ pub(super) enum ExternalMessage {
     },
 }
 
+/// The caller that proposes a lesson.
+#[derive(Clone, Copy)]
+struct Proposer<'a> {
+    name: &'a str,
+    /// Whether it is a checker, or a checker has reported on its task.
+    is_checked: bool,
+}
+
 /// A stored receipt.
 pub(super) struct Found {
     run: StoredRun,
@@ -115,6 +123,11 @@ impl KnowledgeHandle {
         let found = Box::new(found);
         self.send(|reply| ExternalMessage::Call { call, found, reply })
             .await
+    }
+
+    /// Returns the embedding of a task, if a model provides one in time.
+    pub async fn embed_task(&self, text: &str) -> Option<Vector> {
+        meaning::of_text(self.embedder.as_deref()?, text).await
     }
 
     /// Pins or unpins a lesson for a tenant.
@@ -274,6 +287,10 @@ impl KnowledgeState {
         if let Some(lesson) = not_shown(&call.request, receipt) {
             return ReceiptResult::NotShown(lesson);
         }
+        let proposer = Proposer {
+            name: &call.caller,
+            is_checked: is_counted || !call.is_agent,
+        };
         let result = match call.request {
             ReceiptRequest::Outcome {
                 verdict: Some(verdict),
@@ -310,10 +327,11 @@ impl KnowledgeState {
                 Ok(ReceiptResult::Outcome(counting, task_of(receipt)))
             }
             ReceiptRequest::Propose { polarity, text } => self
-                .propose(receipt, &call.caller, polarity, &text)
+                .propose(receipt, proposer, polarity, &text)
                 .map(ReceiptResult::Proposed),
-            ReceiptRequest::Supersede { polarity, text, old } => self
-                .propose(receipt, &call.caller, polarity, &text)
+            ReceiptRequest::Supersede { .. } if !proposer.is_checked => Ok(ReceiptResult::Rejected("`supersedes` needs a checker's key, or a receipt with a counted outcome; report the outcome first, or omit it".to_owned())),
+ReceiptRequest::Supersede { polarity, text, old } => self
+                .propose(receipt, proposer, polarity, &text)
                 .and_then(|new| {
                     let tenant = Origin::tenant_number(&receipt.tenant);
                     let facts = self.base.supersede(old, new.id, tenant, self.now())?;
@@ -327,19 +345,30 @@ impl KnowledgeState {
     fn propose(
         &mut self,
         receipt: &Receipt,
-        caller: &str,
+        proposer: Proposer<'_>,
         polarity: Polarity,
         text: &str,
     ) -> Result<Proposed, Refusal> {
         let origin = (&receipt.tenant, &receipt.scope, receipt.job_id);
-        let (taken, text) = self.base.propose(origin, (polarity, text), caller, self.now())?;
+        let (taken, text) = self
+            .base
+            .propose(origin, (polarity, text), proposer.name, self.now())?;
         self.keep(&taken.facts);
         let tenant = Origin::tenant_number(&receipt.tenant);
         let task = receipt.task_text().unwrap_or_default();
-        let link = self
-            .base
-            .link_task(taken.signal, tenant, receipt.job_id, task, self.now());
-        self.keep(&link);
+        let now = self.now();
+        // An agent cannot attach an established lesson to tasks that no checker has seen.
+        if proposer.is_checked || taken.is_new || self.base.is_unchecked(taken.signal, tenant) {
+            let mut facts = self
+                .base
+                .link_task(taken.signal, tenant, receipt.job_id, task, now);
+            facts.extend(if proposer.is_checked {
+                self.base.mark_checked(taken.signal, tenant, now)
+            } else {
+                self.base.mark_unchecked(taken.signal, tenant, now)
+            });
+            self.keep(&facts);
+        }
         Ok(Proposed {
             id: taken.signal,
             text,

@@ -34,17 +34,27 @@ const BATCH_MAX: usize = 64;
 
 /// What a task's text means; `None` where no embedder says so in time, or where words would not be followed anyway.
 pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Option<Vector> {
-    if !ask.reads_text || ask.text.trim().is_empty() {
+    if !ask.reads_text {
         return None;
     }
-    let text = &ask.text[..ask.text.floor_char_boundary(TEXT_BYTES_MAX)];
+    of_text(embedder, &ask.text).await
+}
+
+pub(super) async fn of_text(embedder: &dyn Embedder, text: &str) -> Option<Vector> {
+    if text.trim().is_empty() {
+        return None;
+    }
+    let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
     let answer = timeout(TASK_DEADLINE, embedder.embed(vec![text.to_owned()])).await;
     let vector = whole(answer.unwrap_or(Err(KnowledgeError::Away)), 1);
     metrics::knowledge_embedded("task", &vector, 1);
     match vector {
         Ok(mut vectors) => vectors.pop(),
         Err(error) => {
-            tracing::debug!(task_id = %ask.task_id, code = error.code().id, "falling back to keyword search for the task");
+            tracing::debug!(
+                code = error.code().id,
+                "falling back to keyword search for the task"
+            );
             None
         }
     }

@@ -620,6 +620,7 @@ async fn an_unreported_receipt_expires() {
             verdict: None,
         };
         let call = ReceiptCall {
+            is_agent: false,
             receipt,
             tenant: None,
             caller: "key".to_owned(),

@@ -401,7 +401,9 @@ impl KnowledgeBase {
         self.views.refresh(&self.held, tenant, now);
         let ask = report::ask_of(&self.held, query);
         self.held.index_tree(&ask.scope);
-        let choice = self.chooser(tenant).choose(&ask, None, now, &BTreeSet::new());
+        let choice = self
+            .chooser(tenant)
+            .choose(&ask, query.vector.as_ref(), now, &BTreeSet::new());
         let reports = self.reports(tenant, now);
         let models = reports.models(&ask);
         let taken = reports.rows(choice.taken.iter().map(|place| choice.considered[*place].signal));

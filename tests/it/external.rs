@@ -10,6 +10,7 @@ mod feedback;
 mod guide;
 pub(crate) mod mcp;
 mod nodes;
+mod reach;
 mod reflection;
 mod triage;
 

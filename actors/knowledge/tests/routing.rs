@@ -61,6 +61,7 @@ fn ended(receipt: &Receipt) -> RunReport {
 
 async fn models(store: &MemoryKnowledge) -> Vec<ModelRow> {
     let query = Query {
+        vector: None,
         tenant: TenantId::default(),
         scope: "read/markdown".parse().expect("a scope"),
         text: String::new(),

@@ -316,6 +316,9 @@ pub struct ReceiptCall {
     pub tenant: Option<TenantId>,
     /// The request.
     pub request: ReceiptRequest,
+    /// Whether the caller is neither a checker nor the owner of the data directory.
+    #[serde(default)]
+    pub is_agent: bool,
 }
 
 /// The request of a [`ReceiptCall`].

@@ -11,6 +11,9 @@ use crate::id::TaskId;
 /// Most bytes of a comment and an answer together.
 const CORRECTION_BYTES_MAX: usize = 550;
 
+/// The start of a lesson that states a right answer.
+pub const ANSWER_PREFIX: &str = "Right answer for a similar task: ";
+
 /// A verdict on one task of a job, or on all of them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -71,7 +74,7 @@ pub fn lesson_text(comment: Option<&str>, answer: Option<&str>) -> Result<Option
         let expected = format!("at most {CORRECTION_BYTES_MAX} bytes together with `answer`");
         return Err(invalid("comment", &expected));
     }
-    let answer = answer.map(|answer| format!("Right answer for a similar task: {}", answer.trim()));
+    let answer = answer.map(|answer| format!("{ANSWER_PREFIX}{}", answer.trim()));
     Ok(match (answer, comment.map(str::trim)) {
         (Some(answer), Some(comment)) => Some(format!("{answer} ({comment})")),
         (answer, comment) => answer.or_else(|| comment.map(str::to_owned)),

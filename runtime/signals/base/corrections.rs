@@ -175,6 +175,11 @@ impl KnowledgeBase {
         )
     }
 
+    /// Returns whether a lesson has that limit.
+    pub fn is_unchecked(&self, lesson: SignalId, tenant: u128) -> bool {
+        notes::is_unchecked(&self.held.replica, lesson, tenant)
+    }
+
     /// Lifts that limit.
     pub fn mark_checked(&mut self, lesson: SignalId, tenant: u128, now: u64) -> Vec<Fact> {
         Vec::from_iter(self.learner().mark_checked(lesson, tenant, now))

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{
-    BundleClass, Origin, Polarity, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, Origin, Polarity, Receipt, Signal, SignalBody, Trigger, Visibility,
 };
 
 use crate::base::{SHIPPED_RUNS_MAX, Shipped};
@@ -192,6 +192,13 @@ impl Holdings {
             params: &self.params,
         }
         .of(&self.replica)
+    }
+
+    /// Returns the task of a run, or nothing if it is private and would travel with a lesson that another run has shared.
+    pub(super) fn linkable_task<'a>(&self, run: &'a Receipt, lesson: SignalId, share: Visibility) -> &'a str {
+        let may_link =
+            share != Visibility::Private || self.replica.claims(lesson).all(|claim| claim.share == share);
+        run.task_text().filter(|_| may_link).unwrap_or_default()
     }
 
     /// Writes a note for a tenant.

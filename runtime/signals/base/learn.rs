@@ -258,16 +258,9 @@ impl Learner<'_> {
                     concluded.signals.push(contributed.signal);
                     concluded.facts.extend(contributed.facts);
                     let tenant = Origin::tenant_number(&receipt.tenant);
-                    // A task travels as far as its lesson, which another job may have shared.
-
-                    let may_link = conclusion.share != Visibility::Private
-                        || self
-                            .held
-                            .replica
-                            .claims(contributed.signal)
-                            .all(|claim| claim.share == Visibility::Private);
-
-                    let task = receipt.task_text().filter(|_| may_link).unwrap_or_default();
+                    let task = self
+                        .held
+                        .linkable_task(receipt, contributed.signal, conclusion.share);
                     concluded.facts.extend(self.link_task(
                         contributed.signal,
                         tenant,

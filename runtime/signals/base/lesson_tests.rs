@@ -5,6 +5,7 @@ use anthill_contracts::knowledge::external::RecallQuery;
 use anthill_contracts::knowledge::signal::{
     EvidenceClass, Polarity, Proposal, SignalBody, Trigger, Visibility,
 };
+use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::external::tests::{NOW, base, conclude, tenant};
 use super::*;
@@ -312,7 +313,7 @@ fn a_correction_supersedes_a_lesson_until_it_is_reversed_or_revoked() {
 }
 
 #[test]
-fn an_unchecked_lesson_has_half_the_reach_and_supersedes_nothing_until_it_succeeds() {
+fn an_unchecked_lesson_has_half_the_reach_until_it_succeeds() {
     let mut agent = Agent::new(1);
     let [old, new] = [
         "Trace the parcel.",
@@ -320,15 +321,11 @@ fn an_unchecked_lesson_has_half_the_reach_and_supersedes_nothing_until_it_succee
     ]
     .map(|text| agent.teach(text));
     agent.base.mark_unchecked(new, tenant(), agent.now);
-    agent
-        .base
-        .supersede(old, new, tenant(), agent.now)
-        .expect("both are lessons");
     assert!((30..70).contains(&agent.reach(TASK, new)) && agent.reach(TASK, old) > 90);
     for _ in 0..10 {
         agent.run(TASK, |_| 1.0);
     }
-    assert!(agent.reach(TASK, new) > 90 && agent.reach(TASK, old) == 0);
+    assert!(agent.reach(TASK, new) > 90);
 }
 
 #[test]
@@ -462,5 +459,23 @@ fn a_convention_with_a_small_graded_gain_stays_when_its_kind_grows() {
             "{node}: {:?}",
             agent.row(convention).gain
         );
+    }
+}
+
+#[test]
+fn a_right_answer_is_no_convention_and_a_private_task_stays_off_a_shared_lesson() {
+    let mut agent = Agent::new(1);
+    let text = format!("{ANSWER_PREFIX}logistics");
+    let lesson = agent.teach(&text);
+    let receipt = Receipt {
+        task: Some(TASK.to_owned()),
+        ..agent.recall(TASK)
+    };
+    for (share, reach) in [(Visibility::Private, 0..1), (Visibility::Tenant, 90..101)] {
+        agent
+            .base
+            .add_verdict_lesson(&receipt, &text, share, agent.now)
+            .expect("the lesson is valid");
+        assert!(reach.contains(&agent.reach(TASK, lesson)));
     }
 }

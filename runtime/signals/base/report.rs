@@ -22,6 +22,7 @@ use crate::beliefs::comparison::{self, Sample, Stratum};
 use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::view::BeliefCache;
 use crate::beliefs::{audit, lifecycle, pins};
+use crate::choice::retrieval::Vector;
 use crate::facts::fact::{Cell, CellKey, ScopeId};
 use crate::facts::replica::Entry;
 use crate::facts::{fixed, lineage};
@@ -35,6 +36,8 @@ pub struct Query {
     pub scope: ScopePath,
     /// What the task is about.
     pub text: String,
+    /// Its embedding, if there is one.
+    pub vector: Option<Vector>,
     /// Values of the task.
     pub state: BTreeMap<String, String>,
     /// With what the run would be made.

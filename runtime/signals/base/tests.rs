@@ -920,6 +920,7 @@ fn what_two_tenants_say_alike_is_there_for_both() {
     assert_eq!(view.replica().scope(ScopeId::of(&scope)), Some(&scope));
 
     let query = Query {
+        vector: None,
         tenant: TenantId::default(),
         scope,
         text: "Which sentence names the ants?".to_owned(),
@@ -951,6 +952,7 @@ fn what_two_tenants_say_alike_is_there_for_both() {
 /// Asks what a run would be shown that may be made with one of these models.
 fn question(models: Vec<ModelOption>) -> Query {
     Query {
+        vector: None,
         tenant: TenantId::default(),
         scope: "read/markdown".parse().expect("a scope"),
         text: "How do ants find food?".to_owned(),

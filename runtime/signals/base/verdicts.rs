@@ -47,7 +47,7 @@ impl KnowledgeBase {
             .replica
             .evicted_at(taken.signal, tenant)
             .map_or(now, |at| now.max(at + 1));
-        let task = receipt.task_text().unwrap_or_default();
+        let task = self.held.linkable_task(receipt, taken.signal, share);
         taken
             .facts
             .extend(self.link_task(taken.signal, tenant, receipt.job_id, task, at));

@@ -68,6 +68,11 @@ fn a_daemon_finds_a_lesson_by_meaning_with_a_downloaded_model() {
     contribute_lessons(&served.place);
     served.place.run(["reload"]).ok();
     assert_eq!(wait_for("a lesson", || first_lesson(&served.place)), LESSONS[0]);
+    let query = run(&served.place, "knowledge query general --text truck --json").json();
+    assert!(
+        query["considered"][0]["relevance"].as_f64() > Some(0.4),
+        "{query}"
+    );
 }
 
 #[test]

@@ -161,6 +161,7 @@ impl ExternalCalls<'_> {
             caller: caller_id(&self.caller.name).to_owned(),
             tenant: self.caller.tenant.clone(),
             request,
+            is_agent: self.caller.evidence == EvidenceClass::SelfReport && !self.caller.is_owner,
         };
         let is_own = receipt.node == self.handle.node();
         let forwarded = match self.arguments.fleet.as_ref().filter(|_| !is_own) {

@@ -87,7 +87,11 @@ impl KnowledgeReads for Reads {
 
     fn query(&self, query: KnowledgeQuery) -> Answer<'_, QueryAnswer> {
         let (shared, tenant) = (Arc::clone(&self.shared), self.acts_for.clone());
-        Box::pin(
+        Box::pin(async move {
+            let vector = match &shared.arguments.live {
+                Some(handle) => handle.embed_task(&query.text).await,
+                None => None,
+            };
             self.shared
                 .look(self.sees.clone(), Some(query.scope.clone()), move |look| {
                     let roles = &shared.arguments.usual;
@@ -103,6 +107,7 @@ impl KnowledgeReads for Reads {
                     state.entry("model_family".to_owned()).or_insert(family);
                     let base = &mut look.report.base;
                     let asked = Query {
+                        vector,
                         models: models(&*shared.arguments.models, base, &scope),
                         quality_min,
                         judge: EvidenceClass::Verifier,
@@ -114,8 +119,9 @@ impl KnowledgeReads for Reads {
                         run,
                     };
                     Ok(base.query(&asked, look.now))
-                }),
-        )
+                })
+                .await
+        })
     }
 
     fn stats(&self) -> Answer<'_, KnowledgeStats> {

@@ -10,6 +10,7 @@ use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::DEFAULT_KIND;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
 use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState};
+use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::{Choice, Room, Selection};
 use crate::base::conventions::SHORTLIST_MAX;
@@ -216,8 +217,8 @@ impl<'a> LessonSelector<'a> {
                 recent,
                 ..Contrast::of(&self.reading, lesson.id, Role::Match)
             };
-            // A single failure may be the fault of the task or of the checker.
-            let doubt = (1.0 - success).powi(2) * ((all.n - 1.0) / 2.0).clamp(0.0, 1.0);
+            // A few failures may be the fault of the tasks or of the checker.
+            let doubt = 2.0 * (1.0 - success).powi(4) * ((all.n - 2.0) / 2.0).clamp(0.0, 1.0);
             let curiosity = if all.n >= BUSY_RUNS && contrast.without.n < BUSY_RUNS {
                 0.1
             } else {
@@ -315,6 +316,14 @@ impl<'a> LessonSelector<'a> {
         };
         if candidate.priority == Priority::Pinned {
             return Some(candidate);
+        }
+        // The right answer to one task says nothing about unlike ones.
+        if self.choice.signals[candidate.place]
+            .body
+            .text()?
+            .starts_with(ANSWER_PREFIX)
+        {
+            return None;
         }
         let contrast = Contrast::as_convention(&self.reading, id);
         let (odds, margin) = match size {

@@ -35,6 +35,10 @@ const SMOOTHING: f32 = 50.0;
 const SHORT_TASK_WORDS: f64 = 16.0;
 const PARTIAL_MATCHES_MAX: usize = 2;
 
+/// The number of best matches that can corroborate another, and their weight together.
+const WITNESSES: usize = 8;
+const CORROBORATION: f64 = 1.5;
+
 /// A corpus, and by slot the documents that do not exist for the query.
 struct VisibleCorpus<'a> {
     corpus: &'a Corpus,
@@ -140,21 +144,25 @@ impl Index {
             } else {
                 threshold
             };
-            scored.push((document.id.lesson, relevance.clamp(least, 1.0), threshold));
+            scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
-        scored.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
-        let mut found: Vec<(SignalId, f64)> = Vec::new();
-        for (lesson, relevance, threshold) in scored {
+        scored.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.id.cmp(&b.0.id)));
+        let mut found: Vec<(&Document, f64)> = Vec::new();
+        for (document, relevance, threshold) in scored {
             let share = if found.len() < PARTIAL_MATCHES_MAX {
                 partial_min
             } else {
                 1.0
             };
-            if relevance >= threshold * share && found.iter().all(|(known, _)| *known != lesson) {
-                found.push((lesson, relevance));
+            if relevance >= threshold * share
+                && found
+                    .iter()
+                    .all(|(known, _)| known.id.lesson != document.id.lesson)
+            {
+                found.push((document, relevance));
             }
         }
-        found
+        corroborated(&found, hidden)
     }
 }
 
@@ -274,11 +282,36 @@ impl WeightedTerms {
 
 /// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.
 fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
-    let held = document
+    Some(vector(document, hidden)?.cosine(query.vector?)?.max(0.0))
+}
+
+fn vector<'a>(document: &'a Document, hidden: &Hidden) -> Option<&'a Vector> {
+    document
         .vector
         .as_ref()
-        .filter(|_| !hidden.vectors.contains(&document.id.hash));
-    Some(held?.cosine(query.vector?)?.max(0.0))
+        .filter(|_| !hidden.vectors.contains(&document.id.hash))
+}
+
+/// Raises the relevance of matches whose meaning is close to that of the best others. A lesson from wrong feedback is mostly alone.
+fn corroborated(matches: &[(&Document, f64)], hidden: &Hidden) -> Vec<(SignalId, f64)> {
+    let raise = |(document, relevance): &(&Document, f64)| {
+        let others = matches
+            .iter()
+            .take(WITNESSES)
+            .filter(|(other, _)| other.id != document.id);
+        let support = others.filter_map(|(other, weight)| {
+            let cosine = vector(document, hidden)?.cosine(vector(other, hidden)?)?;
+            Some(weight * f64::from(cosine.max(0.0)).powi(3))
+        });
+        let support = (CORROBORATION * support.sum::<f64>() / WITNESSES as f64).min(0.75);
+        (
+            document.id.lesson,
+            relevance + support * relevance.min(1.0 - relevance),
+        )
+    };
+    let mut raised: Vec<_> = matches.iter().map(raise).collect();
+    raised.sort_by(|a, b| b.1.total_cmp(&a.1));
+    raised
 }
 
 /// Returns the documents with the best estimates, within the limits for each lesson, writer and node.

@@ -76,7 +76,7 @@ pub fn succession(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<(
     decisions.max()
 }
 
-/// Returns the lesson that replaces this one for a tenant. A revoked or unchecked lesson replaces none.
+/// Returns the lesson that replaces this one for a tenant. A revoked lesson replaces none.
 pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<SignalId> {
     let (at, successor) = succession(replica, lesson, tenant)?;
     // Two nodes may each have superseded the other's choice.
@@ -84,7 +84,7 @@ pub fn successor(replica: &Replica, lesson: SignalId, tenant: u128) -> Option<Si
         succession(replica, id, tenant)
             .is_some_and(|back| back.1 == Some(lesson) && (back.0, id) > (at, lesson))
     };
-    successor.filter(|id| !replica.is_dead(*id) && !is_unchecked(replica, *id, tenant) && !is_reversed(*id))
+    successor.filter(|id| !replica.is_dead(*id) && !is_reversed(*id))
 }
 
 /// Returns whether a lesson has the mark [`UNCHECKED`], and no node has withdrawn it.
