@@ -233,7 +233,6 @@ async fn a_text_that_is_always_refused_holds_up_no_other() {
 fn no_more_embeddings_are_kept_than_the_bound_allows() {
     let mut base = base(vec![says(ADVICE), says(TASK)]);
     let wanted = base.without_vector(usize::MAX, None);
-    let answered: Vec<(SignalId, Vec<i8>)> = wanted.into_iter().map(|(id, _)| (id, vec![1])).collect();
     let (mut ledger, embedder) = (Ledger::default(), Scripted::default());
     let mut embedding = Embedding::with(BTreeMap::new());
     embedding.rows = KEPT_MAX - 1;
@@ -242,7 +241,12 @@ fn no_more_embeddings_are_kept_than_the_bound_allows() {
         ledger: &mut ledger,
         embedder: &embedder,
     };
-    embedding.keep(&mut place, &answered);
+    embedding.on_answer(&mut place, &wanted, Ok(vec![vec![1], vec![0]]));
     let (batch, _) = ledger.next().expect("there is room for one");
-    assert_eq!((answered.len(), batch.facts.len()), (2, 1));
+    assert_eq!((wanted.len(), batch.facts.len()), (2, 1));
+    assert_eq!(
+        base.without_vector(usize::MAX, None),
+        [],
+        "a zero vector is not requested again"
+    );
 }

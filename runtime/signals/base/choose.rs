@@ -185,15 +185,7 @@ impl Chooser<'_> {
         let reading = reader.of(&self.held.replica);
         let reach = LazyCell::new(|| Reach::of(&reading, self.held.known_scope(&ask.scope)));
         let tenants = BTreeSet::from([tenant]);
-        let query = retrieval::Query {
-            scope: &ask.scope,
-            text: &ask.text,
-            vector,
-            state: &ask.state,
-            audience: self.held.audience(&tenants),
-            schemas: &ask.schemas,
-            reads_text: ask.reads_text,
-        };
+        let query = self.query(ask, vector, &tenants);
         let mut matches = Vec::new();
         for (id, relevance) in self.held.candidates(&query, tenant) {
             // A way of working that the bundle lists no more can be followed by no run.
@@ -256,6 +248,23 @@ impl Chooser<'_> {
             }
         }
         choice
+    }
+
+    fn query<'a>(
+        &'a self,
+        ask: &'a RecallRequest,
+        vector: Option<&'a Vector>,
+        tenants: &'a BTreeSet<u128>,
+    ) -> retrieval::Query<'a> {
+        retrieval::Query {
+            scope: &ask.scope,
+            text: &ask.text,
+            vector,
+            state: &ask.state,
+            audience: self.held.audience(tenants),
+            schemas: &ask.schemas,
+            reads_text: ask.reads_text,
+        }
     }
 
     /// Draws the listed ways of working anew, by what each of them has come to; told as gains like all other draws.

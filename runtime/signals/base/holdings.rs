@@ -244,8 +244,6 @@ impl Holdings {
         let own: BTreeSet<u128> = self.tenant_numbers().collect();
         let mut facts = self.facts();
         facts.retain(|fact| reader.may_be_sent(&self.replica, fact, &own));
-        // Any key of the tenant can export, and no agent may read another's task.
-        facts.retain(|fact| !matches!(fact, Fact::Other { other, .. } if other.kind == notes::TASK));
         facts
     }
 

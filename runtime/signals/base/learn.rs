@@ -199,7 +199,7 @@ impl Learner<'_> {
             {
                 let (writer, replica) = self.held.writer_for(tenant);
                 facts.push(writer.cell(replica, key, run.now, |cell| {
-                    cell.slow = cell.slow.with_weight(first.credit, run.y, 0.0)
+                    cell.slow = cell.slow.with_weight(first.credit, run.y, 0.0);
                 }));
             }
         }

@@ -260,7 +260,7 @@ fn a_source_task_finds_its_lesson_for_its_tenant_only_and_is_erased_with_it() {
             .iter()
             .any(|fact| String::from_utf8_lossy(&codec::row(fact).1).contains("parcel"))
     };
-    assert!(has_task(agent.base.facts()) && !has_task(agent.base.shared(tenant())));
+    assert!(has_task(agent.base.facts()) && !has_task(agent.base.shared(tenant() + 1)));
     let heir = agent.teach("Ask the carrier first.");
     agent
         .base

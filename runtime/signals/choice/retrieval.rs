@@ -91,7 +91,7 @@ impl Index {
         match signal.body {
             SignalBody::Text { .. } => Arc::make_mut(self.lessons.entry(scope).or_default()).put(entry),
             SignalBody::Action { .. } => {
-                drop(self.actions.entry(scope).or_default().insert(signal.id, entry))
+                self.actions.entry(scope).or_default().insert(signal.id, entry);
             }
         }
     }

@@ -68,9 +68,13 @@ def or_sharc(folder: Path) -> DataSet:
             rules[key] = text
 
     def read(split: str) -> list[Case]:
-        lines = (folder / f"open_retrieval_sharc_{split}.json").read_bytes().splitlines()
+        lines = (
+            (folder / f"open_retrieval_sharc_{split}.json").read_bytes().splitlines()
+        )
         cases = (
-            Case(one_line(f"{row['question']} {row['scenario']}"), row["gold_snippet_id"])
+            Case(
+                one_line(f"{row['question']} {row['scenario']}"), row["gold_snippet_id"]
+            )
             for row in map(json.loads, lines)
         )
         return [case for case in dict.fromkeys(cases) if case.answer in rules]

@@ -143,7 +143,10 @@ def daemon(program: str, kind: str | None, model: Path | None) -> Iterator[Anthi
         data = ["--data-dir", f"{folder}/data"]
         create = "key create agent --role developer --evidence verifier"
         made = subprocess.run(
-            [program, *create.split(), *data], capture_output=True, text=True, check=True
+            [program, *create.split(), *data],
+            capture_output=True,
+            text=True,
+            check=True,
         )
         key = made.stdout.strip()
         address = free_address()

@@ -76,6 +76,8 @@ pub enum KnowledgeCommand {
         tenant: Option<TenantId>,
     },
     /// Export all shareable knowledge to a file
+    ///
+    /// The tasks by which lessons are found are included only for the role `operator` or higher.
     Export {
         /// Output file, or `-` for stdout
         file: PathBuf,
@@ -189,7 +191,7 @@ pub struct QueryArguments {
     /// Kind of task, such as `read/markdown`
     #[arg(value_name = "SCOPE")]
     pub scope: ScopePath,
-    /// Description of the task; matched by keywords only, whereas a real run also uses embeddings
+    /// Description of the task; without a daemon it is matched by keywords only
     #[arg(long, value_name = "TEXT")]
     pub text: Option<String>,
     /// Attribute of the task, such as `document_kind=html`; can be repeated

@@ -17,11 +17,12 @@ use anthill_contracts::knowledge::report::{
 use anthill_contracts::knowledge::signal::{EvidenceClass, GuardMode, Origin};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::colony::{Answer, KnowledgeReads};
-use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::identity::{Caller, Role};
 use anthill_contracts::ports::model::Models;
 use anthill_signals::base::{KnowledgeBase, Query};
 use anthill_signals::facts::codec::{read_snapshot, snapshot_of};
-use anthill_signals::facts::fact::Stream;
+use anthill_signals::facts::fact::{Fact, Stream};
+use anthill_signals::facts::replica::notes;
 
 use super::{Look, Shared};
 
@@ -38,6 +39,7 @@ pub(super) struct Reads {
     sees: Option<TenantId>,
     /// The tenant for which it asks.
     acts_for: TenantId,
+    role: Role,
 }
 
 impl Reads {
@@ -47,6 +49,7 @@ impl Reads {
             shared,
             sees: caller.tenant.clone(),
             acts_for: caller.acting_tenant(),
+            role: caller.role,
         }
     }
 
@@ -147,11 +150,16 @@ impl KnowledgeReads for Reads {
 
     fn export(&self, known: Vec<u8>) -> Answer<'_, Vec<u8>> {
         let tenant = Origin::tenant_number(&self.acts_for);
+        // Agents have the lower roles, and may not read the tasks of others.
+        let has_tasks = self.role >= Role::Operator;
         // The facts are chosen one by one here, for a reader on another node, so they are looked for among all.
         Box::pin(self.shared.look(None, None, move |look| {
             let known = stamps_in(&known)?;
             let mut facts = look.report.base.shared(tenant);
             facts.retain(|fact| !known.contains(&(fact.stream(), fact.stamp().seq)));
+            facts.retain(|fact| {
+                has_tasks || !matches!(fact, Fact::Other { other, .. } if other.kind == notes::TASK)
+            });
             Ok(snapshot_of(&facts))
         }))
     }

@@ -53,6 +53,10 @@ const LIKELY_FROM: f64 = 0.85;
 const ESTABLISHED_FROM: f64 = 0.7;
 const ESTABLISHED_RUNS: u32 = 100;
 
+/// A convention is shown to at most this share of runs until each group of its comparison has this many.
+const TRIAL_SHARE_MAX: f64 = 0.75;
+const TRIAL_RUNS: f64 = 4.0;
+
 /// In a named kind with no more lessons than this, each of them may be a convention.
 const SMALL_KIND_MAX: usize = 16;
 
@@ -334,6 +338,9 @@ impl<'a> LessonSelector<'a> {
         let gain = contrast.gain(params);
         candidate.propensity =
             (1.0 - params.audit_share).min(1.0 - contrast.withheld_share(odds, margin, params));
+        if contrast.shown >= 2 && contrast.with.n.min(contrast.without.n) < TRIAL_RUNS {
+            candidate.propensity = candidate.propensity.min(TRIAL_SHARE_MAX);
+        }
         candidate.score = draw::normal(self.lot, id, &gain);
         let likely_from = if contrast.shown >= ESTABLISHED_RUNS {
             ESTABLISHED_FROM

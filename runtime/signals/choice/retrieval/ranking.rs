@@ -11,7 +11,7 @@ use anthill_contracts::knowledge::signal::Signal;
 
 use super::asked::beginning;
 use super::corpus::{Corpus, Document};
-use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, words};
+use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
 
 /// Most lessons that a query returns.
 pub const CANDIDATES_MAX: usize = 32;

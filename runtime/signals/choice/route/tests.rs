@@ -395,6 +395,7 @@ fn tokens_are_told_by_kind_and_by_price() {
     world.runs(&TRUTH, 100);
     let ask = world.ask(0);
     let query = crate::base::Query {
+        vector: None,
         tenant: ask.tenant,
         scope: ask.scope,
         text: ask.text,
