@@ -330,15 +330,16 @@ impl KnowledgeState {
                 .propose(receipt, proposer, polarity, &text)
                 .map(ReceiptResult::Proposed),
             ReceiptRequest::Supersede { .. } if !proposer.is_checked => Ok(ReceiptResult::Rejected("`supersedes` needs a checker's key, or a receipt with a counted outcome; report the outcome first, or omit it".to_owned())),
-ReceiptRequest::Supersede { polarity, text, old } => self
-                .propose(receipt, proposer, polarity, &text)
-                .and_then(|new| {
-                    let tenant = Origin::tenant_number(&receipt.tenant);
-                    let facts = self.base.supersede(old, new.id, tenant, self.now())?;
-                    self.keep(&facts);
-                    Ok(ReceiptResult::Proposed(new))
-                }),
-        };
+ReceiptRequest::Supersede { polarity, text, old } => {
+let tenant = Origin::tenant_number(&receipt.tenant);
+self.base.check_unpinned(old, tenant).and_then(|()| {
+let new = self.propose(receipt, proposer, polarity, &text)?;
+let facts = self.base.supersede(old, new.id, tenant, self.now())?;
+self.keep(&facts);
+Ok(ReceiptResult::Proposed(Proposed { revoked: false, ..new }))
+})
+}
+};
         result.unwrap_or_else(|Refusal { detail }| ReceiptResult::Rejected(detail))
     }
 

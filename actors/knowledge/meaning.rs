@@ -37,7 +37,7 @@ pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Opt
     if !ask.reads_text {
         return None;
     }
-    of_text(embedder, &ask.text).await
+    of_text(embedder, ask.own_text()).await
 }
 
 pub(super) async fn of_text(embedder: &dyn Embedder, text: &str) -> Option<Vector> {

@@ -11,6 +11,8 @@ job = json.loads((output / "result.json").read_text())["job_id"]
 routes = json.loads((output / "triage.json").read_text())
 rows = csv.reader(Path(sys.argv[2]).read_text().splitlines())
 answers = {row[0]: row[1] for row in rows}
+if missing := [route["ticket"] for route in routes if route["ticket"] not in answers]:
+    sys.exit(f"error: add a row to {sys.argv[2]} for: {', '.join(missing)}")
 right = 0
 for route in routes:
     answer = answers[route["ticket"]]

@@ -242,7 +242,7 @@ impl KnowledgeBase {
         }
         let reads_text = asked.reads_text || asked.models.iter().any(|model| model.reads_text);
         let task = (reads_text && !asked.receipt_id.is_external())
-            .then(|| hygiene::excerpt(&asked.text, TASK_BYTES_MAX));
+            .then(|| hygiene::excerpt(asked.own_text(), TASK_BYTES_MAX));
         let (model, weighed) = match routed {
             None => (None, Vec::new()),
             Some(routed) => {

@@ -133,7 +133,11 @@ fn ask(index: &Index, text: &str) -> Vec<(SignalId, f64)> {
 
 /// How well pages are found by their one line.
 fn ranking(pages: &[&Page], asked: &[&Page], report: &mut Report) {
-    let mut index = Index::new(&Params::default());
+    // The threshold is meant for texts of a lesson's size. Here only the order counts.
+    let mut index = Index::new(&Params {
+        relevance_min: 0.0,
+        ..Params::default()
+    });
     for page in pages {
         index.insert(&signal(id_of("page", &page.name), &page.body), Box::default());
     }

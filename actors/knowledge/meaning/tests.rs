@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use anthill_contracts::knowledge::signal::{Polarity, SignalBody, Trigger};
+use anthill_contracts::knowledge::signal::{Polarity, SelectionReason, SignalBody, Trigger};
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeStore as _};
 use anthill_kit::recorded::Recorded;
@@ -106,13 +106,15 @@ fn ask(number: u32) -> RecallRequest {
     }
 }
 
-/// Which texts twenty runs were shown or had withheld, each once.
+/// Returns the lessons that matched any of twenty runs, each once.
 async fn found(handle: &KnowledgeHandle, first: u32) -> Vec<String> {
     let mut texts = Vec::new();
     for number in first..first + 20 {
         let receipt = handle.recall(ask(number)).await.expect("a receipt");
         for exposure in receipt.exposures {
-            if let SignalBody::Text { text } = exposure.body {
+            if let SignalBody::Text { text } = exposure.body
+                && exposure.chosen == SelectionReason::Drawn
+            {
                 texts.push(text);
             }
         }

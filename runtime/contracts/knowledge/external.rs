@@ -316,7 +316,7 @@ pub struct ReceiptCall {
     pub tenant: Option<TenantId>,
     /// The request.
     pub request: ReceiptRequest,
-    /// Whether the caller is neither a checker nor the owner of the data directory.
+    /// Whether the caller has no checker's key. Local agents act as the owner, so that has none either.
     #[serde(default)]
     pub is_agent: bool,
 }

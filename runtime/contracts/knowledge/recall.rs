@@ -20,6 +20,9 @@ pub const SIGNALS_SHOWN_MAX: u32 = 32;
 /// Most tokens of the signals that an agent can be shown.
 pub const SIGNAL_TOKENS_SHOWN_MAX: u32 = 16_384;
 
+/// Separates a task's own input from the goal and instructions that it shares with other tasks: the paragraph separator.
+pub const INPUT_END: &str = "\u{2029}";
+
 /// A reference from a job's journal to a knowledge snapshot.
 ///
 /// All selections for a job use the snapshot taken when the job started, so they do not depend on what other tasks and jobs
@@ -55,7 +58,7 @@ pub struct RecallRequest {
     pub scope: ScopePath,
     /// With what the run is made.
     pub bundle: BundleClass,
-    /// What the task is about: the goal, instructions, headings. Only its masked start is stored.
+    /// The task. If a job's task has an input of its own, that comes first, up to [`INPUT_END`].
     pub text: String,
     /// Values of the task that triggers may require.
     pub state: BTreeMap<String, String>,
@@ -81,6 +84,19 @@ pub struct RecallRequest {
 }
 
 impl RecallRequest {
+    /// Returns the text that is specific to the task. Its masked start is stored.
+    pub fn own_text(&self) -> &str {
+        self.shared_text().map_or(&self.text, |shared| {
+            &self.text[..self.text.len() - shared.len() - INPUT_END.len()]
+        })
+    }
+
+    /// Returns the goal and instructions of a job's task that has an input of its own.
+    pub fn shared_text(&self) -> Option<&str> {
+        let (own, shared) = self.text.rsplit_once(INPUT_END)?;
+        (!self.receipt_id.is_external() && !own.trim().is_empty()).then_some(shared)
+    }
+
     /// Whether the agent's bundle lists what a signal advises; nothing where it does not list actions of this schema.
     pub fn lists(&self, signal: &Signal) -> Option<bool> {
         let SignalBody::Action { schema, args } = &signal.body else {

@@ -23,6 +23,7 @@ use anthill_contracts::knowledge::signal::{
     Arm, BundleClass, Exposure, GUARD_SCHEMA, Origin, Polarity, SelectionReason, Signal, SignalBody,
     SignalState,
 };
+use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::holdings::Holdings;
 use super::route::{Routed, Router, lot, micro};
@@ -187,7 +188,7 @@ impl Chooser<'_> {
         let tenants = BTreeSet::from([tenant]);
         let query = self.query(ask, vector, &tenants);
         let mut matches = Vec::new();
-        for (id, relevance) in self.held.candidates(&query, tenant) {
+        for (id, relevance) in self.candidates(ask, query) {
             // A way of working that the bundle lists no more can be followed by no run.
             let signal = self.held.replica.signal(id);
             let Some(signal) = signal.filter(|signal| ask.lists(signal) != Some(false)) else {
@@ -250,6 +251,38 @@ impl Chooser<'_> {
         choice
     }
 
+    /// Returns the signals that fit a task's own text, and at half their relevance those that fit only its goal and instructions.
+    fn candidates(&self, ask: &RecallRequest, query: retrieval::Query<'_>) -> Vec<(SignalId, f64)> {
+        let tenant = Origin::tenant_number(&ask.tenant);
+        let mut found = self.held.candidates(&query, tenant);
+        if let Some(text) = ask.shared_text() {
+            let known: BTreeSet<SignalId> = found.iter().map(|(id, _)| *id).collect();
+            let general = self.held.candidates(
+                &retrieval::Query {
+                    text,
+                    vector: None,
+                    ..query
+                },
+                tenant,
+            );
+            let is_general = |id: &SignalId| {
+                !known.contains(id)
+                    && self
+                        .held
+                        .replica
+                        .signal(*id)
+                        .is_some_and(|signal| !is_answer(signal))
+            };
+            found.extend(
+                general
+                    .into_iter()
+                    .filter(|(id, _)| is_general(id))
+                    .map(|(id, relevance)| (id, relevance / 2.0)),
+            );
+        }
+        found
+    }
+
     fn query<'a>(
         &'a self,
         ask: &'a RecallRequest,
@@ -258,7 +291,7 @@ impl Chooser<'_> {
     ) -> retrieval::Query<'a> {
         retrieval::Query {
             scope: &ask.scope,
-            text: &ask.text,
+            text: ask.own_text(),
             vector,
             state: &ask.state,
             audience: self.held.audience(tenants),
@@ -503,6 +536,14 @@ fn arm(lot: Lot, control_share: f64) -> Arm {
     } else {
         Arm::Treated
     }
+}
+
+/// Returns whether a lesson is the right answer to certain tasks, which says nothing about unlike ones.
+fn is_answer(signal: &Signal) -> bool {
+    signal
+        .body
+        .text()
+        .is_some_and(|text| text.starts_with(ANSWER_PREFIX))
 }
 
 /// The kind of action of which a run follows only one. Guards are prohibitions: any number holds at once.

@@ -185,6 +185,16 @@ impl KnowledgeBase {
         Vec::from_iter(self.learner().mark_checked(lesson, tenant, now))
     }
 
+    /// Rejects a lesson that cannot be superseded, because it is pinned.
+    pub fn check_unpinned(&self, old: SignalId, tenant: u128) -> Result<(), Refusal> {
+        if pins::is_pinned(&self.held.replica, tenant, old) {
+            return Err(Refusal::because(format!(
+                "`{old}` is pinned; unpin it before superseding it"
+            )));
+        }
+        Ok(())
+    }
+
     /// Retires `old` for a tenant while `new` is not revoked. The new lesson is found by the tasks of the old one.
     pub fn supersede(
         &mut self,
@@ -208,11 +218,7 @@ impl KnowledgeBase {
                 "`{old}` cannot be superseded by its own text or a revoked one; use another text"
             )));
         }
-        if pins::is_pinned(replica, tenant, old) {
-            return Err(Refusal::because(format!(
-                "`{old}` is pinned; unpin it before superseding it"
-            )));
-        }
+        self.check_unpinned(old, tenant)?;
         let mut facts = self.inherit_tasks(old, new, tenant, now);
         // The new lesson may be one that was superseded earlier.
         for (lesson, successor) in [(old, &new.as_bytes()[..]), (new, &[])] {

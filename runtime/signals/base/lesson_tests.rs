@@ -1,7 +1,8 @@
 //! Selection, credit and corrections of lessons, as an outside agent meets them.
 
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::RecallQuery;
+use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
     EvidenceClass, Polarity, Proposal, SignalBody, Trigger, Visibility,
 };
@@ -477,5 +478,32 @@ fn a_right_answer_is_no_convention_and_a_private_task_stays_off_a_shared_lesson(
             .add_verdict_lesson(&receipt, &text, share, agent.now)
             .expect("the lesson is valid");
         assert!(reach.contains(&agent.reach(TASK, lesson)));
+    }
+}
+
+#[test]
+fn shared_instructions_find_their_own_lessons_but_do_not_make_tasks_alike() {
+    let mut agent = Agent::new(1);
+    agent.base.held.params.control_share = 0.0;
+    let general = agent.teach("Choose exactly one queue.");
+    let recall = |agent: &mut Agent, input: &str| {
+        let mut ask = agent
+            .request(&format!(
+                "{input}{INPUT_END}Choose the right queue: billing or logistics."
+            ))
+            .ask;
+        ask.receipt_id = ReceiptId::derive(ask.task_id, "worker");
+        agent.base.recall(&ask, agent.now)
+    };
+    let receipt = recall(&mut agent, TASK);
+    assert_eq!(receipt.task_text(), Some(TASK));
+    let answer = agent.teach(&format!("{ANSWER_PREFIX}logistics"));
+    agent.link(answer, TASK);
+    for (input, expected) in [(TASK, vec![answer, general]), ("I paid twice.", vec![general])] {
+        let exposures = recall(&mut agent, input).exposures;
+        assert!(
+            exposures.iter().map(|one| one.signal).eq(expected),
+            "{exposures:?}"
+        );
     }
 }

@@ -14,7 +14,7 @@ use anthill_contracts::job::spec::{JobSpec, Shape};
 use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_contracts::job::step::Phase;
 use anthill_contracts::knowledge::recall::{
-    Cut, ModelOption, RecallRequest, SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX,
+    Cut, INPUT_END, ModelOption, RecallRequest, SIGNAL_TOKENS_SHOWN_MAX, SIGNALS_SHOWN_MAX,
 };
 use anthill_contracts::knowledge::signal::GUARD_SCHEMA;
 use anthill_contracts::ports::model::PLAN_SHAPE_SCHEMA;
@@ -69,8 +69,8 @@ impl<'a> Material<'a> {
         let (model, role) = (agent.model(), agent.role()?);
         let task = self.job.tasks.get(&key.task_id);
         let item = task.and_then(|task| task.item.as_ref());
-        // The goal and the instructions are the same for every task of a node, and only the start of a long text is kept.
-        let input = item.map(|item| item_text(item));
+        // The goal and the instructions are the same for every task of a node, so they must not make its tasks look alike.
+        let input = item.map(|item| item_text(item) + INPUT_END);
         let words = [
             input.as_deref(),
             Some(agent.spec.goal.as_str()),

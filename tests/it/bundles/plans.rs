@@ -237,7 +237,7 @@ fn a_bundle_brings_lessons_of_its_own() {
 }
 
 #[test]
-fn a_person_judges_a_task_once() {
+fn a_person_judges_a_task_and_changes_the_verdict() {
     let place = workplace();
     place.write("docs/ants.md", "# Food\n\nAnts find food by following trails.\n");
     place.write(
@@ -248,10 +248,10 @@ fn a_person_judges_a_task_once() {
     let id = job_id(&place);
     let told = place.run(["job", "verdict", &id, "ants.md", "bad"]).ok();
     assert!(told.ends_with(": bad\n"), "{told}");
-    let told = place
-        .run(["job", "verdict", &id, "ants.md", "good"])
-        .refused(2, "AH0607");
-    assert!(told.contains("is already recorded"), "{told}");
+    for ending in [": good\n", ": good (already recorded)\n"] {
+        let told = place.run(["job", "verdict", &id, "ants.md", "good"]).ok();
+        assert!(told.ends_with(ending), "{told}");
+    }
 }
 
 #[test]

@@ -63,6 +63,7 @@ fn every_example_takes_a_folder_of_any_size() {
         "invoices/model.toml",
         "refunds/job.toml",
         "refunds/model.toml",
+        "triage/model.toml",
     ];
     let needs_more = |file: &Path| others.iter().any(|other| file.ends_with(other));
     let reads = |file: &PathBuf| parsed(file).get("inputs").is_some() && !needs_more(file);

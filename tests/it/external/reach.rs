@@ -2,7 +2,7 @@
 
 use anthill_kit::cli::Workplace;
 use anthill_kit::served::Served;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Client;
 
@@ -62,4 +62,38 @@ fn only_an_operator_exports_the_masked_task() {
         assert!(export.contains("Ask logistics."), "{export}");
         assert_eq!(export.contains("The parcel of [email] is late."), has_task);
     }
+}
+
+#[test]
+fn a_rejected_correction_is_not_stored_and_a_correction_can_be_reversed() {
+    let served = Served::start(super::feedback::SHOW_ALL);
+    let checker = Client::checker(&served);
+    let correction = |text: &str, old: &Value| json!({ "receipt": checker.receipt(), "polarity": "do", "text": text, "supersedes": old });
+    let days = checker.ok("propose", &correction("Days first.", &Value::Null))["id"].take();
+    let years = checker.ok("propose", &correction("Years first.", &days))["id"].take();
+    assert_eq!(
+        checker.ok("propose", &correction("Days first.", &years))["revoked"],
+        false
+    );
+    let id = days.as_str().expect("an ID");
+    let receipt = checker.receipt();
+    let unchecked = [
+        "knowledge",
+        "propose",
+        receipt.as_str().expect("a receipt"),
+        "--do",
+        "Guess.",
+        "--supersedes",
+        id,
+    ];
+    served.place.run(unchecked).refused(2, "AH0604");
+    served.place.run(["knowledge", "pin", id]).ok();
+    assert_eq!(
+        checker.refusal("propose", &correction("Months first.", &days)),
+        "400 AH0604"
+    );
+    assert_eq!(
+        checker.ok("recall", &json!({ "task": "Write the date.", "kind": "dates" }))["text"],
+        "- do: Days first.\n"
+    );
 }

@@ -132,7 +132,7 @@ async fn two_nodes_end_with_the_same_bytes_through_restarts() {
     other.run(json!({})).await;
     let near = says(
         &other,
-        "Quote the sentence that follows a heading of the page, and quote the sentences that follow a heading",
+        "Quote the sentences that directly follow a heading of the page",
         Visibility::Tenant,
     );
     near.await;

@@ -99,7 +99,7 @@ impl ExternalCalls<'_> {
     ) -> Result<ReceiptRequest, UserError> {
         let lesson = lesson_text(report.comment.as_deref(), report.answer.as_deref())?;
         if lesson.is_some() && !self.is_person(class) {
-            let message = "`comment` and `answer` belong to a person's verdict: use a key that was created with `--evidence human`, \
+            let message = "`comment` and `answer` belong to a person's verdict: pass `--evidence human`, use a key of that class, \
                            or add the lesson with `propose`";
             return Err(UserError::new(&codes::CALLER_REFUSED, message));
         }
@@ -161,7 +161,7 @@ impl ExternalCalls<'_> {
             caller: caller_id(&self.caller.name).to_owned(),
             tenant: self.caller.tenant.clone(),
             request,
-            is_agent: self.caller.evidence == EvidenceClass::SelfReport && !self.caller.is_owner,
+            is_agent: self.caller.evidence == EvidenceClass::SelfReport,
         };
         let is_own = receipt.node == self.handle.node();
         let forwarded = match self.arguments.fleet.as_ref().filter(|_| !is_own) {

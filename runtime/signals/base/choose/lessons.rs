@@ -10,9 +10,8 @@ use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::DEFAULT_KIND;
 use anthill_contracts::knowledge::report::{Considered, Verdict};
 use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState};
-use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
-use super::{Choice, Room, Selection};
+use super::{Choice, Room, Selection, is_answer};
 use crate::base::conventions::SHORTLIST_MAX;
 use crate::base::holdings::Holdings;
 use crate::beliefs::contrast::{Contrast, Role};
@@ -321,12 +320,7 @@ impl<'a> LessonSelector<'a> {
         if candidate.priority == Priority::Pinned {
             return Some(candidate);
         }
-        // The right answer to one task says nothing about unlike ones.
-        if self.choice.signals[candidate.place]
-            .body
-            .text()?
-            .starts_with(ANSWER_PREFIX)
-        {
+        if is_answer(&self.choice.signals[candidate.place]) {
             return None;
         }
         let contrast = Contrast::as_convention(&self.reading, id);

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Origin, Visibility};
+use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::{DocumentId, Entry, Hidden, Query, Vector, words};
 
@@ -27,6 +28,7 @@ pub(super) struct Document {
 impl Document {
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
+        let lesson = lesson.trim_start_matches(ANSWER_PREFIX);
         self.task
             .as_ref()
             .map_or_else(|| lesson.to_owned(), |(_, task)| format!("{task} {lesson}"))
