@@ -342,14 +342,19 @@ impl Running {
         self.group.end();
         // Who closes its output and runs on has ended by no signal that was sent to it.
         let status = ended.ok().and_then(Result::ok);
+        let excess = self.excess.get().cloned();
+        let excess = excess.or_else(|| self.too_large_a_file(status));
+        // A program that exceeded a limit does not succeed by exiting before it is killed.
+        let status = match status {
+            Some(status) if status.success() && excess.is_some() => {
+                Some(ExitStatus::from_raw(Signal::KILL.as_raw()))
+            }
+            other => other,
+        };
         let exit = Exit {
             code: status.and_then(|status| status.code()),
             signal: status.and_then(|status| status.signal()),
-            excess: self
-                .excess
-                .get()
-                .cloned()
-                .or_else(|| self.too_large_a_file(status)),
+            excess,
             is_cut: self.is_cut,
             complaint: self.told_complaint(),
             hint: None,

@@ -580,5 +580,6 @@ async fn a_file_that_escaped_the_limit_is_reported_at_the_end() {
             panic!("it ends");
         };
         assert_eq!(exit.excess.as_deref(), excess);
+        assert_eq!(exit.code == Some(0), excess.is_none());
     }
 }

@@ -420,6 +420,8 @@ fn limits_in_the_files_of_tools_and_roles_bind() {
         }
         let finished = place.run(["run", "job.toml"]);
         let told = finished.stdout() + &finished.stderr();
-        assert!(told.contains("more than 1 MiB in a file"), "{told}");
+        // The kernel limits each file, and the warden their sum. Either can be first.
+        let reasons = ["more than 1 MiB in a file", "more than 1 MiB in files"];
+        assert!(reasons.iter().any(|reason| told.contains(reason)), "{told}");
     }
 }
