@@ -124,11 +124,13 @@ fn a_rollback_reaches_every_node_and_leaves_the_choices_of_a_tenant_that_never_h
             "bundle", "rollout", "start", "dig", "dig-next", "--first", "exposed",
         ])
         .ok();
-    for _ in 0..4 {
+    for _ in 0..3 {
         assert_eq!(dig(&cluster, &exposed), ["dig-next"; 3]);
     }
     let states = |node: &Served| ["rumour", "mole"].map(|word| signal(node, &exposed, word)["state"].take());
+    // The bad version teaches only once it succeeds, and jobs may take ten seconds to notice that the old strategy has broken.
     wait_for("the bad lessons", || {
+        assert_eq!(dig(&cluster, &exposed), ["dig-next"; 3]);
         cluster
             .iter()
             .all(|node| !states(node).contains(&Value::Null))
