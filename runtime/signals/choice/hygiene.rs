@@ -10,6 +10,7 @@ use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{
     Exposure, GUARD_SCHEMA, Guard, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody,
 };
+use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 use icu_normalizer::ComposingNormalizerBorrowed;
 
 use crate::facts::codec::{NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX};
@@ -321,6 +322,15 @@ pub fn lesson(text: &str) -> Result<String, Rejection> {
         long if long.len() > SIGNAL_TEXT_BYTES_MAX => Err(Rejection::TextTooLong { bytes: long.len() }),
         text => Ok(redact::redact(text)),
     }
+}
+
+/// The start of a verdict's lesson in a private job. The tasks of a lesson travel with it, so it must differ from a shared one.
+pub const PRIVATE_PREFIX: &str = "Private: ";
+
+/// Returns the right answer that a lesson states, if it is such a lesson.
+pub fn answer_of(lesson: &str) -> Option<&str> {
+    let lesson = lesson.strip_prefix(PRIVATE_PREFIX).unwrap_or(lesson);
+    lesson.strip_prefix(ANSWER_PREFIX)
 }
 
 /// One line, without what is not seen and with the marks of fences broken up.

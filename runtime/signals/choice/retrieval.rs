@@ -6,6 +6,7 @@
 
 mod asked;
 mod corpus;
+mod partitions;
 mod ranking;
 mod vectors;
 mod words;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::signal::{Origin, Signal, SignalBody, Visibility};
 use corpus::{Corpus, Document};
+use partitions::Partitions;
 
 use crate::params::Params;
 
@@ -41,8 +43,7 @@ pub struct Index {
     relevance_min: f64,
     similarity_min: f64,
     actions: BTreeMap<ScopePath, BTreeMap<SignalId, Entry>>,
-    /// Shared with copies for reports, so that a write during a report copies one scope at most.
-    lessons: BTreeMap<ScopePath, Arc<Corpus>>,
+    lessons: BTreeMap<ScopePath, Partitions>,
 }
 
 /// A text that can have an embedding: a lesson, or a lesson with a task that taught it.
@@ -89,7 +90,7 @@ impl Index {
         };
         let scope = signal.scope.clone();
         match signal.body {
-            SignalBody::Text { .. } => Arc::make_mut(self.lessons.entry(scope).or_default()).put(entry),
+            SignalBody::Text { .. } => self.lessons.entry(scope).or_default().put(entry),
             SignalBody::Action { .. } => {
                 self.actions.entry(scope).or_default().insert(signal.id, entry);
             }
@@ -98,7 +99,7 @@ impl Index {
 
     /// Replaces the tasks by which a lesson is found. Each counts only for the tenant beside it.
     pub fn set_tasks<'a>(&mut self, lesson: &Signal, tasks: impl Iterator<Item = (u128, &'a str)>) {
-        let (Some(corpus), Some(text)) = (self.lessons.get_mut(&lesson.scope), lesson.body.text()) else {
+        let (Some(corpus), Some(text)) = (self.corpus(lesson), lesson.body.text()) else {
             return;
         };
         // A lesson that quotes its task is found by it already.
@@ -113,11 +114,17 @@ impl Index {
             .map(|document| document.id)
             .filter(|id| wanted.remove(id).is_none())
             .collect();
+        if stale.is_empty() && wanted.is_empty() {
+            return;
+        }
+        let Some(corpus) = self.corpus_mut(lesson) else {
+            return;
+        };
         for id in stale {
-            Arc::make_mut(corpus).remove(id);
+            corpus.remove(id);
         }
         for (id, (tenant, task)) in wanted {
-            Arc::make_mut(corpus).add_task(id, tenant, task);
+            corpus.add_task(id, tenant, task);
         }
     }
 
@@ -127,15 +134,9 @@ impl Index {
             actions.remove(&id);
             !actions.is_empty()
         });
-        self.lessons.retain(|_, corpus| {
-            for id in corpus
-                .of_lesson(id)
-                .map(|document| document.id)
-                .collect::<Vec<_>>()
-            {
-                Arc::make_mut(corpus).remove(id);
-            }
-            corpus.len() > 0
+        self.lessons.retain(|_, partitions| {
+            partitions.remove(id);
+            !partitions.is_empty()
         });
     }
 
@@ -164,17 +165,15 @@ impl Index {
     }
 
     /// Sets a document's embedding, and returns whether the document is held.
-    pub fn set_vector(&mut self, scope: &ScopePath, id: DocumentId, vector: Vector) -> bool {
-        self.lessons
-            .get_mut(scope)
-            .is_some_and(|corpus| Arc::make_mut(corpus).set_vector(id, vector))
+    pub fn set_vector(&mut self, lesson: &Signal, id: DocumentId, vector: Vector) -> bool {
+        self.corpus_mut(lesson)
+            .is_some_and(|corpus| corpus.set_vector(id, vector))
     }
 
     /// Returns the documents of a lesson that have no embedding.
     pub fn without_vector(&self, lesson: &Signal) -> BTreeSet<DocumentId> {
         let documents = self
-            .lessons
-            .get(&lesson.scope)
+            .corpus(lesson)
             .into_iter()
             .flat_map(|corpus| corpus.of_lesson(lesson.id));
         documents
@@ -184,8 +183,8 @@ impl Index {
     }
 
     /// Returns a document's text.
-    pub fn text(&self, scope: &ScopePath, id: DocumentId) -> Option<String> {
-        self.lessons.get(scope)?.get(id).map(Document::text)
+    pub fn text(&self, lesson: &Signal, id: DocumentId) -> Option<String> {
+        self.corpus(lesson)?.get(id).map(Document::text)
     }
 
     /// Returns the lessons of exactly this scope that fit a task whatever its words, by ID from `start` and around.
@@ -199,21 +198,25 @@ impl Index {
             .lessons
             .get(scope)
             .into_iter()
-            .flat_map(move |corpus| corpus.lessons_from(start));
+            .flat_map(move |partitions| partitions.lessons_from(start, query));
         lessons
-            .filter(|lesson| query.admits(&lesson.entry))
+            .filter(|lesson| query.fits(&lesson.entry.signal))
             .map(|lesson| lesson.id.lesson)
+    }
+
+    fn corpus(&self, lesson: &Signal) -> Option<&Corpus> {
+        self.lessons.get(&lesson.scope)?.of(lesson)
+    }
+
+    fn corpus_mut(&mut self, lesson: &Signal) -> Option<&mut Corpus> {
+        self.lessons.get_mut(&lesson.scope)?.of_mut(lesson)
     }
 
     fn entry(&self, signal: &Signal) -> Option<&Entry> {
         match signal.body {
-            SignalBody::Text { .. } => Some(
-                &self
-                    .lessons
-                    .get(&signal.scope)?
-                    .get(DocumentId::of_lesson(signal.id))?
-                    .entry,
-            ),
+            SignalBody::Text { .. } => {
+                Some(&self.corpus(signal)?.get(DocumentId::of_lesson(signal.id))?.entry)
+            }
             SignalBody::Action { .. } => self.actions.get(&signal.scope)?.get(&signal.id),
         }
     }

@@ -222,8 +222,9 @@ impl Holdings {
             .copied()
             .filter(|_| texts.len() < max)
         {
-            let scope = self.replica.signal(id.lesson).map(|lesson| &lesson.scope);
-            match scope.and_then(|scope| self.search.indexes.get(&ScopeId::tree_of(scope))?.text(scope, id)) {
+            let index = |lesson: &Signal| self.search.indexes.get(&ScopeId::tree_of(&lesson.scope));
+            let lesson = self.replica.signal(id.lesson);
+            match lesson.and_then(|lesson| index(lesson)?.text(lesson, id)) {
                 Some(text) => texts.push((id, text)),
                 None => drop(unembedded.remove(&id)),
             }
@@ -235,16 +236,16 @@ impl Holdings {
 
     /// Sets a document's embedding. Returns whether the document is searchable.
     pub(in crate::base) fn set_vector(&mut self, id: DocumentId, vector: Vector) -> bool {
-        let Some(scope) = self.replica.signal(id.lesson).map(|signal| signal.scope.clone()) else {
+        let Some(lesson) = self.replica.signal(id.lesson).cloned() else {
             return false;
         };
-        self.index_tree(&scope);
-        let tree = ScopeId::tree_of(&scope);
+        self.index_tree(&lesson.scope);
+        let tree = ScopeId::tree_of(&lesson.scope);
         if !self
             .search
             .indexes
             .get_mut(&tree)
-            .is_some_and(|index| index.set_vector(&scope, id, vector))
+            .is_some_and(|index| index.set_vector(&lesson, id, vector))
         {
             return false;
         }

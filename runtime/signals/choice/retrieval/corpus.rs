@@ -1,14 +1,14 @@
-//! The documents of one scope, and their inverted index.
+//! The documents of one scope and audience, and their inverted index.
 //!
 //! A document's weights do not depend on other documents, so adding or removing one touches only its own terms.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anthill_contracts::id::SignalId;
-use anthill_contracts::knowledge::signal::{Origin, Visibility};
-use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
+use super::vectors::Sketch;
 use super::{DocumentId, Entry, Hidden, Query, Vector, words};
+use crate::choice::hygiene;
 
 /// A lesson, or a lesson with a task that taught it.
 #[derive(Debug, Clone)]
@@ -28,27 +28,29 @@ pub(super) struct Document {
 impl Document {
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
-        let lesson = lesson.trim_start_matches(ANSWER_PREFIX);
+        let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
         self.task
             .as_ref()
             .map_or_else(|| lesson.to_owned(), |(_, task)| format!("{task} {lesson}"))
     }
 }
 
-/// The documents of one scope. A document's position is its slot.
+/// The documents of one scope and audience. A document's position is its slot.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Corpus {
     pub(super) documents: Vec<Option<Document>>,
     /// By slot, the inverse root of the number of terms. Separate from the documents, because a query reads all of them.
     pub(super) scales: Vec<f32>,
+    /// By slot, the sketch of the embedding. Empty until a document has one.
+    pub(super) sketches: Vec<Option<Sketch>>,
     /// The slots of the lessons that require attributes of a task.
     pub(super) conditional: BTreeSet<u32>,
     /// By term, the sorted slots of the documents that contain it.
     postings: HashMap<u32, Vec<u32>>,
     slots: BTreeMap<DocumentId, u32>,
     free: Vec<u32>,
-    /// Every audience that a document has had. A reader in all of them needs no check per document.
-    audiences: BTreeSet<(Origin, Visibility)>,
+    /// The slots of the documents with a task, by its tenant and then by their hash.
+    tasks: BTreeMap<u128, BTreeMap<SignalId, u32>>,
 }
 
 impl Corpus {
@@ -83,28 +85,19 @@ impl Corpus {
         slots.filter_map(|(_, slot)| self.at(*slot))
     }
 
-    /// Adds a lesson, or updates all its documents.
-    pub(super) fn put(&mut self, entry: Entry) {
-        let id = DocumentId::of_lesson(entry.signal.id);
-        let held: Vec<Document> = self.of_lesson(id.lesson).cloned().collect();
-        if held.is_empty() {
-            return self.add(id, entry, None, None);
-        }
-        for document in held {
-            self.remove(document.id);
-            self.add(document.id, entry.clone(), document.task, document.vector);
-        }
-    }
-
     pub(super) fn add_task(&mut self, id: DocumentId, tenant: u128, task: &str) {
         if let Some(lesson) = self.get(DocumentId::of_lesson(id.lesson)) {
             self.add(id, lesson.entry.clone(), Some((tenant, task.into())), None);
-            self.audiences
-                .insert((Origin { tenant, node: 0 }, Visibility::Tenant));
         }
     }
 
-    fn add(&mut self, id: DocumentId, entry: Entry, task: Option<(u128, Box<str>)>, vector: Option<Vector>) {
+    pub(super) fn add(
+        &mut self,
+        id: DocumentId,
+        entry: Entry,
+        task: Option<(u128, Box<str>)>,
+        vector: Option<Vector>,
+    ) {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.documents.push(None);
             self.scales.push(0.0);
@@ -117,7 +110,7 @@ impl Corpus {
             entry,
             task,
             terms: Box::default(),
-            vector,
+            vector: None,
         };
         let signal = &document.entry.signal;
         document.terms = words::terms(&document.text(), &signal.trigger.terms).into();
@@ -132,64 +125,70 @@ impl Corpus {
         if !signal.trigger.require.is_empty() {
             self.conditional.insert(slot);
         }
-        self.audiences.insert((signal.author, signal.share));
+        if let Some((tenant, _)) = &document.task {
+            self.tasks.entry(*tenant).or_default().insert(id.hash, slot);
+        }
         self.slots.insert(id, slot);
         self.scales[slot as usize] = (document.terms.len().max(1) as f32).sqrt().recip();
         self.documents[slot as usize] = Some(document);
+        if let Some(vector) = vector {
+            self.set_vector(id, vector);
+        }
     }
 
-    pub(super) fn remove(&mut self, id: DocumentId) {
-        let Some(slot) = self.slots.remove(&id) else {
-            return;
-        };
+    pub(super) fn remove(&mut self, id: DocumentId) -> Option<Document> {
+        let slot = self.slots.remove(&id)?;
+        let document = self.documents[slot as usize].take()?;
         self.free.push(slot);
         self.conditional.remove(&slot);
-        for term in self.documents[slot as usize]
-            .take()
-            .into_iter()
-            .flat_map(|document| document.terms)
+        if let Some(sketch) = self.sketches.get_mut(slot as usize) {
+            *sketch = None;
+        }
+        if let Some(tasks) = document
+            .task
+            .as_ref()
+            .and_then(|(tenant, _)| self.tasks.get_mut(tenant))
         {
-            if let Some(list) = self.postings.get_mut(&term)
+            tasks.remove(&id.hash);
+        }
+        for term in &document.terms {
+            if let Some(list) = self.postings.get_mut(term)
                 && let Ok(at) = list.binary_search(&slot)
             {
                 list.remove(at);
                 if list.is_empty() {
-                    self.postings.remove(&term);
+                    self.postings.remove(term);
                 }
             }
         }
+        Some(document)
     }
 
     pub(super) fn set_vector(&mut self, id: DocumentId, vector: Vector) -> bool {
-        let document = self
-            .slots
-            .get(&id)
-            .and_then(|slot| self.documents[*slot as usize].as_mut());
+        let Some(slot) = self.slots.get(&id).map(|slot| *slot as usize) else {
+            return false;
+        };
+        self.sketches.resize(self.documents.len(), None);
+        self.sketches[slot] = Some(vector.sketch());
+        let document = self.documents[slot].as_mut();
         document.map(|document| document.vector = Some(vector)).is_some()
     }
 
-    /// Returns, by slot, the documents that a query may not see. They count for no statistic either. Empty if there are none.
-    pub(super) fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<bool> {
-        let sees_all = self
-            .audiences
-            .iter()
-            .all(|(author, share)| query.audience.sees(*author, *share));
-        if sees_all && hidden.signals.is_empty() {
-            return Vec::new();
+    /// Returns the sorted slots of the documents that a query may not see: other tenants' tasks, and those after its snapshot.
+    pub(super) fn absent(&self, query: &Query<'_>, hidden: &Hidden) -> Vec<u32> {
+        let lessons = hidden.signals.iter();
+        let documents = lessons.flat_map(|id| self.slots.range(bound(*id, 0)..=bound(*id, 0xff)));
+        let mut absent: Vec<u32> = documents.map(|(_, slot)| *slot).collect();
+        for (tenant, tasks) in &self.tasks {
+            if query.audience.tenants.contains(tenant) {
+                absent.extend(hidden.signals.iter().filter_map(|hash| tasks.get(hash)));
+            } else {
+                absent.extend(tasks.values());
+            }
         }
-        let is_absent = |document: &Document| {
-            let is_foreign = document
-                .task
-                .as_ref()
-                .is_some_and(|(tenant, _)| !query.audience.tenants.contains(tenant));
-            (!sees_all && (is_foreign || !document.entry.is_seen(query)))
-                || hidden.signals.contains(&document.id.lesson)
-                || hidden.signals.contains(&document.id.hash)
-        };
-        self.documents
-            .iter()
-            .map(|document| document.as_ref().is_some_and(is_absent))
-            .collect()
+        absent.sort_unstable();
+        absent.dedup();
+        absent
     }
 }
 

@@ -28,6 +28,9 @@ const UNUSABLE_MAX: usize = 4;
 const VISITS_MAX: usize = 100_000;
 const DUPLICATE_VISITS_MAX: usize = 2_000;
 
+/// Most embeddings of a corpus that the first pass compares exactly. Their sketches choose them.
+const EXACT_VECTORS_MAX: usize = 2048;
+
 /// Imagined documents without a term. Otherwise the words of a kind's only lesson would all look common.
 const SMOOTHING: f32 = 50.0;
 
@@ -39,10 +42,10 @@ const PARTIAL_MATCHES_MAX: usize = 2;
 const WITNESSES: usize = 8;
 const CORROBORATION: f64 = 1.5;
 
-/// A corpus, and by slot the documents that do not exist for the query.
+/// A corpus, and the sorted slots of the documents that do not exist for the query. They count for no statistic either.
 struct VisibleCorpus<'a> {
     corpus: &'a Corpus,
-    absent: Vec<bool>,
+    absent: Vec<u32>,
 }
 
 /// A task's terms that occur in a corpus.
@@ -82,28 +85,15 @@ impl Index {
 
     /// Returns the lessons of a lesson's scope that share most of its rare terms.
     pub fn neighbours(&self, lesson: &Signal) -> Vec<&Signal> {
-        let corpus = self.lessons.get(&lesson.scope);
-        let Some((corpus, own)) =
-            corpus.and_then(|corpus| Some((corpus, corpus.get(DocumentId::of_lesson(lesson.id))?)))
-        else {
+        let Some(partitions) = self.lessons.get(&lesson.scope) else {
             return Vec::new();
         };
-        let mut lists: Vec<&[u32]> = words::split(&own.terms)[0]
-            .iter()
-            .map(|term| corpus.postings(*term))
-            .collect();
-        lists.sort_by_key(|list| list.len());
-        let mut slots: Vec<u32> = lists
-            .into_iter()
-            .flatten()
-            .copied()
-            .take(DUPLICATE_VISITS_MAX)
-            .collect();
-        slots.sort_unstable();
-        let mut best: BinaryHeap<_> = slots.chunk_by(u32::eq).map(|run| (run.len(), run[0])).collect();
-        let documents = std::iter::from_fn(|| best.pop()).filter_map(|(_, slot)| corpus.at(slot));
-        let others = documents.filter(|document| document.task.is_none() && document.id != own.id);
-        others.take(8).map(|document| &*document.entry.signal).collect()
+        let own = partitions.of(lesson);
+        let Some(own) = own.and_then(|corpus| corpus.get(DocumentId::of_lesson(lesson.id))) else {
+            return Vec::new();
+        };
+        let corpora = partitions.open_to(lesson.author.tenant).into_iter();
+        corpora.flat_map(|corpus| neighbours(corpus, own)).collect()
     }
 
     fn matches(
@@ -115,6 +105,7 @@ impl Index {
     ) -> Vec<(SignalId, f64)> {
         let corpora = query.scope.lineage().filter_map(|scope| self.lessons.get(&scope));
         let corpora: Vec<_> = corpora
+            .flat_map(|partitions| partitions.visible(query))
             .map(|corpus| VisibleCorpus {
                 corpus,
                 absent: corpus.absent(query, hidden),
@@ -168,15 +159,19 @@ impl Index {
 
 impl<'a> VisibleCorpus<'a> {
     fn len(&self) -> usize {
-        self.corpus.len() - self.absent.iter().filter(|is_absent| **is_absent).count()
+        self.corpus.len() - self.absent.len()
     }
 
     fn frequency(&self, term: u32) -> usize {
         let list = self.corpus.postings(term);
-        if self.absent.is_empty() {
-            return list.len();
-        }
-        list.iter().filter(|slot| !self.absent[**slot as usize]).count()
+        let mut both = [list, &self.absent];
+        both.sort_unstable_by_key(|slots| slots.len());
+        let [short, long] = both;
+        list.len()
+            - short
+                .iter()
+                .filter(|slot| long.binary_search(slot).is_ok())
+                .count()
     }
 
     /// Returns the documents that may match, each with an estimate of its similarity.
@@ -196,21 +191,10 @@ impl<'a> VisibleCorpus<'a> {
         for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
             *score *= scale;
         }
-        if query.vector.is_some() {
-            for (score, document) in scores.iter_mut().zip(&corpus.documents) {
-                *score += document
-                    .as_ref()
-                    .and_then(|document| cosine(document, query, hidden))
-                    .unwrap_or(*score);
-            }
+        for slot in &self.absent {
+            scores[*slot as usize] = f32::NEG_INFINITY;
         }
-        for (score, _) in scores
-            .iter_mut()
-            .zip(&self.absent)
-            .filter(|(_, is_absent)| **is_absent)
-        {
-            *score = f32::NEG_INFINITY;
-        }
+        self.add_cosines(&mut scores, query, hidden);
         let least = (scores.iter().copied().fold(0.0, f32::max) / 4.0).min(0.1);
         for slot in &corpus.conditional {
             scores[*slot as usize] += least + f32::EPSILON;
@@ -222,6 +206,29 @@ impl<'a> VisibleCorpus<'a> {
         likely
             .filter_map(|(score, document)| Some((score, document.as_ref()?)))
             .collect()
+    }
+
+    /// Adds the cosine of their embeddings to the scores of the promising documents. Without one, keywords count twice.
+    fn add_cosines(&self, scores: &mut [f32], query: &Query<'_>, hidden: &Hidden) {
+        let Some(estimator) = query.vector.map(Vector::estimator) else {
+            return;
+        };
+        let sketches = self.corpus.sketches.iter().chain(std::iter::repeat(&None));
+        let rough = scores.iter().zip(sketches);
+        let rough: Vec<f32> = rough
+            .map(|(score, sketch)| score + sketch.as_ref().map_or(*score, &estimator))
+            .collect();
+        let least = match rough.len().checked_sub(EXACT_VECTORS_MAX) {
+            Some(place) => *rough.clone().select_nth_unstable_by(place, f32::total_cmp).1,
+            None => f32::NEG_INFINITY,
+        };
+        for ((score, rough), document) in scores.iter_mut().zip(rough).zip(&self.corpus.documents) {
+            if rough >= least
+                && let Some(document) = document
+            {
+                *score += cosine(document, query, hidden).unwrap_or(*score);
+            }
+        }
     }
 }
 
@@ -278,6 +285,25 @@ impl WeightedTerms {
         }
         sum / 2.0
     }
+}
+
+fn neighbours<'a>(corpus: &'a Corpus, own: &Document) -> impl Iterator<Item = &'a Signal> {
+    let mut lists: Vec<&[u32]> = words::split(&own.terms)[0]
+        .iter()
+        .map(|term| corpus.postings(*term))
+        .collect();
+    lists.sort_by_key(|list| list.len());
+    let mut slots: Vec<u32> = lists
+        .into_iter()
+        .flatten()
+        .copied()
+        .take(DUPLICATE_VISITS_MAX)
+        .collect();
+    slots.sort_unstable();
+    let mut best: BinaryHeap<_> = slots.chunk_by(u32::eq).map(|run| (run.len(), run[0])).collect();
+    let documents = std::iter::from_fn(move || best.pop()).filter_map(|(_, slot)| corpus.at(slot));
+    let others = documents.filter(|document| document.task.is_none() && document.id != own.id);
+    others.take(8).map(|document| &*document.entry.signal)
 }
 
 /// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.

@@ -259,8 +259,8 @@ fn embeddings_find_what_words_do_not() {
     let mut index = index(&[near.clone(), far.clone()]);
     let vector = |numbers: [i8; 3]| Vector::new(numbers.to_vec()).expect("a direction");
     assert!(
-        index.set_vector(&near.scope, DocumentId::of_lesson(near.id), vector([127, 10, 0]))
-            && index.set_vector(&far.scope, DocumentId::of_lesson(far.id), vector([0, 10, 127]))
+        index.set_vector(&near, DocumentId::of_lesson(near.id), vector([127, 10, 0]))
+            && index.set_vector(&far, DocumentId::of_lesson(far.id), vector([0, 10, 127]))
     );
     for (asked, first) in [([100, 0, 1], near.id), ([1, 0, 100], far.id)] {
         // Words and their characters say nothing of it.
@@ -293,7 +293,7 @@ fn embeddings_that_are_only_a_little_alike_say_nothing() {
         let mut index = Index::new(&params);
         index.insert(&Arc::new(signal.clone()), Box::default());
         index.set_vector(
-            &signal.scope,
+            &signal,
             DocumentId::of_lesson(signal.id),
             Vector::new(numbers.to_vec()).expect("a direction"),
         );
@@ -436,4 +436,81 @@ fn a_lesson_whose_requirement_holds_matches_without_common_words() {
     assert!(!task.finds(&lesson));
     task.state.clone_from(&lesson.trigger.require);
     assert!(task.finds(&lesson));
+}
+
+#[test]
+fn lessons_that_a_task_may_not_see_change_nothing_for_it() {
+    let own: Vec<Signal> = ["Sum the columns", "Sum the lines", "Quote headings"]
+        .map(|words| text("read", words))
+        .into();
+    let newer = text("read", "Sum the columns twice");
+    let foreign = (0..40).map(|number| Signal {
+        author: Origin { tenant: 2, node: 1 },
+        ..text("read", &format!("Sum {number} columns"))
+    });
+    let mut crowded = index(
+        &foreign
+            .chain(own.clone())
+            .chain([newer.clone()])
+            .collect::<Vec<_>>(),
+    );
+    let tasks = [(2, "sum of columns"), (AUTHOR.tenant, "sum of all columns")];
+    crowded.set_tasks(&own[2], tasks.into_iter());
+    let newer_task = DocumentId::of_task(own[2].id, tasks[1].0, tasks[1].1);
+    let hidden = Hidden {
+        signals: BTreeSet::from([newer.id, newer_task.hash]),
+        ..Hidden::default()
+    };
+    let task = Task::new("read", "sum of columns");
+    let query = task.query();
+    assert_eq!(
+        crowded.candidates(&query, &hidden, &|_| true),
+        task.ask(&index(&own))
+    );
+    assert_eq!(
+        crowded.lessons_from(&task.scope, newer.id, &query).count(),
+        own.len() + 1
+    );
+}
+
+#[test]
+fn a_lesson_keeps_its_tasks_when_its_audience_changes() {
+    let mut lessons = [text("read", "Quote headings"), text("read", "Skip footers")];
+    let mut index = index(&lessons);
+    index.set_tasks(&lessons[0], [(AUTHOR.tenant, "sum of columns")].into_iter());
+    let task = Task::new("read", "sum of columns");
+    let before = task.ask(&index);
+    lessons[0].share = Visibility::Public;
+    index.insert(&Arc::new(lessons[0].clone()), Box::default());
+    assert_eq!((before.len(), &before), (1, &task.ask(&index)));
+    let query = task.query();
+    for [first, second] in [[0, 1], [1, 0]].map(|order| order.map(|place| lessons[place].id)) {
+        let found: Vec<_> = index.lessons_from(&task.scope, first, &query).collect();
+        assert_eq!(found, [first, second]);
+    }
+}
+
+#[test]
+fn sketches_find_the_nearest_of_many_embeddings() {
+    let mut random = fastrand::Rng::with_seed(0);
+    let mut numbers = || -> Vec<i8> { (0..384).map(|_| random.i8(-60..=60)).collect() };
+    let lessons: Vec<_> = (0..8000)
+        .map(|number| (text("read", &number.to_string()), numbers()))
+        .collect();
+    let mut index = Index::new(&Params::default());
+    for (lesson, numbers) in &lessons {
+        index.insert(&Arc::new(lesson.clone()), Box::default());
+        let vector = Vector::new(numbers.clone()).expect("a direction");
+        index.set_vector(lesson, DocumentId::of_lesson(lesson.id), vector);
+    }
+    for (lesson, own) in lessons.iter().step_by(400) {
+        let blurred: Vec<i8> = own
+            .iter()
+            .zip(numbers())
+            .map(|(own, noise)| own + noise)
+            .collect();
+        let mut task = Task::new("read", "xyz");
+        task.vector = Vector::new(blurred);
+        assert_eq!(task.ask(&index)[0].0, lesson.id);
+    }
 }

@@ -10,6 +10,12 @@ pub struct Vector {
     norm_bits: u32,
 }
 
+/// The signs of a vector's numbers, folded into 256 bits. The share of bits in which two differ estimates their angle.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sketch([u64; 4]);
+
+const SKETCH_BITS: usize = 256;
+
 impl Vector {
     /// A vector of these numbers; `None` where they are none, too many, or all zero.
     pub fn new(numbers: impl Into<Box<[i8]>>) -> Option<Self> {
@@ -28,6 +34,28 @@ impl Vector {
     /// Its numbers.
     pub fn numbers(&self) -> &[i8] {
         &self.numbers
+    }
+
+    pub(super) fn sketch(&self) -> Sketch {
+        let mut sums = [0_i32; SKETCH_BITS];
+        for (place, number) in self.numbers.iter().enumerate() {
+            sums[place % SKETCH_BITS] += i32::from(*number);
+        }
+        Sketch(std::array::from_fn(|word| {
+            let sums = sums[64 * word..][..64].iter();
+            sums.fold(0, |bits, sum| bits << 1 | u64::from(*sum > 0))
+        }))
+    }
+
+    /// Returns a function that estimates the cosine with another vector from its sketch.
+    pub(super) fn estimator(&self) -> impl Fn(&Sketch) -> f32 {
+        let own = self.sketch();
+        let angle_per_bit = std::f32::consts::PI / self.numbers.len().min(SKETCH_BITS) as f32;
+        let cosines: [f32; SKETCH_BITS + 1] = std::array::from_fn(|bits| (bits as f32 * angle_per_bit).cos());
+        move |other| {
+            let differing = own.0.iter().zip(other.0).map(|(a, b)| (a ^ b).count_ones());
+            cosines[differing.sum::<u32>() as usize]
+        }
     }
 
     /// The cosine of the angle between two vectors; `None` where their numbers of dimensions differ, for then two
