@@ -329,18 +329,37 @@ impl KnowledgeState {
             ReceiptRequest::Propose { polarity, text } => self
                 .propose(receipt, proposer, polarity, &text)
                 .map(ReceiptResult::Proposed),
-            ReceiptRequest::Supersede { .. } if !proposer.is_checked => Ok(ReceiptResult::Rejected("`supersedes` needs a checker's key, or a receipt with a counted outcome; report the outcome first, or omit it".to_owned())),
-ReceiptRequest::Supersede { polarity, text, old } => {
-let tenant = Origin::tenant_number(&receipt.tenant);
-self.base.check_unpinned(old, tenant).and_then(|()| {
-let new = self.propose(receipt, proposer, polarity, &text)?;
-let facts = self.base.supersede(old, new.id, tenant, self.now())?;
-self.keep(&facts);
-Ok(ReceiptResult::Proposed(Proposed { revoked: false, ..new }))
-})
-}
-};
+            ReceiptRequest::Supersede { polarity, text, old } => self
+                .supersede(receipt, proposer, polarity, &text, old)
+                .map(ReceiptResult::Proposed),
+        };
         result.unwrap_or_else(|Refusal { detail }| ReceiptResult::Rejected(detail))
+    }
+
+    fn supersede(
+        &mut self,
+        receipt: &Receipt,
+        proposer: Proposer<'_>,
+        polarity: Polarity,
+        text: &str,
+        old: SignalId,
+    ) -> Result<Proposed, Refusal> {
+        if !proposer.is_checked {
+            let detail = "`supersedes` needs a checker's key, or a receipt with a counted outcome; \
+                          report the outcome first, or omit it";
+            return Err(Refusal {
+                detail: detail.to_owned(),
+            });
+        }
+        let tenant = Origin::tenant_number(&receipt.tenant);
+        self.base.check_correction(old, &receipt.scope, tenant)?;
+        let new = self.propose(receipt, proposer, polarity, text)?;
+        let facts = self.base.supersede(old, new.id, tenant, self.now())?;
+        self.keep(&facts);
+        Ok(Proposed {
+            revoked: self.base.is_quarantined(new.id, tenant, self.now()),
+            ..new
+        })
     }
 
     fn propose(
@@ -374,7 +393,7 @@ Ok(ReceiptResult::Proposed(Proposed { revoked: false, ..new }))
             id: taken.signal,
             text,
             new: taken.is_new,
-            revoked: taken.is_revoked,
+            revoked: taken.is_revoked || self.base.is_quarantined(taken.signal, tenant, now),
         })
     }
 

@@ -155,7 +155,10 @@ impl KnowledgeState {
         let receipt = &run.receipt;
         let mut row = self.conclusion(run);
         let earlier = row.verdict.max(self.cluster_verdict(receipt));
-        if verdict.is_of_job && earlier.is_some_and(|earlier| earlier.is_of_task) {
+        let mut added = run.added_verdict.iter();
+        let has_own = earlier.is_some_and(|earlier| earlier.is_of_task)
+            || added.any(|added| !self.conclusion(added).outcomes.is_empty());
+        if verdict.is_of_job && has_own {
             return Ok(JudgedRun::default());
         }
         let text = verdict.lesson.as_deref();

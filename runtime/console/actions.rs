@@ -109,7 +109,7 @@ async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserErr
         .collect();
     let response = api.post(path, &body).await?;
     let lesson = match response["lessons"][0]["revoked"].as_bool() {
-        Some(true) => " Its lesson was revoked earlier and remains unused.",
+        Some(true) => " Its lesson was revoked or quarantined, and remains unused.",
         Some(false) => " Its lesson is stored.",
         None => "",
     };

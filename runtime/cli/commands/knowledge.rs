@@ -334,7 +334,7 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
 /// Describes a signal that was added, by whether it is revoked and whether it is new.
 const fn news(added: (bool, bool)) -> &'static str {
     match added {
-        (true, _) => "was revoked or superseded, and remains unused",
+        (true, _) => "was revoked, superseded or quarantined, and remains unused",
         (false, true) => "is new",
         (false, false) => "already exists",
     }

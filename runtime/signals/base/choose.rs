@@ -23,7 +23,6 @@ use anthill_contracts::knowledge::signal::{
     Arm, BundleClass, Exposure, GUARD_SCHEMA, Origin, Polarity, SelectionReason, Signal, SignalBody,
     SignalState,
 };
-use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
 use super::holdings::Holdings;
 use super::route::{Routed, Router, lot, micro};
@@ -32,7 +31,7 @@ use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::{BeliefCache, ReadContext};
 use crate::choice::draw::{self, Lot, Reach, chance};
 use crate::choice::retrieval::{self, Vector};
-use crate::choice::way;
+use crate::choice::{hygiene, way};
 use crate::facts::fixed;
 use lessons::LessonSelector;
 
@@ -540,10 +539,7 @@ fn arm(lot: Lot, control_share: f64) -> Arm {
 
 /// Returns whether a lesson is the right answer to certain tasks, which says nothing about unlike ones.
 fn is_answer(signal: &Signal) -> bool {
-    signal
-        .body
-        .text()
-        .is_some_and(|text| text.starts_with(ANSWER_PREFIX))
+    signal.body.text().and_then(hygiene::answer_of).is_some()
 }
 
 /// The kind of action of which a run follows only one. Guards are prohibitions: any number holds at once.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use anthill_contracts::id::{JobId, SignalId};
+use anthill_contracts::id::{JobId, ScopePath, SignalId};
+use anthill_contracts::knowledge::signal::SignalState;
 
 use super::learn::Learner;
 use super::{KnowledgeBase, Refusal, conventions};
-use crate::beliefs::pins;
+use crate::beliefs::{lifecycle, pins};
 use crate::facts::fact::{Fact, Other, Target, Why};
 use crate::facts::replica::notes::{self, TASK, TASK_BYTES_MAX};
 
@@ -185,8 +186,30 @@ impl KnowledgeBase {
         Vec::from_iter(self.learner().mark_checked(lesson, tenant, now))
     }
 
-    /// Rejects a lesson that cannot be superseded, because it is pinned.
-    pub fn check_unpinned(&self, old: SignalId, tenant: u128) -> Result<(), Refusal> {
+    /// Returns whether a lesson is quarantined for a tenant.
+    pub fn is_quarantined(&mut self, lesson: SignalId, tenant: u128, now: u64) -> bool {
+        self.views.refresh(&self.held, tenant, now);
+        let held = &self.held;
+        self.views.get(tenant).is_some_and(|view| {
+            lifecycle::state(&held.replica, view, lesson, now, &held.params).state == SignalState::Quarantined
+        })
+    }
+
+    /// Rejects a correction in `scope` that would not reach all the tasks of the lesson that it retires, or would reach others.
+    pub fn check_correction(&self, old: SignalId, scope: &ScopePath, tenant: u128) -> Result<(), Refusal> {
+        match self.held.replica.signal(old) {
+            Some(lesson) if lesson.scope != *scope => Err(Refusal::because(format!(
+                "`{old}` holds for all of `{}`; supersede it with a receipt of that kind, or omit `supersedes`",
+                lesson.scope
+            ))),
+            Some(lesson) if !lesson.trigger.require.is_empty() => Err(Refusal::because(format!(
+                "`{old}` requires tags; revoke it, and add its correction with `knowledge contribute --require`"
+            ))),
+            _ => self.check_unpinned(old, tenant),
+        }
+    }
+
+    fn check_unpinned(&self, old: SignalId, tenant: u128) -> Result<(), Refusal> {
         if pins::is_pinned(&self.held.replica, tenant, old) {
             return Err(Refusal::because(format!(
                 "`{old}` is pinned; unpin it before superseding it"

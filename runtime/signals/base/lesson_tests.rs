@@ -1,7 +1,7 @@
 //! Selection, credit and corrections of lessons, as an outside agent meets them.
 
 use anthill_contracts::id::{JobId, ReceiptId, TenantId};
-use anthill_contracts::knowledge::external::RecallQuery;
+use anthill_contracts::knowledge::external::{Proposed, RecallQuery};
 use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
     EvidenceClass, Polarity, Proposal, SignalBody, Trigger, Visibility,
@@ -504,6 +504,69 @@ fn shared_instructions_find_their_own_lessons_but_do_not_make_tasks_alike() {
         assert!(
             exposures.iter().map(|one| one.signal).eq(expected),
             "{exposures:?}"
+        );
+    }
+}
+
+impl Agent {
+    /// Gives the right answer to a task as a person would, and returns its lesson.
+    fn correct(&mut self, task: &str, share: Visibility) -> Result<Proposed, Refusal> {
+        self.now += 10;
+        let receipt = Receipt {
+            task: Some(task.to_owned()),
+            external: None,
+            ..self.recall(task)
+        };
+        let text = format!("{ANSWER_PREFIX}logistics");
+        Ok(self.base.add_verdict_lesson(&receipt, &text, share, self.now)?.0)
+    }
+}
+
+#[test]
+fn a_correction_lifts_the_quarantine_of_its_answer_on_every_node() {
+    let mut agent = Agent::new(1);
+    let mut peer = Agent::new(2);
+    let lesson = agent.correct(TASK, Visibility::Tenant).expect("an answer").id;
+    for _ in 0..100 {
+        agent.run(TASK, |shown| f64::from(shown.is_empty()));
+    }
+    peer.pull(&agent);
+    assert!(
+        agent
+            .correct(TASK, Visibility::Tenant)
+            .expect("an answer")
+            .revoked
+    );
+    assert!(
+        !agent
+            .correct(&topic(1), Visibility::Tenant)
+            .expect("an answer")
+            .revoked
+    );
+    peer.pull(&agent);
+    for node in [&mut agent, &mut peer] {
+        assert!(node.reach(TASK, lesson) > 85 && node.reach(&topic(1), lesson) > 85);
+    }
+}
+
+#[test]
+fn private_and_shared_tasks_both_find_the_same_answer() {
+    for shares in [
+        [Visibility::Private, Visibility::Tenant],
+        [Visibility::Tenant, Visibility::Private],
+    ] {
+        let mut agent = Agent::new(1);
+        for (number, share) in shares.into_iter().enumerate() {
+            let lesson = agent.correct(&topic(number), share).expect("an answer").id;
+            assert!(agent.reach(&topic(number), lesson) > 85);
+            assert_eq!(
+                agent.base.replica().signal(lesson).map(|lesson| lesson.share),
+                Some(share)
+            );
+        }
+        assert!(
+            agent.correct("", Visibility::Tenant).is_err(),
+            "nothing could find it"
         );
     }
 }

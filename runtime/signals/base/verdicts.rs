@@ -8,9 +8,9 @@ use anthill_contracts::knowledge::signal::{
 
 use super::{Contribution, KnowledgeBase, Refusal};
 use crate::beliefs::pins;
-use crate::choice::hygiene;
+use crate::choice::hygiene::{self, PRIVATE_PREFIX, answer_of};
 use crate::facts::fact::{Fact, Other};
-use crate::facts::replica::notes::REVISION;
+use crate::facts::replica::notes::{self, REVISION};
 
 /// The source of lessons that are made from verdicts.
 const VERDICT_SOURCE: &str = "verdict";
@@ -24,7 +24,7 @@ impl KnowledgeBase {
         share: Visibility,
         now: u64,
     ) -> Result<(Proposed, Vec<Fact>), Refusal> {
-        let text = hygiene::lesson(text)?;
+        let text = verdict_text(receipt, text, share)?;
         let contribution = Contribution {
             scope: receipt.scope.clone(),
             proposal: Proposal {
@@ -39,26 +39,67 @@ impl KnowledgeBase {
             born_in: Some(receipt.job_id),
             bundle: BundleClass::default(),
         };
-        let mut taken = self.contribute(&contribution, now)?;
+        let taken = self.contribute(&contribution, now)?;
+        let id = taken.signal;
+        let mut facts = taken.facts;
         let tenant = contribution.tenant;
-        // The node that removed this lesson may have a clock that is ahead.
-        let at = self
-            .held
-            .replica
-            .evicted_at(taken.signal, tenant)
-            .map_or(now, |at| now.max(at + 1));
-        let task = self.held.linkable_task(receipt, taken.signal, share);
-        taken
-            .facts
-            .extend(self.link_task(taken.signal, tenant, receipt.job_id, task, at));
-        taken.facts.extend(self.mark_checked(taken.signal, tenant, at));
+        let at = self.after_eviction(id, tenant, now);
+        let task = self.held.linkable_task(receipt, id, share);
+        let link = self.link_task(id, tenant, receipt.job_id, task, at);
+        let is_new_task = !link.is_empty();
+        facts.extend(link);
+        facts.extend(self.mark_checked(id, tenant, at));
+        if is_new_task && self.is_of_verdicts(id, tenant) && self.is_quarantined(id, tenant, now) {
+            facts.extend(self.reteach(&contribution, id, at)?);
+        }
+        if answer_of(&text).is_some() {
+            // An earlier job may have run the same task, and got another answer.
+            for other in receipt.exposures.iter().filter(|other| other.signal != id) {
+                if other.body.text().and_then(answer_of).is_some() {
+                    facts.extend(self.remove_verdict_lesson(receipt, other.signal, now));
+                }
+            }
+        }
         let lesson = Proposed {
-            id: taken.signal,
+            id,
             text,
             new: taken.is_new,
-            revoked: taken.is_revoked,
+            revoked: taken.is_revoked || self.is_quarantined(id, tenant, now),
         };
-        Ok((lesson, taken.facts))
+        Ok((lesson, facts))
+    }
+
+    /// Discards a lesson's evidence and keeps its tasks. All tasks with one answer share a lesson, so its quarantine would
+    /// otherwise hide every later correction to that answer.
+    fn reteach(&mut self, lesson: &Contribution, id: SignalId, now: u64) -> Result<Vec<Fact>, Refusal> {
+        let tenant = lesson.tenant;
+        let links = notes::of(&self.held.replica, notes::TASK, id, tenant);
+        let links: Vec<Other> = links.filter(|note| !note.content.is_empty()).cloned().collect();
+        let mut facts = Vec::from_iter(self.held.evict(id, tenant, now));
+        facts.extend(self.contribute(lesson, now)?.facts);
+        let at = self.after_eviction(id, tenant, now);
+        facts.extend(
+            links
+                .into_iter()
+                .filter_map(|note| self.held.note(tenant, note, at)),
+        );
+        self.held.reindex(id);
+        Ok(facts)
+    }
+
+    /// Returns a time that no eviction of a lesson covers. The node that evicted it may have a clock that is ahead.
+    fn after_eviction(&self, lesson: SignalId, tenant: u128, now: u64) -> u64 {
+        let evicted = self.held.replica.evicted_at(lesson, tenant);
+        evicted.map_or(now, |at| now.max(at + 1))
+    }
+
+    /// Returns whether a lesson is in use only because of verdicts.
+    fn is_of_verdicts(&self, lesson: SignalId, tenant: u128) -> bool {
+        let replica = &self.held.replica;
+        let mut claims = replica.claims(lesson);
+        claims.all(|claim| claim.author.tenant != tenant || claim.source == VERDICT_SOURCE)
+            && self.held.is_in_use(lesson, tenant)
+            && !pins::is_pinned(replica, tenant, lesson)
     }
 
     /// Unlinks the lesson of a replaced verdict from its task, and evicts it if nothing else teaches it. A revoked lesson could not
@@ -66,15 +107,7 @@ impl KnowledgeBase {
     pub fn remove_verdict_lesson(&mut self, receipt: &Receipt, lesson: SignalId, now: u64) -> Vec<Fact> {
         let tenant = Origin::tenant_number(&receipt.tenant);
         let mut facts = self.unlink_task(lesson, tenant, receipt.task_text().unwrap_or_default(), now);
-        let replica = &self.held.replica;
-        let is_of_verdicts = replica
-            .claims(lesson)
-            .all(|claim| claim.author.tenant != tenant || claim.source == VERDICT_SOURCE);
-        if is_of_verdicts
-            && self.held.is_in_use(lesson, tenant)
-            && self.task_count(lesson, tenant) == 0
-            && !pins::is_pinned(replica, tenant, lesson)
-        {
+        if self.is_of_verdicts(lesson, tenant) && self.task_count(lesson, tenant) == 0 {
             facts.extend(self.held.evict(lesson, tenant, now));
         }
         facts
@@ -103,6 +136,27 @@ impl KnowledgeBase {
             .filter(|(origin, _)| origin.node != self.held.node)
             .filter_map(|(_, other)| revised_run(other))
     }
+}
+
+/// Returns the text to store for a verdict. Rejects an answer that would be useless.
+fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<String, Refusal> {
+    let masked = hygiene::lesson(text)?;
+    if let Some(answer) = answer_of(&masked) {
+        if masked != text.trim() {
+            return Err(Refusal::because(format!(
+                "the answer would be stored as `{answer}`; use a name in place of the address, number or secret"
+            )));
+        }
+        if receipt.task_text().is_none_or(str::is_empty) {
+            return Err(Refusal::because(
+                "this run's task was not stored, so no task could find its answer; give a comment instead",
+            ));
+        }
+    }
+    Ok(match share {
+        Visibility::Private => format!("{PRIVATE_PREFIX}{masked}"),
+        _ => masked,
+    })
 }
 
 /// Returns the run of a fact, if the fact is a revised conclusion.

@@ -180,3 +180,42 @@ fn a_report_that_is_both_overruled_and_distrusted_is_subtracted_once() {
     fail(&person, &after);
     assert_eq!(json!(runs(&served)), 32.0);
 }
+
+#[test]
+fn the_latest_answer_to_a_task_holds_and_a_masked_one_is_rejected() {
+    let served = Served::start(SHOW_ALL);
+    let person = Client::new(&served, "--evidence human");
+    for (task, answer) in [(CHAIN, "legal"), (SADDLE, "legal"), (SADDLE, "workshop")] {
+        person.correct(&person.ticket(task), answer);
+    }
+    assert_eq!(person.answers(SADDLE), ["workshop"]);
+    assert_eq!(person.answers(CHAIN), ["legal"]);
+    let receipt = person.ticket(SADDLE)["receipt"].take();
+    let masked = json!({ "receipt": receipt, "score": 0, "answer": "legal@example.com" });
+    assert!(
+        person
+            .send("outcome", &masked)
+            .text()
+            .contains("would be stored as")
+    );
+    assert_eq!(person.answers(SADDLE), ["workshop"]);
+}
+
+#[test]
+fn a_subkind_cannot_supersede_a_lesson_of_its_parent() {
+    let served = Served::start(SHOW_ALL);
+    let agent = Client::checker(&served);
+    let lesson =
+        json!({ "receipt": agent.ticket(SADDLE)["receipt"], "polarity": "do", "text": "Tighten its bolt" });
+    let bolt = agent.ok("propose", &lesson)["id"].take();
+    let below = agent.ok("recall", &json!({ "task": SADDLE, "kind": "tickets/bikes" }));
+    let correction =
+        json!({ "receipt": below["receipt"], "polarity": "do", "text": "Replace it", "supersedes": bolt });
+    assert!(
+        agent
+            .send("propose", &correction)
+            .text()
+            .contains("holds for all of `tickets`")
+    );
+    assert_eq!(agent.answers(SADDLE), ["bolt"]);
+}

@@ -77,6 +77,15 @@ async fn a_verdict_of_an_older_format_is_replaced_with_its_outcome() {
         .await
         .expect("it is stored");
     one.run(2).await;
+    let on_job = RunVerdict {
+        is_of_job: true,
+        ..Rating::Bad.into()
+    };
+    let judged = one
+        .handle
+        .judge(receipt.clone(), on_job, Teaching::default())
+        .await;
+    assert!(!judged.expect("it is stored").is_changed);
     one.rate(&receipt, Rating::Good).await;
     one.rate(&receipt, Rating::Bad).await;
     assert_eq!(one.tally().await, [2, 1]);

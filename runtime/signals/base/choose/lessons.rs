@@ -315,7 +315,14 @@ impl<'a> LessonSelector<'a> {
                 role: Role::Convention,
                 ..*matches.iter().find(|one| one.place == place)?
             },
-            None => self.consider(self.held.usable_lesson(id, self.query)?, 0.0, Role::Convention)?,
+            None => {
+                let lesson = self.held.usable_lesson(id, self.query)?;
+                let tenant = self.reading.by.view.own().tenant;
+                if is_answer(lesson) && !pins::is_pinned(&self.held.replica, tenant, id) {
+                    return None;
+                }
+                self.consider(lesson, 0.0, Role::Convention)?
+            }
         };
         if candidate.priority == Priority::Pinned {
             return Some(candidate);
