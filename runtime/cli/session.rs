@@ -20,11 +20,13 @@ use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
 use anthill_contracts::job::comparison::Comparison;
+use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::provenance::{ForkRequest, name_of_copy};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{Resumption, Submission};
+use anthill_contracts::ports::sources::Listing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde_json::json;
 
@@ -456,6 +458,16 @@ impl<'a> Session<'a> {
             .collect()
     }
 
+    /// Returns the input files that the job's listing left out.
+    async fn skipped(&self, job_id: JobId) -> Result<Vec<Skipped>, Failure> {
+        let Some(digest) = self.view.progress().listing() else {
+            return Ok(Vec::new());
+        };
+        let body = self.place.jobs.body(job_id, digest).await?;
+        let listing: Listing = serde_json::from_slice(body.bytes()).unwrap_or_default();
+        Ok(listing.skipped)
+    }
+
     /// Writes the result to its folder, where there is one.
     async fn export(&mut self, row: &JobRow, target: &Target) -> Result<Option<ResultSummary>, Failure> {
         let Some((body, files)) = self.files(row, target).await? else {
@@ -467,7 +479,8 @@ impl<'a> Session<'a> {
         }
         let Ok(brief) = serde_json::from_slice::<Brief>(body.bytes()) else {
             let written = export::write(&target.folder, &files).await?;
-            return Ok(Some(ResultSummary::other(written, row.status)));
+            let skipped = self.skipped(row.job_id).await?;
+            return Ok(Some(ResultSummary::other(written, skipped, row.status)));
         };
         // The texts first: a folder that holds the brief counts as complete.
         let texts = texts::write(&*self.place.jobs, row.job_id, &brief, &target.folder).await?;

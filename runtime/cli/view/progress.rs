@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::{Amount, Dimension};
@@ -225,6 +226,13 @@ impl Progress {
             name: spec.name.clone(),
             model: models(spec),
         })
+    }
+
+    /// Returns the digest of the listing of the job's inputs, if a node has listed them.
+    pub fn listing(&self) -> Option<Digest> {
+        let state = self.state.as_ref()?;
+        let node = state.plan.as_ref()?.iter().position(PlanNode::lists_inputs)?;
+        state.outputs_of(node).pop()
     }
 
     /// The plan's nodes.

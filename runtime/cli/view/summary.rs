@@ -102,8 +102,9 @@ pub struct ResultSummary {
 
 impl ResultSummary {
     /// A result that is no brief.
-    pub fn other(files: Vec<PathBuf>, status: JobStatus) -> Self {
+    pub fn other(files: Vec<PathBuf>, skipped: Vec<Skipped>, status: JobStatus) -> Self {
         Self {
+            skipped,
             is_brief: false,
             ..Self::new(&Brief::default(), files, status)
         }

@@ -38,9 +38,12 @@ fn the_example_improves_and_a_model_gets_the_same_lessons() {
     let model = ModelServer::start(|call| call.says("Workshop."));
     model.configure(&place, Protocol::Anthropic, SHOW_ALL);
     place.write("new/301.txt", "Another flat tyre!");
-    place
-        .run("run examples/triage/model.toml --input new --model fake/m --config anthill.toml".split(' '))
-        .ok();
+    place.write("new/302.txt", "");
+    let command = "run examples/triage/model.toml --input new --model fake/m --config anthill.toml";
+    let finished = place.run(command.split(' '));
+    assert_eq!(finished.exit(), Some(0));
+    let summary = finished.stdout();
+    assert!(summary.contains("302.txt (no text in it)"), "{summary}");
     let routes: Value = serde_json::from_str(&place.read("anthill-out/triage/triage.json")).expect("JSON");
     assert_eq!(routes, json!([{ "ticket": "301.txt", "queue": "workshop" }]));
     let prompt = model.calls()[0].body().to_string();
