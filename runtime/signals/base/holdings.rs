@@ -217,9 +217,12 @@ impl Holdings {
 
     /// Returns whether a signal exists, and is neither revoked nor superseded for a tenant.
     pub(super) fn is_in_use(&self, id: SignalId, tenant: u128) -> bool {
-        self.replica.signal(id).is_some()
-            && !self.replica.is_dead(id)
-            && notes::successor(&self.replica, id, tenant).is_none()
+        self.replica.signal(id).is_some() && !self.is_withdrawn(id, tenant)
+    }
+
+    /// Returns whether a signal is revoked, or superseded for a tenant.
+    fn is_withdrawn(&self, id: SignalId, tenant: u128) -> bool {
+        self.replica.is_dead(id) || notes::successor(&self.replica, id, tenant).is_some()
     }
 
     /// Returns the ID of a signal: the one of knowledge format 3 if that stored this very text, or erased one that may have been it.

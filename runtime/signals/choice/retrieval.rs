@@ -200,7 +200,7 @@ impl Index {
             .into_iter()
             .flat_map(move |partitions| partitions.lessons_from(start, query));
         lessons
-            .filter(|lesson| query.fits(&lesson.entry.signal))
+            .filter(|lesson| lesson.fits(query))
             .map(|lesson| lesson.id.lesson)
     }
 

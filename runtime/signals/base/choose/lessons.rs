@@ -239,10 +239,9 @@ impl<'a> LessonSelector<'a> {
     /// Returns the conventions of the task's kind and of the kinds above it.
     fn conventions(&mut self, matches: &[Candidate]) -> Vec<Candidate> {
         let mut conventions = Vec::new();
-        let start = SignalId::of_parts(&[self.lot.as_bytes()]);
         for scope in self.query.scope.lineage() {
-            let lessons = self.held.lessons_from(&scope, start, self.query);
-            let sample: Vec<SignalId> = lessons.take(SMALL_KIND_MAX + 1).collect();
+            // Always the same lessons, which stay in the processor's cache.
+            let sample = self.sample(&scope, SignalId::from_bytes([0; 16]));
             if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
                 conventions.extend(
                     sample
@@ -250,23 +249,24 @@ impl<'a> LessonSelector<'a> {
                         .filter_map(|id| self.weigh_convention(id, KindSize::Small, matches)),
                 );
             } else {
-                conventions.extend(self.search_conventions(&scope, &sample, matches));
+                conventions.extend(self.search_conventions(&scope, matches));
             }
         }
         conventions
     }
 
+    /// Returns the usable lessons of a scope by ID from `start`, at most one more than a small kind has.
+    fn sample(&self, scope: &ScopePath, start: SignalId) -> Vec<SignalId> {
+        let lessons = self.held.lessons_from(scope, start, self.query);
+        lessons.take(SMALL_KIND_MAX + 1).collect()
+    }
+
     /// Returns the likely conventions of a large kind. The more of its tasks fail, the more often it adds one more lesson from
     /// the shortlist and one from the sample.
-    fn search_conventions(
-        &mut self,
-        scope: &ScopePath,
-        sample: &[SignalId],
-        matches: &[Candidate],
-    ) -> Vec<Candidate> {
+    fn search_conventions(&mut self, path: &ScopePath, matches: &[Candidate]) -> Vec<Candidate> {
         let replica = &self.held.replica;
         let view = self.reading.by.view;
-        let scope = ScopeId::of(scope);
+        let scope = ScopeId::of(path);
         let lists = notes::shortlists(replica, scope)
             .filter(|(origin, _)| origin.tenant == view.own().tenant && view.is_trusted(*origin));
         let mut listed: BTreeSet<SignalId> = lists
@@ -295,6 +295,7 @@ impl<'a> LessonSelector<'a> {
         }));
         if self.chance(b"sample") < share {
             // Other lessons gather runs as matches, so a convention is among those with the fewest.
+            let sample = self.sample(path, SignalId::of_parts(&[self.lot.as_bytes()]));
             let new = sample.iter().filter(|id| !listed.contains(id));
             let least = new.min_by_key(|id| replica.run_count(**id)).copied();
             let sampled = least.and_then(|id| self.weigh_convention(id, KindSize::Large, matches));

@@ -80,7 +80,7 @@ impl Holdings {
         }
         signals.retain(|id| !was_visible(*id));
         index.candidates(query, &Hidden { signals, vectors }, &|id| {
-            self.is_in_use(id, tenant)
+            !self.is_withdrawn(id, tenant)
         })
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Document {
     /// The lesson's node and a hash of its source, which identify its writer.
     pub(super) node: u64,
     pub(super) source: u32,
+    /// Whether the lesson requires attributes of a task. A copy, because a query checks many lessons that it never reads.
+    pub(super) is_conditional: bool,
     /// The task and its tenant.
     pub(super) task: Option<(u128, Box<str>)>,
     /// Its terms, sorted and with repetitions.
@@ -26,6 +28,11 @@ pub(super) struct Document {
 }
 
 impl Document {
+    /// Returns whether a task of the lesson's scope, which reads text, can use it.
+    pub(super) fn fits(&self, query: &Query<'_>) -> bool {
+        !self.is_conditional || query.fits(&self.entry.signal)
+    }
+
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
         let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
@@ -77,12 +84,10 @@ impl Corpus {
 
     /// Returns one document of each lesson, by ID from `start` and around.
     pub(super) fn lessons_from(&self, start: SignalId) -> impl Iterator<Item = &Document> {
-        let next = |from| self.slots.range(from..).next().or(self.slots.first_key_value());
-        let first = next(bound(start, 0));
-        let slots = std::iter::successors(first, move |(id, _)| {
-            next(bound(id.lesson, 0xff)).filter(|next| Some(*next) != first)
-        });
-        slots.filter_map(|(_, slot)| self.at(*slot))
+        let start = bound(start, 0);
+        let slots = self.slots.range(start..).chain(self.slots.range(..start));
+        let own = slots.filter(|(id, _)| id.hash == id.lesson);
+        own.filter_map(|(_, slot)| self.at(*slot))
     }
 
     pub(super) fn add_task(&mut self, id: DocumentId, tenant: u128, task: &str) {
@@ -107,6 +112,7 @@ impl Corpus {
             id,
             node: entry.signal.author.node,
             source: words::hash(&entry.signal.source),
+            is_conditional: !entry.signal.trigger.require.is_empty(),
             entry,
             task,
             terms: Box::default(),
@@ -122,7 +128,7 @@ impl Corpus {
                 list.insert(at, slot);
             }
         }
-        if !signal.trigger.require.is_empty() {
+        if document.is_conditional {
             self.conditional.insert(slot);
         }
         if let Some((tenant, _)) = &document.task {

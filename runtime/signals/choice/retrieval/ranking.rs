@@ -130,11 +130,7 @@ impl Index {
                 None => (f64::from(keywords), self.relevance_min),
             };
             // A lesson that requires attributes of the task concerns it, whatever its words.
-            let least = if document.entry.signal.trigger.require.is_empty() {
-                0.0
-            } else {
-                threshold
-            };
+            let least = if document.is_conditional { threshold } else { 0.0 };
             scored.push((document, relevance.clamp(least, 1.0), threshold));
         }
         scored.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.id.cmp(&b.0.id)));
@@ -363,7 +359,7 @@ fn best<'a>(
             if let Some(count) = lessons.get_mut(&lesson) {
                 *count += 1;
                 taken.extend((*count <= PER_LESSON_MAX).then_some(document));
-            } else if query.fits(&document.entry.signal) && is_usable(lesson) {
+            } else if document.fits(query) && is_usable(lesson) {
                 taken.push(document);
                 lessons.insert(lesson, 1);
                 if lessons.len() == CANDIDATES_MAX {
@@ -381,7 +377,7 @@ fn best<'a>(
                         }
                     }
                 }
-            } else if query.fits(&document.entry.signal) && unusable < UNUSABLE_MAX {
+            } else if document.fits(query) && unusable < UNUSABLE_MAX {
                 unusable += 1;
                 taken.push(document);
             }
