@@ -368,7 +368,7 @@ pub enum BenchCommand {
     /// Jobs run one at a time over HTTP, with knowledge, a tenant budget and a sandboxed tool of their bundle. The
     /// baseline is a second daemon without signals.
     Daemon(DaemonBenchArguments),
-    /// Measure the latency of recalls at 1,000 per second, and the throughput of outcomes, over HTTP
+    /// Measure the latency and throughput of recalls, and the throughput of outcomes, over HTTP
     ///
     /// The baseline is a second daemon without signals.
     #[command(
@@ -376,7 +376,14 @@ pub enum BenchCommand {
         mut_arg("signals", |signals| signals.help("Number of signals to contribute first")),
         mut_arg("same_scope", |same| same.help("Put all signals and recalls in one scope, instead of 200"))
     )]
-    Recall(DaemonBenchArguments),
+    Recall {
+        /// The options of the benchmarks on a daemon.
+        #[command(flatten)]
+        daemon: DaemonBenchArguments,
+        /// Recalls per second while their latency is measured
+        #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        rate: u32,
+    },
     /// Measure a daemon's CPU time for a call to a running MCP server, against a call of a built-in tool
     #[command(mut_arg("signals", |signals| signals.hide(true)), mut_arg("same_scope", |same| same.hide(true)))]
     Mcp(DaemonBenchArguments),

@@ -234,9 +234,10 @@ fn a_workspace_is_measured_beside_a_plain_copy() {
 
 #[test]
 fn recalls_and_outcomes_are_measured_beside_an_empty_daemon() {
-    let command = "bench recall --signals 40 --same-scope --n 30 --repetitions 1 --json";
+    let command = "bench recall --signals 40 --same-scope --n 30 --rate 500 --repetitions 1 --json";
     let figures = workplace().run(command.split(' ')).json();
-    check_counts(&figures, &[("signals", 40), ("n", 30)]);
+    check_counts(&figures, &[("signals", 40), ("n", 30), ("rate", 500)]);
+    assert!(figure(&figures, "recalls_per_second") > 0.0, "{figures}");
     check_order(&figures, &["recall_ms_p50", "recall_ms_p99"]);
     check_ratio(
         &figures,

@@ -60,7 +60,9 @@ pub(super) fn perform(common: &Common, command: &BenchCommand, console: &mut Con
             show(&measured(bench::programs(&options))?, console)
         }
         BenchCommand::Daemon(arguments) => on_daemon(bench::daemon(&daemon_options(arguments)?), console),
-        BenchCommand::Recall(arguments) => on_daemon(bench::recall(&daemon_options(arguments)?), console),
+        BenchCommand::Recall { daemon, rate } => {
+            on_daemon(bench::recall(&daemon_options(daemon)?, *rate), console)
+        }
         BenchCommand::Mcp(arguments) => on_daemon(bench::mcp(&daemon_options(arguments)?), console),
         BenchCommand::Workspace(arguments) => {
             on_daemon(bench::workspace(&daemon_options(arguments)?), console)

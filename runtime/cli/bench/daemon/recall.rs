@@ -1,7 +1,7 @@
 //! `bench recall`: the recalls and outcomes of external agents over HTTP, with and without many signals.
 //!
 //! Recalls are sent on a fixed schedule and timed from their due time, so a stall counts for every request that it delays. Their
-//! outcomes are then reported as fast as the daemon takes them. Every response waits for a sync to disk.
+//! outcomes, and then as many new recalls, are sent as fast as the daemon takes them. Every response waits for a sync to disk.
 
 use std::time::Duration;
 
@@ -16,9 +16,6 @@ use super::{DaemonOptions, Subject, elapsed_ms, goal, lay_out_files, scope_of};
 use crate::bench::chat::ChatServer;
 use crate::bench::{Spread, parse, quantile};
 
-/// The time between two recalls.
-const INTERVAL: Duration = Duration::from_millis(1);
-
 /// Most requests in flight.
 const IN_FLIGHT: usize = 64;
 
@@ -27,8 +24,10 @@ const IN_FLIGHT: usize = 64;
 pub struct RecallCost {
     /// `recall`.
     pub bench: &'static str,
-    /// Recalls per repetition, at 1,000 per second.
+    /// Recalls per repetition.
     pub n: usize,
+    /// Recalls per second while their latency is measured.
+    pub rate: u32,
     /// Signals contributed.
     pub signals: usize,
     /// Lessons returned per recall.
@@ -39,6 +38,10 @@ pub struct RecallCost {
     pub recall_ms_p99: Spread,
     /// The same without signals.
     pub empty_recall_ms_p99: Spread,
+    /// Recalls served per second at full load.
+    pub recalls_per_second: Spread,
+    /// The same without signals.
+    pub empty_recalls_per_second: Spread,
     /// Outcomes counted per second.
     pub outcomes_per_second: Spread,
     /// The same without signals.
@@ -47,53 +50,70 @@ pub struct RecallCost {
     pub ratio_to_empty: Spread,
 }
 
+/// The figures of one repetition on one daemon.
+struct Measured {
+    lessons_per_recall: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    recalls_per_second: f64,
+    outcomes_per_second: f64,
+}
+
 /// Runs the bench.
-pub async fn recall(options: &DaemonOptions) -> Result<RecallCost, UserError> {
+pub async fn recall(options: &DaemonOptions, rate: u32) -> Result<RecallCost, UserError> {
     let folder = lay_out_files(options, &ChatServer::start(1).await?)?;
     let empty = Subject::start(&options.program, folder.path(), "empty").await?;
     let learned = Subject::start(&options.program, folder.path(), "learned").await?;
     learned.contribute(options).await?;
     let mut turns = Vec::new();
     for repetition in 0..=options.common.repetitions {
-        let [lessons, p50, p99, rate] = measure(&learned, options, repetition).await?;
-        let [_, _, empty_p99, empty_rate] = measure(&empty, options, repetition).await?;
-        turns.push([lessons, p50, p99, empty_p99, rate, empty_rate, rate / empty_rate]);
+        let with = measure(&learned, options, rate, repetition).await?;
+        let without = measure(&empty, options, rate, repetition).await?;
+        turns.push([with, without]);
     }
     learned.daemon.end().await?;
     empty.daemon.end().await?;
     // The first repetition is a warm-up.
-    let figure = |index: usize| Spread::of(turns[1..].iter().map(|turn| turn[index]).collect());
+    let figure = |of: fn(&[Measured; 2]) -> f64| Spread::of(turns[1..].iter().map(of).collect());
     Ok(RecallCost {
         bench: "recall",
         n: options.common.n,
+        rate,
         signals: options.signals,
-        lessons_per_recall: figure(0),
-        recall_ms_p50: figure(1),
-        recall_ms_p99: figure(2),
-        empty_recall_ms_p99: figure(3),
-        outcomes_per_second: figure(4),
-        empty_outcomes_per_second: figure(5),
-        ratio_to_empty: figure(6),
+        lessons_per_recall: figure(|[with, _]| with.lessons_per_recall),
+        recall_ms_p50: figure(|[with, _]| with.p50_ms),
+        recall_ms_p99: figure(|[with, _]| with.p99_ms),
+        empty_recall_ms_p99: figure(|[_, without]| without.p99_ms),
+        recalls_per_second: figure(|[with, _]| with.recalls_per_second),
+        empty_recalls_per_second: figure(|[_, without]| without.recalls_per_second),
+        outcomes_per_second: figure(|[with, _]| with.outcomes_per_second),
+        empty_outcomes_per_second: figure(|[_, without]| without.outcomes_per_second),
+        ratio_to_empty: figure(|[with, without]| with.outcomes_per_second / without.outcomes_per_second),
     })
 }
 
-/// Returns the lessons per recall, the median and 99th percentile of its latency, and the outcomes per second.
 async fn measure(
     subject: &Subject,
     options: &DaemonOptions,
+    rate: u32,
     repetition: usize,
-) -> Result<[f64; 4], UserError> {
-    let (clock, knowledge, n) = (&SystemClock::new(), &subject.colony.teaching, options.common.n);
-    let start = clock.mono();
+) -> Result<Measured, UserError> {
+    let clock = &SystemClock::new();
+    let knowledge = &subject.colony.teaching;
+    let n = options.common.n;
     let recall = |number: usize| async move {
-        let query =
-            parse(json!({ "task": goal(repetition * n + number), "kind": scope_of(number, options) }))?;
-        let due = start + INTERVAL.mul_f64(number as f64);
+        let task = goal(2 * repetition * n + number);
+        let query = parse(json!({ "task": task, "kind": scope_of(number, options) }))?;
+        knowledge.recall(query).await
+    };
+    let start = clock.mono();
+    let timed = |number: usize| async move {
+        let due = start + Duration::from_secs(number as u64) / rate;
         tokio::time::sleep(due.saturating_sub(clock.mono())).await;
-        let recalled = knowledge.recall(query).await?;
+        let recalled = recall(number).await?;
         Ok::<_, UserError>((recalled, clock.mono().saturating_sub(due).as_secs_f64() * 1e3))
     };
-    let recalls = stream::iter(0..n).map(recall).buffer_unordered(IN_FLIGHT);
+    let recalls = stream::iter(0..n).map(timed).buffer_unordered(IN_FLIGHT);
     let (recalled, mut latencies): (Vec<Recalled>, Vec<f64>) = recalls.try_collect().await?;
     latencies.sort_by(f64::total_cmp);
 
@@ -107,11 +127,14 @@ async fn measure(
         std::future::ready(Ok(()))
     });
     let reporting_ms = elapsed_ms(reporting).await?;
+    let unpaced = stream::iter(n..2 * n).map(recall).buffer_unordered(IN_FLIGHT);
+    let recalling_ms = elapsed_ms(unpaced.map_ok(drop).try_collect::<()>()).await?;
     let lessons: usize = recalled.iter().map(|recalled| recalled.lessons.len()).sum();
-    Ok([
-        lessons as f64 / n as f64,
-        quantile(&latencies, 0.5),
-        quantile(&latencies, 0.99),
-        f64::from(counted) * 1e3 / reporting_ms,
-    ])
+    Ok(Measured {
+        lessons_per_recall: lessons as f64 / n as f64,
+        p50_ms: quantile(&latencies, 0.5),
+        p99_ms: quantile(&latencies, 0.99),
+        recalls_per_second: n as f64 * 1e3 / recalling_ms,
+        outcomes_per_second: f64::from(counted) * 1e3 / reporting_ms,
+    })
 }
