@@ -5,10 +5,11 @@ import json
 import random
 import statistics
 from collections import defaultdict
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from datasets import Case, DataSet, load
-from memories import Anthill, Bm25, Memory, Nearest, daemon
+from memories import Anthill, Bm25, Lesson, Memory, Nearest, daemon
 
 WORLDS = ["search", "clean", "noisy", "change"]
 SEARCHES = 450
@@ -24,21 +25,30 @@ def search(memory: Memory, data: DataSet, cases: list[Case], seed: int) -> float
     first = 0
     taught = set(known)
     for case in rng.sample([case for case in cases if case not in taught], SEARCHES):
-        answers = memory.recall(case.task)
+        answers = [lesson.answer for lesson in memory.recall(case.task)]
         first += answers[:1] == [case.answer]
         memory.report(case.answer in answers)
     return first / SEARCHES
 
 
+def follow_first(_task: str, lessons: list[Lesson]) -> str:
+    """Returns the answer of the first lesson."""
+    return lessons[0].answer if lessons else ""
+
+
 def stream(
-    memory: Memory, data: DataSet, cases: list[Case], seed: int, world: str
-) -> float:
-    """Follows the first lesson and stores each correction. Scores the last third."""
+    memory: Memory,
+    data: DataSet,
+    cases: list[Case],
+    seed: int,
+    world: str,
+    agent: Callable[[str, list[Lesson]], str] = follow_first,
+) -> Iterator[bool]:
+    """Stores the correction of each failure. Yields whether each answer was right."""
     rng = random.Random(seed)
     answers = sorted({case.answer for case in cases})
     changed = set(rng.sample(answers, len(answers) // 3))
     tasks = rng.sample(cases, min(STREAM, len(cases)))
-    right = []
     for number, case in enumerate(tasks):
         truth = case.answer
         if world == "change" and 2 * number >= len(tasks) and truth in changed:
@@ -46,12 +56,11 @@ def stream(
         believed = truth
         if world == "noisy" and rng.random() < 0.2:
             believed = rng.choice([other for other in answers if other != truth])
-        given = memory.recall(case.task)[:1]
-        right.append(given == [truth])
-        memory.report(given == [believed])
-        if given != [believed]:
+        given = agent(case.task, memory.recall(case.task))
+        memory.report(given == believed)
+        if given != believed:
             memory.add(data.lesson(Case(case.task, believed)), believed)
-    return statistics.fmean(right[-len(tasks) // 3 :])
+        yield given == truth
 
 
 def main() -> None:
@@ -76,7 +85,8 @@ def main() -> None:
         if world == "search":
             right = search(memory, data, cases, seed)
         else:
-            right = stream(memory, data, cases, seed, world)
+            results = list(stream(memory, data, cases, seed, world))
+            right = statistics.fmean(results[-len(results) // 3 :])
         figures[f"{name}: right, %"].append(100 * right)
         if isinstance(memory, Anthill) and world in ("search", "clean"):
             figures[f"{name}: quarantined, %"].append(100 * memory.quarantined())

@@ -8,14 +8,24 @@ import math
 import re
 import subprocess
 import tempfile
+import time
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from services import Node, free_address, wait
 
 SLOTS = 8
+# The daemon closes idle connections.
+IDLE_SECONDS_MAX = 2
+
+
+class Lesson(NamedTuple):
+    """A lesson's text, and the answer that it teaches."""
+
+    text: str
+    answer: str
 
 
 class Memory(Protocol):
@@ -24,8 +34,8 @@ class Memory(Protocol):
     def add(self, lesson: str, answer: str) -> None:
         """Stores a lesson, as the correction of the last task if there was one."""
 
-    def recall(self, task: str) -> list[str]:
-        """Returns the answers of the lessons for a task, best first."""
+    def recall(self, task: str) -> list[Lesson]:
+        """Returns the lessons for a task, best first."""
 
     def report(self, succeeded: bool) -> None:
         """Reports the outcome of the last task."""
@@ -47,7 +57,7 @@ class Bm25(Memory):
             for word, count in Counter(words).items():
                 self.postings[word].append((lesson, count, len(words)))
 
-    def recall(self, task: str) -> list[str]:
+    def recall(self, task: str) -> list[Lesson]:
         size = len(self.answers)
         scores: dict[str, float] = defaultdict(float)
         for word in re.findall("[a-z0-9]+", task.lower()):
@@ -56,30 +66,57 @@ class Bm25(Memory):
                 norm = 1.5 * (0.25 + 0.75 * length * size / self.length)
                 scores[lesson] += rarity * count / (count + norm)
         best = sorted(scores, key=lambda lesson: -scores[lesson])[:SLOTS]
-        return [self.answers[lesson] for lesson in best]
+        return [Lesson(lesson, self.answers[lesson]) for lesson in best]
 
     def report(self, succeeded: bool) -> None:
         return
 
 
+def encoder(model: Path) -> Callable[[str], Any]:
+    """Loads a static model with `model2vec`, or a transformer with `onnxruntime`."""
+    if not (model / "onnx").exists():
+        static = importlib.import_module("model2vec").StaticModel
+        loaded = static.from_pretrained(str(model), normalize=True)
+        return lambda text: loaded.encode(text)
+    runtime = importlib.import_module("onnxruntime")
+    options = runtime.SessionOptions()
+    options.intra_op_num_threads = 1
+    session = runtime.InferenceSession(model / "onnx/model.onnx", options)
+    tokenizers = importlib.import_module("tokenizers")
+    tokenizer = tokenizers.Tokenizer.from_file(str(model / "tokenizer.json"))
+    tokenizer.no_padding()
+
+    def encode(text: str) -> Any:
+        tokens = tokenizer.encode(text)
+        inputs = {
+            "input_ids": [tokens.ids],
+            "attention_mask": [tokens.attention_mask],
+            "token_type_ids": [tokens.type_ids],
+        }
+        mean = session.run(None, inputs)[0][0].mean(axis=0)
+        return mean / (mean @ mean) ** 0.5
+
+    return encode
+
+
 class Nearest(Memory):
-    """Nearest neighbours by a static embedding model. Needs the `model2vec` package."""
+    """Nearest neighbours by an embedding model."""
 
     def __init__(self, model: Path) -> None:
-        library = importlib.import_module("model2vec")
-        self.model = library.StaticModel.from_pretrained(str(model), normalize=True)
-        self.vectors = importlib.import_module("numpy").zeros((4096, self.model.dim))
+        self.encode = encoder(model)
+        shape = (4096, len(self.encode("lesson")))
+        self.vectors = importlib.import_module("numpy").zeros(shape)
         self.answers: dict[str, str] = {}
 
     def add(self, lesson: str, answer: str) -> None:
         if lesson not in self.answers:
-            self.vectors[len(self.answers)] = self.model.encode(lesson)
+            self.vectors[len(self.answers)] = self.encode(lesson)
             self.answers[lesson] = answer
 
-    def recall(self, task: str) -> list[str]:
-        answers = list(self.answers.values())
-        scores = self.vectors[: len(answers)] @ self.model.encode(task)
-        return [answers[place] for place in (-scores).argsort()[:SLOTS]]
+    def recall(self, task: str) -> list[Lesson]:
+        lessons = list(self.answers.items())
+        scores = self.vectors[: len(lessons)] @ self.encode(task)
+        return [Lesson(*lessons[place]) for place in (-scores).argsort()[:SLOTS]]
 
     def report(self, succeeded: bool) -> None:
         return
@@ -92,6 +129,7 @@ class Anthill(Memory):
         self.connection = http.client.HTTPConnection(address)
         self.headers = {"Authorization": f"Bearer {key}"}
         self.kind = kind
+        self.called = 0.0
         self.receipt = ""
         self.answers: dict[str, str] = {}
         self.rejected = 0
@@ -100,6 +138,9 @@ class Anthill(Memory):
         """Calls a route under /v1/knowledge. Returns `None` for a rejected lesson."""
         data = json.dumps(body).encode() if body else None
         method = "POST" if body else "GET"
+        if time.monotonic() - self.called > IDLE_SECONDS_MAX:
+            self.connection.close()
+        self.called = time.monotonic()
         self.connection.request(method, f"/v1/knowledge/{route}", data, self.headers)
         response = self.connection.getresponse()
         text = response.read().decode()
@@ -121,11 +162,11 @@ class Anthill(Memory):
         if added:
             self.answers[added.get("id") or added["signal"]] = answer
 
-    def recall(self, task: str) -> list[str]:
+    def recall(self, task: str) -> list[Lesson]:
         recalled = self.call("recall", {"task": task, "kind": self.kind})
         self.receipt = recalled["receipt"]
         advice = (one for one in recalled["lessons"] if one["polarity"] == "do")
-        return [self.answers[lesson["id"]] for lesson in advice]
+        return [Lesson(one["text"], self.answers[one["id"]]) for one in advice]
 
     def report(self, succeeded: bool) -> None:
         self.call("outcome", {"receipt": self.receipt, "score": int(succeeded)})
@@ -161,7 +202,8 @@ def daemon(program: str, kind: str | None, model: Path | None) -> Iterator[Anthi
             subprocess.Popen(command, stdout=log, stderr=log) as process,
         ):
             try:
-                wait("the daemon", Node(f"http://{address}", key).is_up)
+                node = Node(f"http://{address}", key, Path(folder, "data"))
+                wait("the daemon", node.is_up)
                 yield Anthill(address, key, kind)
             finally:
                 process.terminate()

@@ -16,8 +16,11 @@ from families import Task
 
 CONFIG = """
 serve.listen = "{api}"
-serve.bundles = {{ {bundles} }}
 telemetry.metrics_addr = "{metrics}"
+"""
+
+REFLECTION = """
+serve.bundles = {{ {bundles} }}
 knowledge.reflection.model = "llama/model"
 [models]
 providers.llama = {{ kind = "openai", base_url = "{server}/v1", concurrency_max = 1 }}
@@ -72,10 +75,11 @@ class Model:
 
 @dataclass(frozen=True)
 class Node:
-    """A daemon and a checker's key for it."""
+    """A daemon, a checker's key for it, and its data directory."""
 
     url: str
     key: str
+    data: Path
 
     def call(self, path: str, body: object = None) -> Any:
         """Calls a route under /v1."""
@@ -99,12 +103,15 @@ def free_address() -> str:
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-@contextlib.contextmanager
-def fleet(
-    program: str, server: str, bundle: Path | None
-) -> Iterator[tuple[Node, Node]]:
-    """Runs two joined daemons with empty data directories."""
+def reflection(server: str, bundle: Path | None) -> str:
+    """Returns the settings with which a llama.cpp server writes lessons."""
     bundles = f'anthill-lessons = "{bundle.resolve()}"' if bundle else ""
+    return REFLECTION.format(bundles=bundles, server=server)
+
+
+@contextlib.contextmanager
+def fleet(program: str, settings: str = "") -> Iterator[tuple[Node, Node]]:
+    """Runs two joined daemons with empty data directories."""
     with contextlib.ExitStack() as stack:
         work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
 
@@ -115,14 +122,13 @@ def fleet(
         def serve(name: str) -> Node:
             key = run(name, f"key create {name} --role developer --evidence verifier")
             api, config = free_address(), work / f"{name}.toml"
-            addresses = {"api": api, "metrics": free_address(), "server": server}
-            config.write_text(CONFIG.format(bundles=bundles, **addresses))
+            config.write_text(CONFIG.format(api=api, metrics=free_address()) + settings)
             command = [program, "serve", "--config", str(config)]
             command += ["--data-dir", str(work / name)]
             daemon = subprocess.Popen(command, stdout=subprocess.DEVNULL)
             stack.enter_context(daemon)
             stack.callback(daemon.terminate)
-            node = Node(f"http://{api}", key)
+            node = Node(f"http://{api}", key, work / name)
             wait(f"node {name}", node.is_up)
             return node
 

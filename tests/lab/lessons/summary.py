@@ -62,3 +62,46 @@ def chart(results: Results) -> str:
         + "\n".join(parts)
         + f'\n<text x="120" y="{y - 6}" fill="#57606a">{caption}</text>\n</svg>\n'
     )
+
+
+def curves(panels: Results, live: int) -> str:
+    """Returns an SVG chart of the success rate over streams. A model ran the last `live` tasks."""
+    parts = []
+    for left, (title, arms) in zip(range(50, 900, 440), panels.items()):
+        parts.append(f'<text x="{left}" y="24" font-weight="bold">{title}</text>')
+        for percent in range(0, 101, 25):
+            y = 240 - 2 * percent
+            parts += [
+                f'<path d="M{left} {y}h340" stroke="#d0d7de"/>',
+                f'<text x="{left - 6}" y="{y + 4}" text-anchor="end">{percent}%</text>',
+            ]
+        for row, ((arm, passed), color) in enumerate(zip(arms.items(), ARMS.values())):
+            step = 340 / len(passed)
+            scripted = len(passed) - live
+            points = " ".join(
+                f"{left + step * end:.0f},{240 - 2 * rate(passed[end - 100 : end])[0]:.0f}"
+                for end in range(100, scripted + 1, 100)
+            )
+            mean, low, high = (240 - 2 * value for value in rate(passed[scripted:]))
+            x = left + step * scripted + 14 + 12 * row
+            parts += [
+                f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="2"/>',
+                f'<path d="M{x:.0f} {low:.0f}V{high:.0f}" stroke="{color}" stroke-width="2"/>',
+                f'<circle cx="{x:.0f}" cy="{mean:.0f}" r="4" fill="{color}"/>',
+                f'<text x="{left + 180}" y="{196 + 17 * row}" fill="{color}">{arm}</text>',
+            ]
+        parts += [
+            f'<text x="{left + step * tasks:.0f}" y="258" text-anchor="middle">{tasks}</text>'
+            for tasks in range(0, scripted + 1, 500)
+        ]
+    caption = (
+        "Lines: a script, on each 100 requests. "
+        f"Dots: the model, on the next {live}, with 95% intervals."
+    )
+    return (
+        '<svg xmlns="http://www.w3.org/2000/svg" width="860" height="296"'
+        ' font-family="sans-serif" font-size="14">\n'
+        '<rect width="100%" height="100%" fill="white"/>\n'
+        + "\n".join(parts)
+        + f'\n<text x="50" y="284" fill="#57606a">{caption}</text>\n</svg>\n'
+    )

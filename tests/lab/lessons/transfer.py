@@ -8,7 +8,7 @@ from collections import Counter
 from pathlib import Path
 
 from families import FAMILIES, Family, Task, tasks
-from services import Model, Node, fleet, wait
+from services import Model, Node, fleet, reflection, wait
 from summary import ARMS, Results, chart, table
 
 TOKENS_MAX = 96
@@ -111,7 +111,7 @@ def main() -> None:
         parser.error(f"--tasks must be from 1 to {most}")
     model = Model(args.server, args.memo)
     results: Results = {pool: {arm: [] for arm in ARMS} for pool in POOLS}
-    with fleet(args.program, args.server, args.bundle) as (a, b):
+    with fleet(args.program, reflection(args.server, args.bundle)) as (a, b):
         for family in FAMILIES:
             fresh, failures = iter(supply[family]), 0
             for stage, (pool, runs) in enumerate(POOLS.items()):
