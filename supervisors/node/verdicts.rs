@@ -48,7 +48,7 @@ impl Node {
         let mut response = VerdictResponse::default();
         while let Some(judged) = judging.next().await {
             let judged = judged.map_err(|error| match error {
-                KnowledgeError::Refused { detail } => rejected(&detail),
+                KnowledgeError::Refused { detail } => UserError::new(&codes::SIGNAL_REFUSED, detail),
                 error => error.into(),
             })?;
             response.changed += u64::from(judged.is_changed);

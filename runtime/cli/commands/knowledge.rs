@@ -402,7 +402,11 @@ async fn revoke(setting: &Setting, asked: RevokeArguments, console: &mut Console
     };
     let request = RevocationRequest { what, erase };
     let verb = async |knowledge: Arc<dyn KnowledgeControl>| knowledge.revoke(request).await;
-    reach::show(&changed(setting, tenant, verb).await?, console)
+    let reach = changed(setting, tenant, verb).await?;
+    if erase && !console.is_json() {
+        console.line("erased; copies in receipts and journals remain until those are deleted")?;
+    }
+    reach::show(&reach, console)
 }
 
 fn import(setting: &Setting, file: &Path, console: &mut Console) -> Result<u8, Failure> {

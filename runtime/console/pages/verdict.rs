@@ -11,7 +11,7 @@ use crate::widgets::section;
 pub(super) fn form(visit: &Visit, job_id: JobId, task_id: Option<TaskId>) -> Markup {
     let fields = html! {
         @if let Some(task_id) = task_id {
-            p.muted { "Replaces a check's score or an earlier verdict. An answer or a comment becomes a lesson for similar tasks." }
+            p.muted { "Replaces a check's score, or an earlier verdict together with its answer and comment. An answer or a comment becomes a lesson for similar tasks." }
             input type="hidden" name="task_id" value=(task_id);
             label { "Right answer (optional)" textarea name="answer" rows="1" {} }
         } @else {

@@ -52,8 +52,8 @@ impl KnowledgeBase {
         if is_new_task && self.is_of_verdicts(id, tenant) && self.is_quarantined(id, tenant, now) {
             facts.extend(self.reteach(&contribution, id, at)?);
         }
-        if answer_of(&text).is_some() {
-            // An earlier job may have run the same task, and got another answer.
+        // An earlier job may have run the same task, and got another answer. Long tasks may agree only in their stored start.
+        if answer_of(&text).is_some() && task.len() + 4 < notes::TASK_BYTES_MAX {
             for other in receipt.exposures.iter().filter(|other| other.signal != id) {
                 if other.body.text().and_then(answer_of).is_some() {
                     facts.extend(self.remove_verdict_lesson(receipt, other.signal, now));
@@ -147,9 +147,12 @@ fn verdict_text(receipt: &Receipt, text: &str, share: Visibility) -> Result<Stri
                 "the answer would be stored as `{answer}`; use a name in place of the address, number or secret"
             )));
         }
-        if receipt.task_text().is_none_or(str::is_empty) {
+        if !receipt
+            .task_text()
+            .is_some_and(|task| task.contains(char::is_alphanumeric))
+        {
             return Err(Refusal::because(
-                "this run's task was not stored, so no task could find its answer; give a comment instead",
+                "this run has no stored task with words, by which its answer could be found; give a comment instead",
             ));
         }
     }

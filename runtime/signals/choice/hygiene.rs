@@ -136,7 +136,7 @@ pub enum Rejection {
         code: u32,
     },
     /// Marks of fences.
-    #[error("the signal contains `{mark}`, a prompt or code delimiter")]
+    #[error("the signal contains {mark:?}, a prompt or code delimiter; remove it, and indent code instead")]
     Fence {
         /// The mark.
         mark: &'static str,

@@ -323,7 +323,7 @@ pub enum SignalStateFilter {
     Active,
     /// Revoked, or runs that used it did worse
     Quarantined,
-    /// Its evidence has decayed
+    /// A correction superseded it, or its evidence has decayed
     Retired,
 }
 
