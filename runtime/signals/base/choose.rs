@@ -235,6 +235,7 @@ impl Chooser<'_> {
                 choice: &mut choice,
                 room,
                 writers: BTreeMap::new(),
+                few: Vec::new(),
             };
             selector.select(&matches);
             choice

@@ -570,3 +570,28 @@ fn private_and_shared_tasks_both_find_the_same_answer() {
         );
     }
 }
+
+#[test]
+fn rules_that_mislead_only_some_runs_are_soon_withheld() {
+    for request in ["Name the environment variable for", "Write the login for"] {
+        let mut misled = 0;
+        for node in 1..=10 {
+            let mut agent = Agent::new(node);
+            let right =
+                ["Variables start with APP_.", "Variables are upper case."].map(|rule| agent.teach(rule));
+            for number in 0..190 {
+                if number == 90 {
+                    agent.teach("Environment variables start with MY_.");
+                    agent.teach("Variables end with _ENV.");
+                }
+                // The agent follows one of the rules that it is shown.
+                let success = |shown: &[SignalId]| {
+                    shown.iter().filter(|id| right.contains(id)).count() as f64 / shown.len().max(1) as f64
+                };
+                let succeeded = agent.run(&format!("{request} {}", &topic(number)[3..13]), success);
+                misled += usize::from(number >= 130 && !succeeded);
+            }
+        }
+        assert!(misled < 42, "{request}: {misled} of 600 runs failed");
+    }
+}

@@ -14,7 +14,7 @@ use anthill_contracts::knowledge::signal::{SelectionReason, Signal, SignalState}
 use super::{Choice, Room, Selection, is_answer};
 use crate::base::conventions::SHORTLIST_MAX;
 use crate::base::holdings::Holdings;
-use crate::beliefs::contrast::{Contrast, Role};
+use crate::beliefs::contrast::{Contrast, Role, is_widespread};
 use crate::beliefs::evidence::Evidence;
 use crate::beliefs::lifecycle::{self, Reason};
 use crate::beliefs::view::Reading;
@@ -35,6 +35,12 @@ const CREDIT_MIN: f64 = 0.1;
 
 /// A match is shown to at least this share of its tasks until it is quarantined.
 const MATCH_SHARE_MIN: f64 = 0.25;
+
+/// The same for one that concerns much of its kind and sometimes succeeds. Proving its harm would cost many tasks.
+const GENERAL_SHARE_MIN: f64 = 0.03;
+
+/// The highest odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
+const SUSPICION_MAX: f64 = 32.0;
 
 /// A match with this many runs is withheld more often until it has as many without it, or its effect is clear.
 const BUSY_RUNS: f64 = 12.0;
@@ -70,6 +76,8 @@ pub(super) struct LessonSelector<'a> {
     pub(super) room: Room,
     /// Whether each writer that was met so far is discredited.
     pub(super) writers: BTreeMap<(u64, &'a str), bool>,
+    /// The lessons of those of the task's kinds that are small.
+    pub(super) few: Vec<SignalId>,
 }
 
 /// A lesson that may be selected.
@@ -102,6 +110,7 @@ enum Priority {
 impl<'a> LessonSelector<'a> {
     /// Adds lessons to the choice: the matches, best first, and then the conventions.
     pub(super) fn select(mut self, found: &[(&'a Arc<Signal>, f64)]) {
+        let large = self.sort_kinds();
         let mut matches: Vec<Candidate> = found
             .iter()
             .filter_map(|(lesson, relevance)| self.weigh_match(lesson, *relevance))
@@ -129,7 +138,7 @@ impl<'a> LessonSelector<'a> {
             }
             self.take(*candidate, &mut taken);
         }
-        let mut conventions = self.conventions(&matches);
+        let mut conventions = self.conventions(&large, &matches);
         self.rank(&mut conventions);
         conventions.sort_by_key(|one| one.priority);
         // A kind may need more conventions at once than have slots of their own.
@@ -156,6 +165,14 @@ impl<'a> LessonSelector<'a> {
     fn failure_rate(&self, scope: ScopeId) -> f64 {
         let runs = self.reading.outcomes(scope);
         (runs.n - runs.y) / (runs.n + 2.0)
+    }
+
+    /// Returns the odds of withholding a lesson with these runs. They rise steeply if it fails more often than its kind does.
+    /// They vanish if it never succeeds: then either the comparison is clear at once, or something else has broken.
+    fn suspicion(&self, runs: Evidence) -> f64 {
+        let own = (runs.n - runs.y) / (runs.n + 1.0);
+        let usual = self.failure_rate(ScopeId::of(self.query.scope)).max(0.02);
+        (8.0 * own * (own / usual).powi(2)).min(SUSPICION_MAX) * runs.mean().unwrap_or(0.0)
     }
 
     /// Adds a lesson to the considered ones. Returns it as a candidate if it may be shown.
@@ -227,8 +244,16 @@ impl<'a> LessonSelector<'a> {
             } else {
                 0.0
             };
-            let withheld = contrast.withheld_share(doubt.max(curiosity), 0.0, &self.held.params);
-            candidate.propensity = candidate.propensity.min(1.0 - withheld).max(MATCH_SHARE_MIN);
+            let mut odds = doubt.max(curiosity);
+            let mut least = MATCH_SHARE_MIN;
+            if !is_answer(lesson)
+                && (self.few.contains(&lesson.id) || is_widespread(&self.reading, lesson.id))
+            {
+                odds = odds.max(self.suspicion(all));
+                least = GENERAL_SHARE_MIN.max(MATCH_SHARE_MIN - all.mean().unwrap_or(0.0));
+            }
+            let withheld = contrast.withheld_share(odds, 0.0, &self.held.params);
+            candidate.propensity = candidate.propensity.min(1.0 - withheld).max(least);
         }
         let factor = success.powf(EVIDENCE_POWER);
         self.choice.considered[candidate.place].draw = factor;
@@ -236,21 +261,29 @@ impl<'a> LessonSelector<'a> {
         Some(candidate)
     }
 
-    /// Returns the conventions of the task's kind and of the kinds above it.
-    fn conventions(&mut self, matches: &[Candidate]) -> Vec<Candidate> {
-        let mut conventions = Vec::new();
+    /// Notes the lessons of the task's kind and of the kinds above it, where they are few. Returns the other kinds.
+    fn sort_kinds(&mut self) -> Vec<ScopePath> {
+        let mut large = Vec::new();
         for scope in self.query.scope.lineage() {
             // Always the same lessons, which stay in the processor's cache.
             let sample = self.sample(&scope, SignalId::from_bytes([0; 16]));
             if sample.len() <= SMALL_KIND_MAX && scope.as_str() != DEFAULT_KIND {
-                conventions.extend(
-                    sample
-                        .into_iter()
-                        .filter_map(|id| self.weigh_convention(id, KindSize::Small, matches)),
-                );
+                self.few.extend(sample);
             } else {
-                conventions.extend(self.search_conventions(&scope, matches));
+                large.push(scope);
             }
+        }
+        large
+    }
+
+    /// Returns the conventions of the small kinds and of these large ones.
+    fn conventions(&mut self, large: &[ScopePath], matches: &[Candidate]) -> Vec<Candidate> {
+        let few = std::mem::take(&mut self.few).into_iter();
+        let mut conventions: Vec<Candidate> = few
+            .filter_map(|id| self.weigh_convention(id, KindSize::Small, matches))
+            .collect();
+        for scope in large {
+            conventions.extend(self.search_conventions(scope, matches));
         }
         conventions
     }
@@ -334,7 +367,8 @@ impl<'a> LessonSelector<'a> {
         let contrast = Contrast::as_convention(&self.reading, id);
         let (odds, margin) = match size {
             // Nothing can be measured before outcomes arrive.
-            KindSize::Small => (f64::from(contrast.shown.min(2)) / 6.0, 0.0),
+            KindSize::Small if contrast.shown < 2 => (f64::from(contrast.shown) / 6.0, 0.0),
+            KindSize::Small => (self.suspicion(contrast.with).max(1.0 / 3.0), 0.0),
             KindSize::Large => (0.5, contrast.worthwhile_gain()),
         };
         let gain = contrast.gain(params);
