@@ -74,7 +74,7 @@ def main() -> None:
             run(a, work, sys.executable, EXAMPLE / "review.py", *review)
 
         def runs(node: Node) -> object:
-            return node.call("knowledge/stats")["stats"]["benefit"]["total"]
+            return node.call("knowledge/stats")["benefit"]["total"]
 
         wait("gossip", lambda: runs(a) == runs(b))
         route(b, work, "b-after", test)
