@@ -21,8 +21,8 @@ use crate::setting::Setting;
 use crate::{blocking, boot, connect};
 
 /// How often, and how far apart, a data directory is tried that another process has locked but does not serve yet.
-const TRIES: u32 = 50;
-const PAUSE: Duration = Duration::from_millis(100);
+const TRIES: u32 = 6;
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// Serves one client until it closes standard input, or until a signal.
 pub(super) fn serve(common: &Common, tenant: Option<&TenantId>) -> Result<u8, Failure> {

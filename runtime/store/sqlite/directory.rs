@@ -9,6 +9,7 @@
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anthill_contracts::ports::store::StoreError;
 use rusqlite::ErrorCode;
@@ -32,6 +33,10 @@ pub(crate) const LOCK_FILES: [&str; 3] = [LOCK_FILE, KNOWLEDGE_LOCK_FILE, CONTRO
 pub(crate) const RESTORE_MARKER: &str = "restoring";
 /// Most bytes that are read of what a holder says of itself.
 const HOLDER_BYTES_MAX: u64 = 200;
+
+/// How often, and at what interval, the journal's lock is tried again. A killed process holds it until the kernel has cleaned up.
+const LOCK_RETRIES: u32 = 50;
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// The file that marks the directory of a cluster's node, which needs no journal.
 pub(crate) const NODE_MARKER: &str = "cluster";
@@ -75,7 +80,7 @@ impl AllLocks {
             path: path.clone(),
             lock,
         };
-        let journal = claim(take_lock(&path, LOCK_FILE)?);
+        let journal = claim(take_journal_lock(&path)?);
         let knowledge = claim(take_lock(&path, KNOWLEDGE_LOCK_FILE)?);
         let control = claim(open_lock(&path, CONTROL_LOCK_FILE)?);
         control.lock.lock().map_err(|error| io_failure(&path, &error))?;
@@ -108,7 +113,7 @@ impl AllLocks {
 pub(crate) fn claim(dir: &Path) -> Result<Claim, StoreError> {
     create(dir)?;
     let path = fs::canonicalize(dir).map_err(|error| io_failure(dir, &error))?;
-    let lock = take_lock(&path, LOCK_FILE)?;
+    let lock = take_journal_lock(&path)?;
     check_journal(&path)?;
     if let Some(parent) = path.parent() {
         // The entry of the new directory must last as well; a parent that may not be opened is not ours to sync.
@@ -369,6 +374,20 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 fn open_lock(dir: &Path, file: &str) -> Result<File, StoreError> {
     let opened = private().create(true).truncate(false).open(dir.join(file));
     opened.map_err(|error| io_failure(dir, &error))
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "opening a store blocks, and precedes every actor"
+)]
+fn take_journal_lock(dir: &Path) -> Result<File, StoreError> {
+    for _ in 0..LOCK_RETRIES {
+        match take_lock(dir, LOCK_FILE) {
+            Err(StoreError::InUse { .. }) => std::thread::sleep(LOCK_PAUSE),
+            taken => return taken,
+        }
+    }
+    take_lock(dir, LOCK_FILE)
 }
 
 fn take_lock(dir: &Path, file: &str) -> Result<File, StoreError> {

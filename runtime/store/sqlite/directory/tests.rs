@@ -37,6 +37,18 @@ fn the_second_one_hears_who_was_first() {
 }
 
 #[test]
+fn a_claim_waits_for_a_holder_that_is_ending() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let first = claim(folder.path()).expect("it is free");
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| claim(folder.path()));
+        anthill_kit::wait::wait_up_to(5 * LOCK_PAUSE, || second.is_finished().then_some(()));
+        drop(first);
+        second.join().expect("no panic").expect("the lock was released");
+    });
+}
+
+#[test]
 fn a_holder_that_wrote_no_name_still_holds() {
     let folder = tempfile::tempdir().expect("a folder");
     let _first = claim(folder.path()).expect("it is free");
