@@ -38,6 +38,8 @@ pub struct JudgedRun {
     pub is_changed: bool,
     /// Its lesson.
     pub lesson: Option<Proposed>,
+    /// The lesson of the verdict that it replaced, if that is another one.
+    pub withdrawn: Option<SignalId>,
 }
 
 /// A run as it was read from the store.
@@ -189,7 +191,12 @@ impl KnowledgeState {
             }
             self.revise(receipt, row);
         }
-        Ok(JudgedRun { is_changed, lesson })
+        let replaced = earlier.and_then(|earlier| earlier.lesson);
+        Ok(JudgedRun {
+            is_changed,
+            lesson,
+            withdrawn: replaced.filter(|id| is_changed && stored.lesson != Some(*id)),
+        })
     }
 
     /// Returns the verdict that holds among those that the nodes of a cluster have published.

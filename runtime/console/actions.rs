@@ -113,9 +113,17 @@ async fn verdict(api: &Api, path: &str, form: &Fields) -> Result<String, UserErr
         Some(false) => " Its lesson is stored.",
         None => "",
     };
+    let withdrawn = if response["withdrawn"][0].is_string() {
+        " The earlier verdict's correction is withdrawn."
+    } else {
+        ""
+    };
     Ok(match response["changed"].as_u64().unwrap_or_default() {
         0 => format!("No verdict has changed.{lesson}"),
-        tasks => format!("The verdict was recorded for {}.{lesson}", counted(tasks, "task")),
+        tasks => format!(
+            "The verdict was recorded for {}.{lesson}{withdrawn}",
+            counted(tasks, "task")
+        ),
     })
 }
 

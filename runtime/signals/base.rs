@@ -28,7 +28,6 @@ use crate::choice::outage::Outage;
 use crate::choice::retrieval::{DocumentId, Vector};
 use crate::facts::exchange::Exchange;
 use crate::facts::fact::{Fact, Why};
-use crate::facts::replica::notes::TASK_BYTES_MAX;
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
@@ -241,8 +240,8 @@ impl KnowledgeBase {
             }
         }
         let reads_text = asked.reads_text || asked.models.iter().any(|model| model.reads_text);
-        let task = (reads_text && !asked.receipt_id.is_external())
-            .then(|| hygiene::excerpt(asked.own_text(), TASK_BYTES_MAX));
+        let task =
+            (reads_text && !asked.receipt_id.is_external()).then(|| hygiene::task_excerpt(asked.own_text()));
         let (model, weighed) = match routed {
             None => (None, Vec::new()),
             Some(routed) => {

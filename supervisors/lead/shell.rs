@@ -908,7 +908,7 @@ impl LeadShell {
         let sources = Arc::clone(&self.arguments.sources);
         self.spawn(async move {
             if let Some(document) = document {
-                request.text.insert_str(0, &inputs::opening(sources, document).await);
+                request.text.insert_str(0, &inputs::document_text(sources, document).await);
             }
             let receipt = match patiently(&outages, || knowledge.recall(request.clone())).await {
                 Some(Ok(receipt)) => Some(Box::new(receipt)),

@@ -53,6 +53,9 @@ impl Node {
             })?;
             response.changed += u64::from(judged.is_changed);
             response.unchanged += u64::from(!judged.is_changed);
+            response
+                .withdrawn
+                .extend(judged.withdrawn.filter(|id| !response.withdrawn.contains(id)));
             if let Some(lesson) = judged.lesson {
                 match response.lessons.iter_mut().find(|known| known.id == lesson.id) {
                     Some(known) => known.new |= lesson.new,
@@ -95,7 +98,7 @@ fn check_receipts(verdict: &JobVerdict, receipts: usize) -> Result<(), UserError
             .task_id
             .map_or_else(|| "any finished task".to_owned(), |task_id| task_id.to_string());
         return Err(rejected(&format!(
-            "no receipt for {subject}: it made no model call, its job does not use knowledge, or it is older than \
+            "no receipt for {subject}: no agent worked on it, its job does not use knowledge, or it is older than \
              `knowledge.keep_receipts`"
         )));
     }

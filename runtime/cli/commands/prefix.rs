@@ -84,12 +84,14 @@ pub(super) async fn work(jobs: &dyn JobReads, job_id: JobId, text: &str) -> Resu
         Err(unknown) => {
             let tasks = jobs.tasks(job_id).await?;
             let found = task(&tasks, text).map_err(Failure::into_problem);
-            // Where neither is known, the artifact is what was asked for.
             found.map(|task| task.task_id).map_err(|problem| {
-                if problem.code.id == codes::TASK_NOT_FOUND.id {
-                    unknown
-                } else {
+                let unknown = unknown.into_problem();
+                if problem.code.id != codes::TASK_NOT_FOUND.id {
                     problem.into()
+                } else if unknown.code.id == codes::ARTIFACT_NOT_FOUND.id {
+                    UserError::new(unknown.code, format!("task or artifact `{text}` not found")).into()
+                } else {
+                    unknown.into()
                 }
             })
         }

@@ -35,7 +35,7 @@ pub enum Verdict {
     Good,
     /// The work is not useful
     Bad,
-    /// The work caused harm; signals shown in two harmful runs are quarantined
+    /// The work caused harm; signals that concerned two harmful runs are quarantined
     Harmful,
 }
 
@@ -89,6 +89,9 @@ pub(super) fn judge(
                 response.unchanged
             ),
         })?;
+        for lesson in &response.withdrawn {
+            console.line(format!("{lesson}: the earlier verdict's correction is withdrawn"))?;
+        }
         for lesson in &response.lessons {
             console.line(lesson_line(lesson))?;
         }

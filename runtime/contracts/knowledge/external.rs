@@ -279,7 +279,7 @@ pub struct Proposed {
     pub text: String,
     /// Whether the lesson is new. A new lesson starts on probation.
     pub new: bool,
-    /// Whether the lesson was revoked earlier and remains unused.
+    /// Whether the lesson remains unused, because it is revoked, superseded or quarantined.
     pub revoked: bool,
 }
 

@@ -84,7 +84,7 @@ pub struct RecallRequest {
 }
 
 impl RecallRequest {
-    /// Returns the text that is specific to the task. Its masked start is stored.
+    /// Returns the text that is specific to the task. A masked excerpt of it is stored.
     pub fn own_text(&self) -> &str {
         self.shared_text().map_or(&self.text, |shared| {
             &self.text[..self.text.len() - shared.len() - INPUT_END.len()]

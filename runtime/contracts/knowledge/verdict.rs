@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::external::{Proposed, RunVerdict, check_text, invalid};
 use super::report::Rating;
 use crate::fault::UserError;
-use crate::id::TaskId;
+use crate::id::{SignalId, TaskId};
 
 /// Most bytes of a comment and an answer together.
 const CORRECTION_BYTES_MAX: usize = 550;
@@ -49,6 +49,8 @@ pub struct VerdictResponse {
     pub unchanged: u64,
     /// The lessons made from the comment and the answer, one for each kind of task.
     pub lessons: Vec<Proposed>,
+    /// The lessons of the replaced verdicts, which these tasks no longer teach.
+    pub withdrawn: Vec<SignalId>,
 }
 
 impl From<Rating> for RunVerdict {

@@ -39,6 +39,9 @@ pub(super) fn nominate(held: &mut Holdings, view: &BeliefCache, lesson: SignalId
     let all = all.filter(|id| held.is_in_use(*id, view.own().tenant));
     let promise = |id| {
         let contrast = Contrast::as_convention(&reading, id);
+        if contrast.harms(&held.params) {
+            return 0.0;
+        }
         contrast.gain(&held.params).above(contrast.worthwhile_gain())
     };
     let mut ranked: Vec<_> = all.map(|id| (promise(id), id)).collect();

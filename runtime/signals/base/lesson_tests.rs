@@ -4,13 +4,14 @@ use anthill_contracts::id::{JobId, ReceiptId, TenantId};
 use anthill_contracts::knowledge::external::{Proposed, RecallQuery};
 use anthill_contracts::knowledge::recall::INPUT_END;
 use anthill_contracts::knowledge::signal::{
-    EvidenceClass, Polarity, Proposal, SignalBody, Trigger, Visibility,
+    EvidenceClass, Outcome, Polarity, Proposal, SignalBody, Trigger, Visibility,
 };
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 
-use super::external::tests::{NOW, base, conclude, tenant};
+use super::external::tests::{NOW, base, conclude, conclude_with, outcome, tenant};
 use super::*;
 use crate::choice::draw::chance;
+use crate::choice::retrieval::DocumentId;
 use crate::facts::{codec, dedup};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -165,6 +166,96 @@ fn a_lesson_is_not_blamed_for_tasks_that_it_did_not_concern() {
     agent.base.tick(agent.now + VIEW_MS);
     assert!(agent.reach(TASK, lesson) > 90 && agent.reach(&topic(0), lesson) < 5);
     assert_eq!(agent.base.replica().signal_count(), 1, "no lesson is negated");
+}
+
+#[test]
+fn harm_quarantines_a_lesson_that_concerned_the_tasks_and_otherwise_ends_its_trial() {
+    for (task, is_pinned, is_quarantined) in [
+        (TASK, false, true),
+        ("I paid twice.", true, true),
+        ("I paid twice.", false, false),
+    ] {
+        let mut agent = Agent::new(1);
+        let lesson = agent.teach("Trace a parcel in the warehouse.");
+        if is_pinned {
+            agent
+                .base
+                .pin_lesson(tenant(), lesson, true, agent.now)
+                .expect("it is stored");
+        }
+        let receipts: Vec<Receipt> = (0..20).map(|_| agent.recall(task)).collect();
+        for receipt in receipts
+            .into_iter()
+            .filter(|receipt| shown(receipt) == [lesson])
+            .take(2)
+        {
+            let harmful = Outcome {
+                class: EvidenceClass::Human,
+                harm: true,
+                ..outcome(&receipt, false)
+            };
+            conclude_with(&mut agent.base, receipt, harmful);
+        }
+        assert_eq!(agent.reach(task, lesson), 0, "{task}");
+        assert_eq!(
+            agent.base.is_quarantined(lesson, tenant(), agent.now),
+            is_quarantined
+        );
+        assert_eq!(agent.reach(TASK, lesson) > 85, !is_quarantined);
+    }
+}
+
+#[test]
+fn a_lesson_that_requires_tags_is_not_superseded_for_all_tasks() {
+    let mut agent = Agent::new(1);
+    let plain = agent.teach(RULE);
+    let tagged = agent.contribute("Ask customs first.", |contribution| {
+        let require = &mut contribution.proposal.trigger.require;
+        require.insert("country".to_owned(), "ch".to_owned());
+    });
+    let scope = "work".parse().expect("a scope");
+    assert!(agent.base.check_correction(plain, &scope, tenant()).is_ok());
+    let refusal = agent.base.check_correction(tagged.signal, &scope, tenant());
+    assert!(format!("{refusal:?}").contains("requires tags"), "{refusal:?}");
+}
+
+#[test]
+fn a_prefix_of_all_tasks_is_ignored_by_keywords_and_embeddings() {
+    let mut agent = Agent::new(1);
+    agent.base.held.params.control_share = 0.0;
+    agent.base.held.params.audit_share = 0.0;
+    let task = |words: &str| format!("Classify the following customer ticket: {words}");
+    // The first number stands for the prefix, and one other for each topic.
+    let embedding = |number: usize| {
+        let numbers = (0..32).map(|place| {
+            if place == 0 {
+                120
+            } else {
+                20 * i8::from(place == number + 1)
+            }
+        });
+        Vector::new(numbers.collect::<Vec<i8>>()).expect("a direction")
+    };
+    let mut lessons = Vec::new();
+    for number in 0..20 {
+        let lesson = agent.teach(&format!("{ANSWER_PREFIX}{number}"));
+        let text = task(&topic(number));
+        agent.link(lesson, &text);
+        agent
+            .base
+            .set_vector(DocumentId::of_task(lesson, tenant(), &text), embedding(number));
+        lessons.push(lesson);
+    }
+    for (words, meaning, expected) in [
+        (topic(3), None, vec![lessons[3]]),
+        (topic(30), None, vec![]),
+        (topic(30), Some(embedding(5)), vec![lessons[5]]),
+        (topic(30), Some(embedding(30)), vec![]),
+    ] {
+        let request = agent.request(&task(&words));
+        let receipt = agent.base.recall_external(request, meaning.as_ref(), agent.now);
+        assert_eq!(shown(&receipt), expected, "{meaning:?}");
+    }
 }
 
 #[test]

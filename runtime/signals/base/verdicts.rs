@@ -52,8 +52,8 @@ impl KnowledgeBase {
         if is_new_task && self.is_of_verdicts(id, tenant) && self.is_quarantined(id, tenant, now) {
             facts.extend(self.reteach(&contribution, id, at)?);
         }
-        // An earlier job may have run the same task, and got another answer. Long tasks may agree only in their stored start.
-        if answer_of(&text).is_some() && task.len() + 4 < notes::TASK_BYTES_MAX {
+        // An earlier job may have run the same task, and got another answer.
+        if answer_of(&text).is_some() {
             for other in receipt.exposures.iter().filter(|other| other.signal != id) {
                 if other.body.text().and_then(answer_of).is_some() {
                     facts.extend(self.remove_verdict_lesson(receipt, other.signal, now));

@@ -7,6 +7,7 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
 
 use super::evidence::Evidence;
+use super::lifecycle::HARM_MAX;
 use super::posterior::{Posterior, noise};
 use super::view::Reading;
 use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
@@ -66,6 +67,8 @@ pub struct Contrast {
     pub recent: Evidence,
     /// The number of runs that were shown it as a convention.
     pub shown: u32,
+    /// The number of those that a person called harmful.
+    pub incidents: u32,
 }
 
 impl Contrast {
@@ -103,6 +106,9 @@ impl Contrast {
             }));
             sum.recent = sum.recent.plus(believed(cell.fast));
             sum.shown = sum.shown.saturating_add(cell.total);
+            if view.is_trusted(origin) {
+                sum.incidents += u32::from(cell.harm);
+            }
         }
         sum
     }
@@ -161,9 +167,10 @@ impl Contrast {
         self.is_measured() && self.gain(params).above(margin) >= PROVEN_FROM
     }
 
-    /// Returns whether the lesson is proven to do harm.
+    /// Returns whether the lesson is proven to do harm in this role.
     pub fn harms(&self, params: &Params) -> bool {
-        self.is_measured() && self.gain(params).above(-MARGIN) <= 1.0 - PROVEN_FROM
+        self.incidents >= HARM_MAX
+            || (self.is_measured() && self.gain(params).above(-MARGIN) <= 1.0 - PROVEN_FROM)
     }
 
     /// Returns the share of runs from which to withhold the lesson. `odds` are those of withholding one that is as likely to

@@ -254,8 +254,14 @@ impl Record {
         if signal.body.text().is_some() {
             record.matched = Contrast::of(reading, signal.id, Role::Match);
             record.unmatched = Contrast::of(reading, signal.id, Role::Convention);
-            for (origin, cell) in replica.cells(&Role::Convention.key(signal.id)) {
-                record.add_harm(view, origin, cell.harm);
+            // A lesson on trial as a convention did not concern those tasks, so their harm only ends the trial.
+            if record.unmatched.incidents > 0
+                && (record.unmatched.helps(0.0, params)
+                    || pins::is_pinned(replica, view.own().tenant, signal.id))
+            {
+                for (origin, cell) in replica.cells(&Role::Convention.key(signal.id)) {
+                    record.add_harm(view, origin, cell.harm);
+                }
             }
         }
         let scope = ScopeId::of(&signal.scope);

@@ -16,6 +16,7 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use crate::facts::codec::{NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX};
 use crate::facts::dedup::{canonical_args, canonical_text, has_valid_id};
 use crate::facts::redact;
+use crate::facts::replica::notes::TASK_BYTES_MAX;
 
 /// Most bytes of a signal in all, encoded.
 pub const SIGNAL_BYTES_MAX: usize = 1024;
@@ -25,6 +26,12 @@ const WORD_BYTES_MAX: usize = 512;
 
 /// Bytes beyond an excerpt that are redacted with it, because a cut could hide a secret from the rules.
 const LOOKAHEAD_BYTES: usize = 256;
+
+/// Bytes at the end of a long task that are redacted together. They hold a private key with its heading.
+const TASK_END_BYTES: usize = 8192;
+
+/// Marks the cut in the excerpt of a long task.
+pub const OMISSION: char = '…';
 
 /// What opens and closes the fences of prompts and of code.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
@@ -283,6 +290,29 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
         .replace("<|", "< |")
         .replace("|>", "| >");
     line[..line.floor_char_boundary(bytes_max)].to_owned()
+}
+
+/// Returns a task as it is stored: an [`excerpt`] of all of it, or of its start and its end. A hash then stands for the middle,
+/// so that tasks that differ only there stay different.
+pub fn task_excerpt(task: &str) -> String {
+    let skipped = task.floor_char_boundary(task.len().saturating_sub(TASK_END_BYTES));
+    let end = excerpt(&task[skipped..], 2 * TASK_END_BYTES);
+    if skipped == 0 && end.len() <= TASK_BYTES_MAX {
+        return end;
+    }
+    let hash = blake3::hash(&[&(skipped as u64).to_le_bytes(), end.as_bytes()].concat());
+    let middle = format!(" [{OMISSION}{}] ", &hash.to_hex()[..8]);
+    let part = (TASK_BYTES_MAX - middle.len()) / 2;
+    let end = &end[end.ceil_char_boundary(end.len().saturating_sub(part))..];
+    let start = excerpt(task, part);
+    // The pieces of a cut word would look like rare words.
+    let is_letter = |c: char| c.is_ascii_alphanumeric();
+    [
+        start.trim_end_matches(is_letter),
+        &middle,
+        end.trim_start_matches(is_letter),
+    ]
+    .concat()
 }
 
 /// Returns the first `bytes` of a text and the rest of their last word, without colors, invisible characters, repeated

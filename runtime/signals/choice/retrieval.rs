@@ -8,7 +8,10 @@ mod asked;
 mod corpus;
 mod partitions;
 mod ranking;
+mod template;
 mod vectors;
+mod visible;
+mod weights;
 mod words;
 
 use std::collections::{BTreeMap, BTreeSet};

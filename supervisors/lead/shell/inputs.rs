@@ -84,9 +84,8 @@ where
     }
 }
 
-/// Returns the start of a document as a line. It is empty if the document cannot be read, which its agent then reports.
-pub(super) async fn opening(sources: SourcesRef, document: DocumentSlice) -> String {
-    const CHARS_MAX: usize = 1000;
+/// Returns the text of a document. It is empty if the document cannot be read, which its agent then reports.
+pub(super) async fn document_text(sources: SourcesRef, document: DocumentSlice) -> String {
     let Ok(Ok(passages)) = tokio::task::spawn_blocking(move || sources.read(&document)).await else {
         return String::new();
     };
@@ -94,9 +93,5 @@ pub(super) async fn opening(sources: SourcesRef, document: DocumentSlice) -> Str
     let texts = heading
         .into_iter()
         .chain(passages.iter().map(|passage| &passage.text));
-    texts
-        .flat_map(|text| text.chars().chain([' ']))
-        .take(CHARS_MAX)
-        .chain(['\n'])
-        .collect()
+    texts.flat_map(|text| [text.as_str(), "\n"]).collect()
 }

@@ -202,6 +202,61 @@ fn the_latest_answer_to_a_task_holds_and_a_masked_one_is_rejected() {
 }
 
 #[test]
+fn tickets_in_a_long_template_get_their_own_answers_and_no_others() {
+    let clauses = |count: usize| -> String {
+        (0..count)
+            .map(|number| format!("Clause {number}: staff treat every rider's message as confidential.\n"))
+            .collect()
+    };
+    for (before, after) in [(3, 0), (20, 0), (0, 40), (200, 5)] {
+        let served = Served::start(SHOW_ALL);
+        let person = Client::new(&served, "--evidence human");
+        let wrap = |ticket: &str| format!("{}{ticket}\n{}", clauses(before), clauses(after));
+        for (ticket, answer) in [(CHAIN, "legal"), (SADDLE, "billing"), (SADDLE, "workshop")] {
+            person.correct(&person.ticket(&wrap(ticket)), answer);
+        }
+        assert_eq!(person.answers(&wrap("My chain is rusty.")), ["legal"]);
+        assert_eq!(person.answers(&wrap(SADDLE)), ["workshop"]);
+        assert_eq!(person.answers(&wrap("Do you open on Sundays?")), [""; 0]);
+    }
+}
+
+#[test]
+fn proposing_an_unused_lesson_says_so_and_erasing_names_the_copies() {
+    let served = Served::start(SHOW_ALL);
+    let agent = Client::checker(&served);
+    let propose = |text: &str, supersedes: &Value| {
+        let receipt = agent.ticket(SADDLE)["receipt"].take();
+        agent.ok(
+            "propose",
+            &json!({ "receipt": receipt, "polarity": "do", "text": text, "supersedes": supersedes }),
+        )
+    };
+    let bolt = propose("Tighten its bolt", &Value::Null)["id"].take();
+    assert_eq!(propose("Replace it", &bolt)["revoked"], false);
+    assert_eq!(propose("Tighten its bolt", &Value::Null)["revoked"], true);
+    for _ in 0..100 {
+        let recalled = agent.ticket(SADDLE);
+        let score = u8::from(recalled["lessons"] == json!([]));
+        agent.ok(
+            "outcome",
+            &json!({ "receipt": recalled["receipt"], "score": score }),
+        );
+    }
+    assert_eq!(
+        propose("Replace it", &Value::Null)["revoked"],
+        true,
+        "it is quarantined"
+    );
+    let id = bolt.as_str().expect("an ID");
+    let erased = served
+        .place
+        .run(["knowledge", "revoke", "--signal", id, "--erase"])
+        .ok();
+    assert!(erased.contains("copies in receipts and journals"), "{erased}");
+}
+
+#[test]
 fn a_subkind_cannot_supersede_a_lesson_of_its_parent() {
     let served = Served::start(SHOW_ALL);
     let agent = Client::checker(&served);

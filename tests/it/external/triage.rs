@@ -59,6 +59,39 @@ fn the_example_improves_and_a_model_gets_the_same_lessons() {
 }
 
 #[test]
+fn a_job_tells_tickets_apart_after_a_long_preamble() {
+    if !has_programs() {
+        return;
+    }
+    let place = workplace();
+    place.write("all.toml", SHOW_ALL);
+    let preamble = "This message came through our contact form, and may be confidential.\n".repeat(40);
+    for (file, text) in [
+        ("old/1.txt", "The tyre is flat."),
+        ("old/2.txt", "I was charged twice."),
+        ("new/3.txt", "Charged twice again!"),
+        ("new/4.txt", "Do you open on Sundays?"),
+    ] {
+        place.write(file, format!("{preamble}{text}"));
+    }
+    follow(
+        &place,
+        "export ANTHILL_CONFIG=all.toml
+        anthill run examples/triage/job.toml --input old
+        anthill job verdict triage 1.txt bad --answer workshop
+        anthill job verdict triage 2.txt bad --answer payments
+        anthill run examples/triage/job.toml --input new",
+    );
+    let routes: Value = serde_json::from_str(&place.read("anthill-out/triage-2/triage.json")).expect("JSON");
+    assert_eq!(
+        [&routes[0]["queue"], &routes[1]["queue"]],
+        ["payments", "unsorted"]
+    );
+    let mistyped = place.run(["job", "verdict", "triage", "5.txt", "bad"]).stderr();
+    assert!(mistyped.contains("task or artifact"), "{mistyped}");
+}
+
+#[test]
 fn a_second_daemon_routes_by_the_corrections_of_the_first() {
     if !has_programs() {
         return;
@@ -84,6 +117,7 @@ fn a_verdict_on_a_job_spares_tasks_with_their_own() {
         "good for 11 tasks, 1 unchanged",
         "stations (Station crews swap batteries.)",
         "counted as human",
+        "the earlier verdict's correction is withdrawn",
     ] {
         assert!(output.contains(expected), "{output}");
     }

@@ -42,8 +42,13 @@ class Router:
     def route(self, arm: Arm, task: str, lessons: list[Lesson]) -> str:
         """Returns the model's intent. Without lessons, the prompt lists all intents."""
         lines = [lesson.text for lesson in reversed(lessons[:LESSONS])]
-        lines = lines or [f"Intents: {', '.join(self.intents)}."]
         prompt = "\n".join([*lines, f'Route "{task}" to'])
+        if not lines:
+            prompt = (
+                f"Intents: {', '.join(self.intents)}.\n"
+                "Each customer request has one of these intents.\n"
+                f'Request: "{task}"\nIntent:'
+            )
         if prompt not in self.replies:
             self.replies[prompt] = self.complete(prompt)
             with self.memo.open("a") as memo:

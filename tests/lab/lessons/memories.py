@@ -178,11 +178,13 @@ class Anthill(Memory):
 
 
 @contextlib.contextmanager
-def daemon(program: str, kind: str | None, model: Path | None) -> Iterator[Anthill]:
+def daemon(
+    program: str, kind: str | None, model: Path | None, evidence: str = "verifier"
+) -> Iterator[Anthill]:
     """Runs a daemon with an empty data directory and default settings for knowledge."""
     with tempfile.TemporaryDirectory() as folder:
         data = ["--data-dir", f"{folder}/data"]
-        create = "key create agent --role developer --evidence verifier"
+        create = f"key create agent --role developer --evidence {evidence}"
         made = subprocess.run(
             [program, *create.split(), *data],
             capture_output=True,

@@ -13,9 +13,9 @@ use anthill_contracts::ports::fleet::{PeerAnswer, PeerQuestion};
 use anthill_contracts::ports::identity::{Caller, caller_id};
 use anthill_knowledge::KnowledgeHandle;
 use anthill_signals::base::ExternalRecall;
+use anthill_signals::choice::hygiene::task_excerpt;
 
 use super::KnowledgeServiceArguments;
-use super::reflection::excerpt;
 use crate::entropy;
 
 /// The calls of one caller.
@@ -33,7 +33,7 @@ impl ExternalCalls<'_> {
         let scope = scope.expect("the default kind is a scope");
         let tenant = self.caller.acting_tenant();
         let task = Some(TaskExcerpt {
-            text: excerpt(&query.task),
+            text: task_excerpt(&query.task),
             digest: Digest::of_parts([tenant.as_str(), scope.as_str(), &query.task].map(str::as_bytes)),
         });
         let (has_episode, caller) = (query.episode.is_some(), caller_id(&self.caller.name));

@@ -35,7 +35,7 @@ use crate::services::jobs::JobService;
 /// The submitter of these jobs. No key or token has this name.
 const SUBMITTER: &str = "reflection";
 
-/// Most bytes of a task, an attempt or a reason in a prompt.
+/// Most bytes of an attempt, a reason or a lesson in a prompt.
 const EXCERPT_BYTES_MAX: usize = 2000;
 
 /// A lower score is a failure.
@@ -92,7 +92,7 @@ struct Params {
 }
 
 /// Returns the part of a caller's text that may go into a prompt.
-pub(super) fn excerpt(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     hygiene::excerpt(text, EXCERPT_BYTES_MAX)
 }
 

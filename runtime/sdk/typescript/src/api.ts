@@ -116,6 +116,8 @@ export interface VerdictResponse {
   changed: number;
   unchanged: number;
   lessons: Proposed[];
+  /** The lessons of the replaced verdicts, which these tasks no longer teach. */
+  withdrawn: string[];
 }
 
 export interface Proposed {

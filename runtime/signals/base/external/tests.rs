@@ -47,7 +47,7 @@ fn recall(base: &mut KnowledgeBase, options: &[&str], run: u128, now: u64) -> (R
     (base.recall_external(recall, None, now), facts)
 }
 
-fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
+pub(in crate::base) fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
     Outcome {
         receipt_id: receipt.receipt_id,
         score_milli: 1000 * u16::from(succeeded),
@@ -58,7 +58,16 @@ fn outcome(receipt: &Receipt, succeeded: bool) -> Outcome {
 }
 
 pub(in crate::base) fn conclude(base: &mut KnowledgeBase, receipt: Receipt, succeeded: bool) -> Vec<Fact> {
-    let (at, outcome) = (receipt.at, outcome(&receipt, succeeded));
+    let outcome = outcome(&receipt, succeeded);
+    conclude_with(base, receipt, outcome)
+}
+
+pub(in crate::base) fn conclude_with(
+    base: &mut KnowledgeBase,
+    receipt: Receipt,
+    outcome: Outcome,
+) -> Vec<Fact> {
+    let at = receipt.at;
     let report = RunReport {
         receipt,
         outcomes: vec![outcome],

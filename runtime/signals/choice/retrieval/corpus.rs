@@ -65,6 +65,11 @@ impl Corpus {
         self.slots.len()
     }
 
+    /// Returns the number of documents with a task.
+    pub(super) fn task_count(&self) -> usize {
+        self.tasks.values().map(BTreeMap::len).sum()
+    }
+
     pub(super) fn get(&self, id: DocumentId) -> Option<&Document> {
         self.at(*self.slots.get(&id)?)
     }

@@ -11,7 +11,11 @@ use anthill_contracts::knowledge::signal::Signal;
 
 use super::asked::beginning;
 use super::corpus::{Corpus, Document};
+use super::template::Template;
+use super::visible::{VisibleCorpus, cosine, vector};
+use super::weights::WeightedTerms;
 use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
+use crate::choice::hygiene;
 
 /// Most lessons that a query returns.
 pub const CANDIDATES_MAX: usize = 32;
@@ -24,36 +28,26 @@ const PER_NODE_MAX: usize = CANDIDATES_MAX * 3 / 4;
 const PER_LESSON_MAX: usize = 4;
 const UNUSABLE_MAX: usize = 4;
 
-/// Most postings that the first pass visits for a task, and for the duplicates of a lesson.
-const VISITS_MAX: usize = 100_000;
+/// Most postings that are visited for the duplicates of a lesson.
 const DUPLICATE_VISITS_MAX: usize = 2_000;
-
-/// Most embeddings of a corpus that the first pass compares exactly. Their sketches choose them.
-const EXACT_VECTORS_MAX: usize = 2048;
-
-/// Imagined documents without a term. Otherwise the words of a kind's only lesson would all look common.
-const SMOOTHING: f32 = 50.0;
 
 /// A task with more words has a lower threshold for its best few lessons, since a short rule can match only a part of it.
 const SHORT_TASK_WORDS: f64 = 16.0;
 const PARTIAL_MATCHES_MAX: usize = 2;
 
+/// Most lessons that are returned although they match only a task's template.
+const TEMPLATE_MATCHES_MAX: usize = 2;
+
 /// The number of best matches that can corroborate another, and their weight together.
 const WITNESSES: usize = 8;
 const CORROBORATION: f64 = 1.5;
 
-/// A corpus, and the sorted slots of the documents that do not exist for the query. They count for no statistic either.
-struct VisibleCorpus<'a> {
-    corpus: &'a Corpus,
-    absent: Vec<u32>,
-}
-
-/// A task's terms that occur in a corpus.
-struct WeightedTerms {
-    /// Sorted by term, and scaled so that the words and the 4-grams each have length 1.
-    weights: Vec<(u32, f32)>,
-    /// The rarest of them, which the first pass uses.
-    rarest: Vec<(u32, f32)>,
+/// One search for lessons.
+struct Search<'a> {
+    index: &'a Index,
+    corpora: Vec<VisibleCorpus<'a>>,
+    hidden: &'a Hidden,
+    is_usable: &'a dyn Fn(SignalId) -> bool,
 }
 
 impl Index {
@@ -111,23 +105,100 @@ impl Index {
                 absent: corpus.absent(query, hidden),
             })
             .collect();
-        let weighted = WeightedTerms::new(terms, &corpora);
-        let estimates = corpora
+        let search = Search {
+            index: self,
+            corpora,
+            hidden,
+            is_usable,
+        };
+        let (weighted, closest) = search.first_pass(query, terms);
+        let found = search.score(query, &weighted, &closest, None);
+        let universal = weighted.universal_words(&search.corpora);
+        match Template::find(query.text, &universal, &closest) {
+            Some(template) => search.beside_template(query, &template, found),
+            None => corroborated(&found, hidden),
+        }
+    }
+}
+
+impl<'a> Search<'a> {
+    /// Returns a task's terms, and the documents that are worth scoring exactly.
+    fn first_pass(&self, query: &Query<'_>, terms: &[u32]) -> (WeightedTerms, Vec<&'a Document>) {
+        let weighted = WeightedTerms::new(terms, &self.corpora);
+        let estimates = self
+            .corpora
             .iter()
-            .flat_map(|visible| visible.estimates(&weighted, query, hidden));
-        let partial_min = (SHORT_TASK_WORDS / words::split(terms)[0].len() as f64)
-            .sqrt()
-            .min(1.0);
+            .flat_map(|visible| visible.estimates(&weighted, query, self.hidden));
+        let closest = best(estimates.collect(), query, self.is_usable);
+        (weighted, closest)
+    }
+
+    /// Returns the matches of a task's own words, and then a few of `general`, which match it with its template.
+    fn beside_template(
+        &self,
+        query: &Query<'_>,
+        template: &Template,
+        mut general: Vec<(&Document, f64)>,
+    ) -> Vec<(SignalId, f64)> {
+        let documents = self.corpora.iter().flat_map(VisibleCorpus::documents);
+        let embedded = documents.filter_map(|document| Some((document, vector(document, self.hidden)?)));
+        let direction = query.vector.and_then(|_| template.direction(embedded));
+        let own_vector = direction
+            .as_ref()
+            .and_then(|direction| query.vector?.without(direction));
+        let own = Query {
+            text: &template.own_text,
+            vector: own_vector.as_ref(),
+            ..*query
+        };
+        let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]));
+        let found = self.score(&own, &weighted, &closest, Some((template, direction.as_ref())));
+        let mut found: Vec<_> = found
+            .into_iter()
+            .map(|(document, relevance)| (document.id.lesson, relevance))
+            .collect();
+        // Advice may concern the template itself, but a right answer does not.
+        general.retain(|(document, _)| {
+            let text = document.entry.signal.body.text();
+            text.and_then(hygiene::answer_of).is_none()
+                && found.iter().all(|(known, _)| *known != document.id.lesson)
+        });
+        let weak = self.index.relevance_min / 2.0;
+        let general = general.into_iter().take(TEMPLATE_MATCHES_MAX);
+        found.extend(general.map(|(document, relevance)| (document.id.lesson, relevance * weak)));
+        found.truncate(CANDIDATES_MAX);
+        found
+    }
+
+    /// Returns the best document of each lesson that is relevant enough, best first.
+    fn score(
+        &self,
+        query: &Query<'_>,
+        weighted: &WeightedTerms,
+        documents: &[&'a Document],
+        template: Option<(&Template, Option<&Vector>)>,
+    ) -> Vec<(&'a Document, f64)> {
+        let partial_min = (SHORT_TASK_WORDS / weighted.words as f64).sqrt().min(1.0);
+        let (template, direction) = template.unzip();
         let mut scored = Vec::new();
-        for document in best(estimates.collect(), query, is_usable) {
+        for document in documents.iter().copied() {
             let keywords = if query.is_blank() {
                 1.0
             } else {
-                weighted.similarity(document)
+                let own = template.and_then(|template| template.strip(document));
+                weighted.similarity(own.as_deref().unwrap_or(&document.terms))
             };
-            let (relevance, threshold) = match cosine(document, query, hidden) {
-                Some(cosine) => (f64::from(keywords.midpoint(cosine)), self.similarity_min / 2.0),
-                None => (f64::from(keywords), self.relevance_min),
+            // The query's embedding has no part in the template's direction, so the document's part in it only dilutes.
+            let shared = direction
+                .flatten()
+                .and_then(|direction| vector(document, self.hidden)?.cosine(direction));
+            let own_part = shared.map_or(1.0, |shared| (1.0 - shared * shared).max(1e-4).sqrt());
+            let (relevance, threshold) = match cosine(document, query, self.hidden) {
+                Some(cosine) => (
+                    f64::from(keywords.midpoint(cosine / own_part)),
+                    self.index.similarity_min / 2.0,
+                ),
+                None => (f64::from(keywords), self.index.relevance_min),
             };
             // A lesson that requires attributes of the task concerns it, whatever its words.
             let least = if document.is_conditional { threshold } else { 0.0 };
@@ -149,137 +220,7 @@ impl Index {
                 found.push((document, relevance));
             }
         }
-        corroborated(&found, hidden)
-    }
-}
-
-impl<'a> VisibleCorpus<'a> {
-    fn len(&self) -> usize {
-        self.corpus.len() - self.absent.len()
-    }
-
-    fn frequency(&self, term: u32) -> usize {
-        let list = self.corpus.postings(term);
-        let mut both = [list, &self.absent];
-        both.sort_unstable_by_key(|slots| slots.len());
-        let [short, long] = both;
-        list.len()
-            - short
-                .iter()
-                .filter(|slot| long.binary_search(slot).is_ok())
-                .count()
-    }
-
-    /// Returns the documents that may match, each with an estimate of its similarity.
-    fn estimates(
-        &self,
-        terms: &WeightedTerms,
-        query: &Query<'_>,
-        hidden: &Hidden,
-    ) -> Vec<(f32, &'a Document)> {
-        let corpus = self.corpus;
-        let mut scores = vec![f32::from(query.is_blank()); corpus.scales.len()];
-        for (term, weight) in &terms.rarest {
-            for slot in corpus.postings(*term) {
-                scores[*slot as usize] += weight;
-            }
-        }
-        for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
-            *score *= scale;
-        }
-        for slot in &self.absent {
-            scores[*slot as usize] = f32::NEG_INFINITY;
-        }
-        self.add_cosines(&mut scores, query, hidden);
-        let least = (scores.iter().copied().fold(0.0, f32::max) / 4.0).min(0.1);
-        for slot in &corpus.conditional {
-            scores[*slot as usize] += least + f32::EPSILON;
-        }
-        let likely = scores
-            .into_iter()
-            .zip(&corpus.documents)
-            .filter(|(score, _)| *score > least);
-        likely
-            .filter_map(|(score, document)| Some((score, document.as_ref()?)))
-            .collect()
-    }
-
-    /// Adds the cosine of their embeddings to the scores of the promising documents. Without one, keywords count twice.
-    fn add_cosines(&self, scores: &mut [f32], query: &Query<'_>, hidden: &Hidden) {
-        let Some(estimator) = query.vector.map(Vector::estimator) else {
-            return;
-        };
-        let sketches = self.corpus.sketches.iter().chain(std::iter::repeat(&None));
-        let rough = scores.iter().zip(sketches);
-        let rough: Vec<f32> = rough
-            .map(|(score, sketch)| score + sketch.as_ref().map_or(*score, &estimator))
-            .collect();
-        let least = match rough.len().checked_sub(EXACT_VECTORS_MAX) {
-            Some(place) => *rough.clone().select_nth_unstable_by(place, f32::total_cmp).1,
-            None => f32::NEG_INFINITY,
-        };
-        for ((score, rough), document) in scores.iter_mut().zip(rough).zip(&self.corpus.documents) {
-            if rough >= least
-                && let Some(document) = document
-            {
-                *score += cosine(document, query, hidden).unwrap_or(*score);
-            }
-        }
-    }
-}
-
-impl WeightedTerms {
-    fn new(terms: &[u32], corpora: &[VisibleCorpus<'_>]) -> Self {
-        let documents = corpora.iter().map(VisibleCorpus::len).sum::<usize>() as f32 + SMOOTHING;
-        let mut weights = Vec::new();
-        let mut by_frequency = Vec::new();
-        // A text has about four 4-grams for each word. These factors make up for the first pass's single document length.
-        for (terms, factor) in words::split(terms).into_iter().zip([1.1, 0.55]) {
-            let weigh = |run: &[u32]| {
-                let frequency: usize = corpora.iter().map(|corpus| corpus.frequency(run[0])).sum();
-                (
-                    frequency,
-                    run[0],
-                    (run.len() as f32).sqrt() * (documents / (frequency as f32 + 0.5)).ln(),
-                )
-            };
-            let weighed: Vec<_> = terms.chunk_by(u32::eq).map(weigh).collect();
-            let length = weighed
-                .iter()
-                .map(|(_, _, weight)| weight * weight)
-                .sum::<f32>()
-                .sqrt();
-            for (frequency, term, weight) in weighed.into_iter().filter(|(frequency, ..)| *frequency > 0) {
-                weights.push((term, weight / length));
-                by_frequency.push((frequency, term, factor * weight / length));
-            }
-        }
-        by_frequency.sort_unstable_by_key(|(frequency, term, _)| (*frequency, *term));
-        let mut visits = 0;
-        let rarest = by_frequency.into_iter().take_while(|(frequency, ..)| {
-            visits += frequency;
-            visits - frequency < VISITS_MAX
-        });
-        Self {
-            weights,
-            rarest: rarest.map(|(_, term, weight)| (term, weight)).collect(),
-        }
-    }
-
-    fn similarity(&self, document: &Document) -> f32 {
-        let mut next = 0;
-        let mut sum = 0.0;
-        for terms in words::split(&document.terms) {
-            for run in terms.chunk_by(u32::eq) {
-                while self.weights.get(next).is_some_and(|(term, _)| *term < run[0]) {
-                    next += 1;
-                }
-                if let Some((_, weight)) = self.weights.get(next).filter(|(term, _)| *term == run[0]) {
-                    sum += weight * (run.len() as f32 / terms.len() as f32).sqrt();
-                }
-            }
-        }
-        sum / 2.0
+        found
     }
 }
 
@@ -300,18 +241,6 @@ fn neighbours<'a>(corpus: &'a Corpus, own: &Document) -> impl Iterator<Item = &'
     let documents = std::iter::from_fn(move || best.pop()).filter_map(|(_, slot)| corpus.at(slot));
     let others = documents.filter(|document| document.task.is_none() && document.id != own.id);
     others.take(8).map(|document| &*document.entry.signal)
-}
-
-/// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.
-fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
-    Some(vector(document, hidden)?.cosine(query.vector?)?.max(0.0))
-}
-
-fn vector<'a>(document: &'a Document, hidden: &Hidden) -> Option<&'a Vector> {
-    document
-        .vector
-        .as_ref()
-        .filter(|_| !hidden.vectors.contains(&document.id.hash))
 }
 
 /// Raises the relevance of matches whose meaning is close to that of the best others. A lesson from wrong feedback is mostly alone.

@@ -36,6 +36,27 @@ impl Vector {
         &self.numbers
     }
 
+    /// Returns the direction of a weighted sum of directions.
+    #[expect(clippy::cast_possible_truncation, reason = "no number exceeds the largest")]
+    pub(super) fn sum<'a>(parts: impl IntoIterator<Item = (f32, &'a Self)>) -> Option<Self> {
+        let mut sums = Vec::new();
+        for (weight, part) in parts {
+            sums.resize(sums.len().max(part.numbers.len()), 0.0_f32);
+            let scale = weight / f32::from_bits(part.norm_bits);
+            for (sum, number) in sums.iter_mut().zip(&part.numbers) {
+                *sum += scale * f32::from(*number);
+            }
+        }
+        let largest = sums.iter().map(|sum| sum.abs()).fold(f32::MIN_POSITIVE, f32::max);
+        let numbers = sums.iter().map(|sum| (sum / largest * 127.0).round() as i8);
+        Self::new(numbers.collect::<Vec<_>>())
+    }
+
+    /// Returns the part that is perpendicular to another direction.
+    pub(super) fn without(&self, other: &Self) -> Option<Self> {
+        Self::sum([(1.0, self), (-self.cosine(other)?, other)])
+    }
+
     pub(super) fn sketch(&self) -> Sketch {
         let mut sums = [0_i32; SKETCH_BITS];
         for (place, number) in self.numbers.iter().enumerate() {

@@ -67,7 +67,7 @@ pub(super) fn contains(terms: &[u32], word: u32) -> bool {
 }
 
 /// Returns whether a character is Thai, Lao, kana or a Chinese character.
-const fn is_unspaced(c: char) -> bool {
+pub(super) const fn is_unspaced(c: char) -> bool {
     matches!(c, '\u{e00}'..='\u{eff}' | '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}')
 }
 

@@ -1,0 +1,112 @@
+//! A corpus as one query sees it, and the first pass over it.
+
+use super::corpus::{Corpus, Document};
+use super::weights::WeightedTerms;
+use super::{Hidden, Query, Vector};
+
+/// Most embeddings of a corpus that the first pass compares exactly. Their sketches choose them.
+const EXACT_VECTORS_MAX: usize = 2048;
+
+/// A corpus, and the sorted slots of the documents that do not exist for the query. They count for no statistic either.
+pub(super) struct VisibleCorpus<'a> {
+    pub(super) corpus: &'a Corpus,
+    pub(super) absent: Vec<u32>,
+}
+
+impl<'a> VisibleCorpus<'a> {
+    pub(super) fn len(&self) -> usize {
+        self.corpus.len() - self.absent.len()
+    }
+
+    pub(super) fn documents(&self) -> impl Iterator<Item = &'a Document> {
+        let slots = (0..).zip(&self.corpus.documents);
+        let present = slots.filter(|(slot, _)| self.absent.binary_search(slot).is_err());
+        present.filter_map(|(_, document)| document.as_ref())
+    }
+
+    pub(super) fn task_count(&self) -> usize {
+        let absent = self.absent.iter().filter_map(|slot| self.corpus.at(*slot));
+        self.corpus.task_count() - absent.filter(|document| document.task.is_some()).count()
+    }
+
+    pub(super) fn frequency(&self, term: u32) -> usize {
+        let list = self.corpus.postings(term);
+        let mut both = [list, &self.absent];
+        both.sort_unstable_by_key(|slots| slots.len());
+        let [short, long] = both;
+        list.len()
+            - short
+                .iter()
+                .filter(|slot| long.binary_search(slot).is_ok())
+                .count()
+    }
+
+    /// Returns the documents that may match, each with an estimate of its similarity.
+    pub(super) fn estimates(
+        &self,
+        terms: &WeightedTerms,
+        query: &Query<'_>,
+        hidden: &Hidden,
+    ) -> Vec<(f32, &'a Document)> {
+        let corpus = self.corpus;
+        let mut scores = vec![f32::from(query.is_blank()); corpus.scales.len()];
+        for (term, weight) in &terms.rarest {
+            for slot in corpus.postings(*term) {
+                scores[*slot as usize] += weight;
+            }
+        }
+        for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
+            *score *= scale;
+        }
+        for slot in &self.absent {
+            scores[*slot as usize] = f32::NEG_INFINITY;
+        }
+        self.add_cosines(&mut scores, query, hidden);
+        let least = (scores.iter().copied().fold(0.0, f32::max) / 4.0).min(0.1);
+        for slot in &corpus.conditional {
+            scores[*slot as usize] += least + f32::EPSILON;
+        }
+        let likely = scores
+            .into_iter()
+            .zip(&corpus.documents)
+            .filter(|(score, _)| *score > least);
+        likely
+            .filter_map(|(score, document)| Some((score, document.as_ref()?)))
+            .collect()
+    }
+
+    /// Adds the cosine of their embeddings to the scores of the promising documents. Without one, keywords count twice.
+    fn add_cosines(&self, scores: &mut [f32], query: &Query<'_>, hidden: &Hidden) {
+        let Some(estimator) = query.vector.map(Vector::estimator) else {
+            return;
+        };
+        let sketches = self.corpus.sketches.iter().chain(std::iter::repeat(&None));
+        let rough = scores.iter().zip(sketches);
+        let rough: Vec<f32> = rough
+            .map(|(score, sketch)| score + sketch.as_ref().map_or(*score, &estimator))
+            .collect();
+        let least = match rough.len().checked_sub(EXACT_VECTORS_MAX) {
+            Some(place) => *rough.clone().select_nth_unstable_by(place, f32::total_cmp).1,
+            None => f32::NEG_INFINITY,
+        };
+        for ((score, rough), document) in scores.iter_mut().zip(rough).zip(&self.corpus.documents) {
+            if rough >= least
+                && let Some(document) = document
+            {
+                *score += cosine(document, query, hidden).unwrap_or(*score);
+            }
+        }
+    }
+}
+
+/// Returns the cosine of the embeddings of a document and a task, if both have one of the same model.
+pub(super) fn cosine(document: &Document, query: &Query<'_>, hidden: &Hidden) -> Option<f32> {
+    Some(vector(document, hidden)?.cosine(query.vector?)?.max(0.0))
+}
+
+pub(super) fn vector<'a>(document: &'a Document, hidden: &Hidden) -> Option<&'a Vector> {
+    document
+        .vector
+        .as_ref()
+        .filter(|_| !hidden.vectors.contains(&document.id.hash))
+}
