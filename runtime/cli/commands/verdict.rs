@@ -89,6 +89,11 @@ pub(super) fn judge(
                 response.unchanged
             ),
         })?;
+        if arguments.verdict == Verdict::Harmful {
+            console.line(
+                "two harmful runs quarantine a lesson; see `anthill knowledge list --state quarantined`",
+            )?;
+        }
         for lesson in &response.withdrawn {
             console.line(format!("{lesson}: the earlier verdict's correction is withdrawn"))?;
         }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::recall::{Cut, RecallRequest};
-use anthill_contracts::knowledge::signal::{Origin, Receipt};
+use anthill_contracts::knowledge::signal::{Origin, Receipt, SelectionReason};
 use anthill_contracts::ports::clock::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,8 @@ use super::choose::{Chooser, Decided};
 use super::holdings::Holdings;
 use super::trials::Trials;
 use super::{KnowledgeBase, VIEW_MS, route};
-use crate::beliefs::lifecycle::{self, Reason};
+use crate::beliefs::contrast::{Contrast, Role};
+use crate::beliefs::lifecycle::{self, HARM_MAX, Reason};
 use crate::beliefs::view::BeliefCache;
 use crate::choice::retrieval::Vector;
 use crate::facts::fact::{Fact, ScopeId};
@@ -178,6 +179,11 @@ impl KnowledgeBase {
             let view = self.views.get(tenant);
             let all = candidates.chain(route::choices(ask));
             banned.extend(all.filter(|signal| is_banned(&self.held, view, *signal)));
+            let exposures = decided.exposures.iter();
+            let conventions = exposures.filter(|one| one.chosen == SelectionReason::Convention);
+            let has_harmed =
+                |id: &SignalId| view.is_some_and(|view| has_harmed_on_trial(&self.held, view, *id));
+            banned.extend(conventions.map(|one| one.signal).filter(has_harmed));
             if banned.len() == before {
                 return self.issue(ask, decided, now);
             }
@@ -245,6 +251,12 @@ impl KnowledgeBase {
             });
         }
     }
+}
+
+/// Returns whether harm has ended a lesson's trial as a convention by now.
+fn has_harmed_on_trial(held: &Holdings, view: &BeliefCache, lesson: SignalId) -> bool {
+    held.replica.has_harm(lesson)
+        && Contrast::of(&held.reading(view, view.at()), lesson, Role::Convention).incidents >= HARM_MAX
 }
 
 /// Returns whether a signal is revoked or has done harm by now.

@@ -11,8 +11,9 @@ use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 use super::external::tests::{NOW, base, conclude, conclude_with, outcome, tenant};
 use super::*;
 use crate::choice::draw::chance;
-use crate::choice::retrieval::DocumentId;
 use crate::facts::{codec, dedup};
+
+mod templates;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const TASK: &str = "My parcel never reached the warehouse.";
@@ -114,6 +115,15 @@ impl Agent {
         succeeded
     }
 
+    fn call_harmful(&mut self, receipt: Receipt) {
+        let harmful = Outcome {
+            class: EvidenceClass::Human,
+            harm: true,
+            ..outcome(&receipt, false)
+        };
+        conclude_with(&mut self.base, receipt, harmful);
+    }
+
     /// Returns how many of 100 recalls show a lesson. None gets an outcome.
     fn reach(&mut self, task: &str, lesson: SignalId) -> usize {
         (0..100)
@@ -189,12 +199,7 @@ fn harm_quarantines_a_lesson_that_concerned_the_tasks_and_otherwise_ends_its_tri
             .filter(|receipt| shown(receipt) == [lesson])
             .take(2)
         {
-            let harmful = Outcome {
-                class: EvidenceClass::Human,
-                harm: true,
-                ..outcome(&receipt, false)
-            };
-            conclude_with(&mut agent.base, receipt, harmful);
+            agent.call_harmful(receipt);
         }
         assert_eq!(agent.reach(task, lesson), 0, "{task}");
         assert_eq!(
@@ -203,6 +208,23 @@ fn harm_quarantines_a_lesson_that_concerned_the_tasks_and_otherwise_ends_its_tri
         );
         assert_eq!(agent.reach(TASK, lesson) > 85, !is_quarantined);
     }
+}
+
+#[test]
+fn harm_ends_a_trial_in_a_running_job() {
+    let mut agent = Agent::new(1);
+    let lesson = agent.teach(RULE);
+    let snapshot = agent.base.snapshot(agent.now);
+    let mut incidents = 0;
+    for _ in 0..30 {
+        let ask = agent.request(TASK).ask;
+        let receipt = agent.base.recall_at(&snapshot, &ask, None, agent.now);
+        if shown(&receipt) == [lesson] {
+            incidents += 1;
+            agent.call_harmful(receipt);
+        }
+    }
+    assert_eq!(incidents, 2);
 }
 
 #[test]
@@ -217,45 +239,6 @@ fn a_lesson_that_requires_tags_is_not_superseded_for_all_tasks() {
     assert!(agent.base.check_correction(plain, &scope, tenant()).is_ok());
     let refusal = agent.base.check_correction(tagged.signal, &scope, tenant());
     assert!(format!("{refusal:?}").contains("requires tags"), "{refusal:?}");
-}
-
-#[test]
-fn a_prefix_of_all_tasks_is_ignored_by_keywords_and_embeddings() {
-    let mut agent = Agent::new(1);
-    agent.base.held.params.control_share = 0.0;
-    agent.base.held.params.audit_share = 0.0;
-    let task = |words: &str| format!("Classify the following customer ticket: {words}");
-    // The first number stands for the prefix, and one other for each topic.
-    let embedding = |number: usize| {
-        let numbers = (0..32).map(|place| {
-            if place == 0 {
-                120
-            } else {
-                20 * i8::from(place == number + 1)
-            }
-        });
-        Vector::new(numbers.collect::<Vec<i8>>()).expect("a direction")
-    };
-    let mut lessons = Vec::new();
-    for number in 0..20 {
-        let lesson = agent.teach(&format!("{ANSWER_PREFIX}{number}"));
-        let text = task(&topic(number));
-        agent.link(lesson, &text);
-        agent
-            .base
-            .set_vector(DocumentId::of_task(lesson, tenant(), &text), embedding(number));
-        lessons.push(lesson);
-    }
-    for (words, meaning, expected) in [
-        (topic(3), None, vec![lessons[3]]),
-        (topic(30), None, vec![]),
-        (topic(30), Some(embedding(5)), vec![lessons[5]]),
-        (topic(30), Some(embedding(30)), vec![]),
-    ] {
-        let request = agent.request(&task(&words));
-        let receipt = agent.base.recall_external(request, meaning.as_ref(), agent.now);
-        assert_eq!(shown(&receipt), expected, "{meaning:?}");
-    }
 }
 
 #[test]

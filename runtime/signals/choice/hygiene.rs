@@ -6,6 +6,8 @@
 //! accidents and the lazy, cheaply, and say why. A model that judges proposals was rejected: it can be talked round, and
 //! it would make a proposal cost a call.
 
+use std::ops::Range;
+
 use anthill_contracts::knowledge::line::lesson_line;
 use anthill_contracts::knowledge::signal::{
     Exposure, GUARD_SCHEMA, Guard, Polarity, SIGNAL_TEXT_BYTES_MAX, Signal, SignalBody,
@@ -30,8 +32,8 @@ const LOOKAHEAD_BYTES: usize = 256;
 /// Bytes at the end of a long task that are redacted together. They hold a private key with its heading.
 const TASK_END_BYTES: usize = 8192;
 
-/// Marks the cut in the excerpt of a long task.
-pub const OMISSION: char = '…';
+/// The marks around the hash that stands for the middle of a long task.
+const CUT: [&str; 2] = [" […", "] "];
 
 /// What opens and closes the fences of prompts and of code.
 const FENCES: &[&str] = &["<<<", ">>>", "```", "~~~"];
@@ -295,13 +297,14 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
 /// Returns a task as it is stored: an [`excerpt`] of all of it, or of its start and its end. A hash then stands for the middle,
 /// so that tasks that differ only there stay different.
 pub fn task_excerpt(task: &str) -> String {
+    let task = task.trim();
     let skipped = task.floor_char_boundary(task.len().saturating_sub(TASK_END_BYTES));
     let end = excerpt(&task[skipped..], 2 * TASK_END_BYTES);
     if skipped == 0 && end.len() <= TASK_BYTES_MAX {
         return end;
     }
-    let hash = blake3::hash(&[&(skipped as u64).to_le_bytes(), end.as_bytes()].concat());
-    let middle = format!(" [{OMISSION}{}] ", &hash.to_hex()[..8]);
+    let hash = blake3::hash([&task[..skipped], &end].concat().as_bytes());
+    let middle = CUT.join(&hash.to_hex()[..8]);
     let part = (TASK_BYTES_MAX - middle.len()) / 2;
     let end = &end[end.ceil_char_boundary(end.len().saturating_sub(part))..];
     let start = excerpt(task, part);
@@ -313,6 +316,12 @@ pub fn task_excerpt(task: &str) -> String {
         end.trim_start_matches(is_letter),
     ]
     .concat()
+}
+
+/// Returns the bytes of a [`task_excerpt`] that stand for the middle of a long task.
+pub fn cut_in(excerpt: &str) -> Option<Range<usize>> {
+    let start = excerpt.find(CUT[0])?;
+    Some(start..start + excerpt[start..].find(CUT[1])? + CUT[1].len())
 }
 
 /// Returns the first `bytes` of a text and the rest of their last word, without colors, invisible characters, repeated

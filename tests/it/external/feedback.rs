@@ -208,11 +208,16 @@ fn tickets_in_a_long_template_get_their_own_answers_and_no_others() {
             .map(|number| format!("Clause {number}: staff treat every rider's message as confidential.\n"))
             .collect()
     };
-    for (before, after) in [(3, 0), (20, 0), (0, 40), (200, 5)] {
+    for (before, after) in [(3, 0), (20, 0), (0, 80), (200, 5)] {
         let served = Served::start(SHOW_ALL);
         let person = Client::new(&served, "--evidence human");
         let wrap = |ticket: &str| format!("{}{ticket}\n{}", clauses(before), clauses(after));
-        for (ticket, answer) in [(CHAIN, "legal"), (SADDLE, "billing"), (SADDLE, "workshop")] {
+        for (ticket, answer) in [
+            (CHAIN, "legal"),
+            ("I paid twice.", "payments"),
+            (SADDLE, "billing"),
+            (SADDLE, "workshop"),
+        ] {
             person.correct(&person.ticket(&wrap(ticket)), answer);
         }
         assert_eq!(person.answers(&wrap("My chain is rusty.")), ["legal"]);

@@ -65,10 +65,11 @@ fn a_job_tells_tickets_apart_after_a_long_preamble() {
     }
     let place = workplace();
     place.write("all.toml", SHOW_ALL);
-    let preamble = "This message came through our contact form, and may be confidential.\n".repeat(40);
+    let preamble = "This message came through our contact form, and may be confidential.\n".repeat(80);
     for (file, text) in [
         ("old/1.txt", "The tyre is flat."),
         ("old/2.txt", "I was charged twice."),
+        ("old/6.txt", "Delete my data."),
         ("new/3.txt", "Charged twice again!"),
         ("new/4.txt", "Do you open on Sundays?"),
     ] {
@@ -80,6 +81,7 @@ fn a_job_tells_tickets_apart_after_a_long_preamble() {
         anthill run examples/triage/job.toml --input old
         anthill job verdict triage 1.txt bad --answer workshop
         anthill job verdict triage 2.txt bad --answer payments
+        anthill job verdict triage 6.txt bad --answer legal
         anthill run examples/triage/job.toml --input new",
     );
     let routes: Value = serde_json::from_str(&place.read("anthill-out/triage-2/triage.json")).expect("JSON");

@@ -35,7 +35,7 @@ use crate::services::jobs::JobService;
 /// The submitter of these jobs. No key or token has this name.
 const SUBMITTER: &str = "reflection";
 
-/// Most bytes of an attempt, a reason or a lesson in a prompt.
+/// Most bytes of a task, an attempt or a reason in a prompt.
 const EXCERPT_BYTES_MAX: usize = 2000;
 
 /// A lower score is a failure.
@@ -137,7 +137,7 @@ impl Reflection {
                 _ if is_failure => {
                     let params = Params {
                         kind: Some(task.scope),
-                        task: text.unwrap_or_default(),
+                        task: excerpt(&text.unwrap_or_default()),
                         tried,
                         why,
                         ..Params::default()

@@ -30,6 +30,13 @@ const EVIDENCE_POWER: f64 = 0.2;
 /// The relevance from which a task counts fully for the lesson that came first.
 const FULL_CREDIT_RELEVANCE: f64 = 0.4;
 
+/// The weight of the prior of a success rate. All tasks with one right answer share a lesson, so its failures say less.
+const PRIOR_RUNS: f64 = 2.0;
+const ANSWER_PRIOR_RUNS: f64 = 8.0;
+
+/// The relevance of a lesson that this very task has taught.
+const SAME_TASK_RELEVANCE: f64 = 1.0;
+
 /// A smaller share of an outcome is not recorded.
 const CREDIT_MIN: f64 = 0.1;
 
@@ -42,7 +49,8 @@ const GENERAL_SHARE_MIN: f64 = 0.03;
 /// The highest odds of withholding a lesson that fails more often than its kind. A proven gain outweighs them.
 const SUSPICION_MAX: f64 = 32.0;
 
-/// A match with this many runs is withheld more often until it has as many without it, or its effect is clear.
+/// A match with this many runs is withheld more often until it has as many without it, or its effect is clear. A wrong
+/// answer needs no comparison: it fails.
 const BUSY_RUNS: f64 = 12.0;
 
 /// Slots that conventions can take from matches.
@@ -229,7 +237,12 @@ impl<'a> LessonSelector<'a> {
         if candidate.priority == Priority::Pinned {
             success = 1.0;
         } else if self.choice.considered[candidate.place].runs > 0.0 {
-            let toward = |prior: f64, seen: Evidence| (seen.y + 2.0 * prior) / (seen.n + 2.0);
+            let inertia = if is_answer(lesson) {
+                ANSWER_PRIOR_RUNS
+            } else {
+                PRIOR_RUNS
+            };
+            let toward = |prior: f64, seen: Evidence| (seen.y + inertia * prior) / (seen.n + inertia);
             let all = self.reading.slow(lesson.id, ScopeId::of(&lesson.scope));
             let recent = self.reading.fast(lesson.id, ScopeId::of(self.query.scope));
             success = toward(toward(success, all), recent);
@@ -238,8 +251,8 @@ impl<'a> LessonSelector<'a> {
                 ..Contrast::of(&self.reading, lesson.id, Role::Match)
             };
             // A few failures may be the fault of the tasks or of the checker.
-            let doubt = 2.0 * (1.0 - success).powi(4) * ((all.n - 2.0) / 2.0).clamp(0.0, 1.0);
-            let curiosity = if all.n >= BUSY_RUNS && contrast.without.n < BUSY_RUNS {
+            let doubt = 2.0 * (1.0 - success).powi(4) * ((all.n - inertia) / 2.0).clamp(0.0, 1.0);
+            let curiosity = if all.n >= BUSY_RUNS && contrast.without.n < BUSY_RUNS && !is_answer(lesson) {
                 0.1
             } else {
                 0.0
@@ -254,6 +267,10 @@ impl<'a> LessonSelector<'a> {
             }
             let withheld = contrast.withheld_share(odds, 0.0, &self.held.params);
             candidate.propensity = candidate.propensity.min(1.0 - withheld).max(least);
+        }
+        if is_answer(lesson) && relevance >= SAME_TASK_RELEVANCE {
+            // Its evidence is mostly about its other tasks.
+            success = 1.0;
         }
         let factor = success.powf(EVIDENCE_POWER);
         self.choice.considered[candidate.place].draw = factor;
@@ -449,7 +466,12 @@ impl<'a> LessonSelector<'a> {
     fn expose(&mut self, candidate: &Candidate, best: &mut Option<f64>) {
         let known = &self.choice.considered[candidate.place];
         // An agent most likely followed the first match, or one that is almost as close.
-        let rank = best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4));
+        let rank = match *best {
+            None => 1.0,
+            // It can give only one answer.
+            Some(_) if is_answer(&self.choice.signals[candidate.place]) => 0.0,
+            Some(best) => 0.5 * (candidate.score / best).powi(4),
+        };
         let credit = rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0);
         if known.verdict != Verdict::Withheld {
             best.get_or_insert(candidate.score);

@@ -358,8 +358,8 @@ fn an_excerpt_has_no_secrets_however_they_are_printed() {
 fn a_long_task_keeps_its_start_and_its_end_and_differs_by_its_middle() {
     let key = format!("-----BEGIN KEY-----\n{}-----END KEY-----", "hidden\n".repeat(450));
     for filler in ["wörd ".repeat(400), "卡".repeat(30_000)] {
-        let stored = ["one", "three"]
-            .map(|middle| task_excerpt(&format!("Start {filler} {middle} {filler} {key} end")));
+        let stored =
+            ["one", "two"].map(|middle| task_excerpt(&format!("Start {filler} {middle} {filler} {key} end")));
         assert_ne!(stored[0], stored[1]);
         for text in stored {
             assert!(

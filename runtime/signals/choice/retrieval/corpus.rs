@@ -33,6 +33,20 @@ impl Document {
         !self.is_conditional || query.fits(&self.entry.signal)
     }
 
+    /// Returns the lesson's right answer without its comment, if it states one.
+    pub(super) fn answer(&self) -> Option<&str> {
+        hygiene::answer_of(self.entry.signal.body.text()?)?
+            .split(" (")
+            .next()
+    }
+
+    /// Returns that answer, or else the lesson's text.
+    pub(super) fn teaching(&self) -> &str {
+        self.answer()
+            .or_else(|| self.entry.signal.body.text())
+            .unwrap_or_default()
+    }
+
     pub(super) fn text(&self) -> String {
         let lesson = self.entry.signal.body.text().unwrap_or_default();
         let lesson = hygiene::answer_of(lesson).unwrap_or(lesson);
@@ -65,9 +79,19 @@ impl Corpus {
         self.slots.len()
     }
 
-    /// Returns the number of documents with a task.
-    pub(super) fn task_count(&self) -> usize {
-        self.tasks.values().map(BTreeMap::len).sum()
+    /// Returns the slots of the documents with a task of one tenant, by hash.
+    pub(super) fn task_slots(&self, tenant: u128) -> impl Iterator<Item = u32> {
+        self.tasks
+            .get(&tenant)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .copied()
+    }
+
+    /// Returns the slots of the documents without a task, by ID.
+    pub(super) fn lesson_slots(&self) -> impl Iterator<Item = u32> {
+        let own = self.slots.iter().filter(|(id, _)| id.hash == id.lesson);
+        own.map(|(_, slot)| *slot)
     }
 
     pub(super) fn get(&self, id: DocumentId) -> Option<&Document> {

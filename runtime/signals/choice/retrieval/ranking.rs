@@ -4,14 +4,15 @@
 //! by inverse document frequency (as in the SMART scheme `lnc.ltc`). With embeddings, their cosine counts as much again. A first
 //! pass estimates the similarity from the task's rarest terms, and the best documents are then scored exactly.
 
-use std::collections::{BTreeMap, BinaryHeap};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::Signal;
 
 use super::asked::beginning;
 use super::corpus::{Corpus, Document};
-use super::template::Template;
+use super::template::{EXAMPLES_MAX, EXAMPLES_MIN, Template};
 use super::visible::{VisibleCorpus, cosine, vector};
 use super::weights::WeightedTerms;
 use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
@@ -35,8 +36,14 @@ const DUPLICATE_VISITS_MAX: usize = 2_000;
 const SHORT_TASK_WORDS: f64 = 16.0;
 const PARTIAL_MATCHES_MAX: usize = 2;
 
-/// Most lessons that are returned although they match only a task's template.
+/// Most lessons of one writer that are returned although they match only a task's template.
 const TEMPLATE_MATCHES_MAX: usize = 2;
+
+/// Their relevance, which is just enough for a share of the outcome.
+const WEAK_RELEVANCE: f64 = 0.14;
+
+/// Text that has taught no more different things may be one recurring task, whose answer has changed or was once wrong.
+const RECURRING_TEACHINGS_MAX: usize = 2;
 
 /// The number of best matches that can corroborate another, and their weight together.
 const WITNESSES: usize = 8;
@@ -113,11 +120,29 @@ impl Index {
         };
         let (weighted, closest) = search.first_pass(query, terms);
         let found = search.score(query, &weighted, &closest, None);
-        let universal = weighted.universal_words(&search.corpora);
-        match Template::find(query.text, &universal, &closest) {
-            Some(template) => search.beside_template(query, &template, found),
+        let examples = search.examples(query);
+        let mut usable = closest;
+        usable.retain(|document| document.task.is_none() || is_usable(document.id.lesson));
+        let task = LazyCell::new(|| hygiene::task_excerpt(query.text));
+        let mut matches = match Template::find(&task, terms, &examples, &usable) {
+            Some(template) => {
+                let own = search.beside_template(query, &template, &examples);
+                search.with_weak_matches(own, &found, &template, &usable)
+            }
             None => corroborated(&found, hidden),
+        };
+        for document in usable {
+            if document
+                .task
+                .as_ref()
+                .is_some_and(|(_, taught)| **taught == **task)
+            {
+                matches.retain(|(lesson, _)| *lesson != document.id.lesson);
+                matches.insert(0, (document.id.lesson, 1.0));
+            }
         }
+        matches.truncate(CANDIDATES_MAX);
+        matches
     }
 }
 
@@ -133,15 +158,33 @@ impl<'a> Search<'a> {
         (weighted, closest)
     }
 
-    /// Returns the matches of a task's own words, and then a few of `general`, which match it with its template.
+    /// Returns arbitrary tasks of the kind, or its lessons if it has few tasks, since a lesson may quote its task.
+    fn examples(&self, query: &Query<'_>) -> Vec<&'a Document> {
+        let tasks = self.corpora.iter().flat_map(|visible| visible.tasks(query));
+        let mut examples: Vec<&Document> = tasks.take(EXAMPLES_MAX).collect();
+        if examples.len() < EXAMPLES_MIN {
+            let lessons = self.corpora.iter().flat_map(VisibleCorpus::lessons);
+            let lessons: Vec<&Document> = lessons.take(EXAMPLES_MAX).collect();
+            if lessons.len() > examples.len() {
+                examples = lessons;
+            }
+        }
+        examples
+    }
+
+    /// Returns the lessons that match a task's words outside of its template.
     fn beside_template(
         &self,
         query: &Query<'_>,
         template: &Template,
-        mut general: Vec<(&Document, f64)>,
+        examples: &[&Document],
     ) -> Vec<(SignalId, f64)> {
-        let documents = self.corpora.iter().flat_map(VisibleCorpus::documents);
-        let embedded = documents.filter_map(|document| Some((document, vector(document, self.hidden)?)));
+        if !template.own_text.contains(char::is_alphanumeric) {
+            return Vec::new();
+        }
+        let embedded = examples
+            .iter()
+            .filter_map(|document| Some((*document, vector(document, self.hidden)?)));
         let direction = query.vector.and_then(|_| template.direction(embedded));
         let own_vector = direction
             .as_ref()
@@ -153,21 +196,49 @@ impl<'a> Search<'a> {
         };
         let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]));
         let found = self.score(&own, &weighted, &closest, Some((template, direction.as_ref())));
-        let mut found: Vec<_> = found
+        found
             .into_iter()
             .map(|(document, relevance)| (document.id.lesson, relevance))
-            .collect();
-        // Advice may concern the template itself, but a right answer does not.
-        general.retain(|(document, _)| {
-            let text = document.entry.signal.body.text();
-            text.and_then(hygiene::answer_of).is_none()
-                && found.iter().all(|(known, _)| *known != document.id.lesson)
-        });
-        let weak = self.index.relevance_min / 2.0;
-        let general = general.into_iter().take(TEMPLATE_MATCHES_MAX);
-        found.extend(general.map(|(document, relevance)| (document.id.lesson, relevance * weak)));
-        found.truncate(CANDIDATES_MAX);
-        found
+            .collect()
+    }
+
+    /// Adds those of `general`, the matches of the whole task, that may concern its template. A right answer does not.
+    fn with_weak_matches(
+        &self,
+        mut own: Vec<(SignalId, f64)>,
+        general: &[(&Document, f64)],
+        template: &Template,
+        closest: &[&Document],
+    ) -> Vec<(SignalId, f64)> {
+        let holders = closest
+            .iter()
+            .filter(|document| template.strip(document).is_some());
+        let teachings: BTreeSet<&str> = holders.map(|document| document.teaching()).collect();
+        let may_recur = teachings.len() <= RECURRING_TEACHINGS_MAX;
+        let is_subject = template.is_most_of_task()
+            && (may_recur || general.iter().all(|(document, _)| document.task.is_none()));
+        if is_subject || (may_recur && own.is_empty()) {
+            return corroborated(general, self.hidden);
+        }
+        let mut weak = BTreeMap::<_, usize>::new();
+        for (document, relevance) in general {
+            let lesson = document.id.lesson;
+            if own.iter().any(|(known, _)| *known == lesson)
+                || (document.answer().is_some() && !may_recur)
+                || !(self.is_usable)(lesson)
+            {
+                continue;
+            }
+            if template.strip(document).is_none() {
+                own.push((lesson, WEAK_RELEVANCE.max(relevance / 2.0)));
+                continue;
+            }
+            let count = weak.entry((document.node, document.source)).or_default();
+            *count += 1;
+            own.extend((*count <= TEMPLATE_MATCHES_MAX).then_some((lesson, WEAK_RELEVANCE)));
+        }
+        own.sort_by(|a, b| b.1.total_cmp(&a.1));
+        own
     }
 
     /// Returns the best document of each lesson that is relevant enough, best first.

@@ -1,13 +1,20 @@
 //! Separates a task's own words from a template that it shares with other tasks, such as a prompt, a form or a legal footer.
 //!
 //! A template makes all tasks resemble each other. It consists of the words that almost all examples of the kind contain, and
-//! of long passages that most of the closest tasks contain verbatim although they taught different lessons.
+//! of long passages that several of the closest tasks contain verbatim although they taught different things.
 
 use std::collections::{BTreeSet, HashMap};
+use std::ops::Deref;
 
 use super::corpus::Document;
 use super::{Vector, words};
 use crate::choice::hygiene;
+
+/// Most examples of a kind that are read.
+pub(super) const EXAMPLES_MAX: usize = 32;
+
+/// A word that fewer examples share may be the subject of the first few lessons of a kind.
+pub(super) const EXAMPLES_MIN: usize = 16;
 
 /// A shorter shared passage may be the subject of the closest tasks.
 const PASSAGE_BYTES_MIN: usize = 100;
@@ -15,49 +22,51 @@ const PASSAGE_BYTES_MIN: usize = 100;
 /// The length of the pieces by which texts are compared.
 const PIECE_BYTES: usize = 24;
 
-/// The cut of a long task moves with the length of its own words, so this near to it one sample is enough.
+/// The cut of a long task moves with the length of its own words, so this near to it few samples have the same passage.
 const CUT_BYTES: usize = 300;
 
-/// Most stored tasks that are compared.
+/// Fewer words may be only a number, a name or a greeting.
+const OWN_WORDS_MIN: usize = 3;
+
+/// Most of the closest tasks that are compared.
 const SAMPLES_MAX: usize = 12;
 
 /// Beside a longer template, too little of an embedding is the task's own.
 const EMBEDDED_BYTES_MAX: usize = 1000;
 
-/// Fewest and most embeddings whose mean stands for the template, and most documents that are searched for them.
+/// Fewest embeddings whose mean stands for the template.
 const VECTORS_MIN: usize = 8;
-const VECTORS_MAX: usize = 32;
-const SCANNED_MAX: usize = 256;
 
 /// A task's text, split by a template.
 pub(super) struct Template {
     /// The sorted terms of the template.
     terms: Vec<u32>,
     bytes: usize,
-    /// The other words of the task.
+    /// The task's other words.
     pub(super) own_text: String,
 }
 
 impl Template {
-    /// Returns a task's template, if it has one and words of its own. `universal` are the words that almost all examples contain, sorted.
-    pub(super) fn find(task: &str, universal: &[u32], closest: &[&Document]) -> Option<Self> {
-        let samples = if task.len() > PASSAGE_BYTES_MIN {
-            samples(closest)
-        } else {
-            Vec::new()
-        };
+    /// Returns the template of a task's excerpt, which is read only if necessary. `examples` are arbitrary documents of its kind.
+    pub(super) fn find(
+        task: &impl Deref<Target = String>,
+        terms: &[u32],
+        examples: &[&Document],
+        closest: &[&Document],
+    ) -> Option<Self> {
+        let universal = universal_words(terms, examples);
+        let samples = samples(closest);
         if universal.is_empty() && samples.len() < 2 {
             return None;
         }
-        let task = hygiene::task_excerpt(task);
-        let in_passage = shared_passages(&task, &samples);
+        let in_passage = shared_passages(task, &samples);
         let mut shared_text = String::new();
         let mut own_text = String::new();
         let mut start = 0;
         for word in task.split_inclusive(|c: char| !c.is_alphanumeric() || words::is_unspaced(c)) {
             let letters = word.trim_end_matches(|c: char| !c.is_alphanumeric());
             let is_shared = !in_passage[start..start + letters.len().max(1)].contains(&false)
-                || words::contains(universal, words::term(letters));
+                || words::contains(&universal, words::term(letters));
             if is_shared {
                 shared_text.push_str(word);
             } else {
@@ -65,11 +74,16 @@ impl Template {
             }
             start += word.len();
         }
-        (!shared_text.is_empty() && own_text.contains(char::is_alphanumeric)).then(|| Self {
+        (!shared_text.is_empty()).then(|| Self {
             terms: words::terms(&shared_text, &[]),
             bytes: shared_text.len(),
             own_text,
         })
+    }
+
+    /// Returns whether the task has too few words of its own to be about something else than the shared text.
+    pub(super) fn is_most_of_task(&self) -> bool {
+        words::split(&words::terms(&self.own_text, &[]))[0].len() < OWN_WORDS_MIN
     }
 
     /// Returns a document's terms without those of the template, or `None` if it does not contain the template.
@@ -83,32 +97,45 @@ impl Template {
         (2 * (document.terms.len() - own.len()) >= self.terms.len()).then_some(own)
     }
 
-    /// Returns the template's direction among embeddings: the mean of arbitrary documents that contain it.
+    /// Returns the template's direction among embeddings: the mean of the examples that contain it.
     pub(super) fn direction<'a>(
         &self,
-        documents: impl Iterator<Item = (&'a Document, &'a Vector)>,
+        examples: impl Iterator<Item = (&'a Document, &'a Vector)>,
     ) -> Option<Vector> {
         if self.bytes > EMBEDDED_BYTES_MAX {
             return None;
         }
-        let holders = documents
-            .take(SCANNED_MAX)
-            .filter(|(document, _)| self.strip(document).is_some());
-        let vectors: Vec<&Vector> = holders.map(|(_, vector)| vector).take(VECTORS_MAX).collect();
+        let holders = examples.filter(|(document, _)| self.strip(document).is_some());
+        let vectors: Vec<&Vector> = holders.map(|(_, vector)| vector).collect();
         Vector::sum(vectors.iter().map(|vector| (1.0, *vector))).filter(|_| vectors.len() >= VECTORS_MIN)
     }
 }
 
-/// Returns different tasks, each of another lesson.
+/// Returns the words among a task's terms that nine of ten examples contain.
+fn universal_words(terms: &[u32], examples: &[&Document]) -> Vec<u32> {
+    let is_universal = |word: &u32| {
+        let mut without = examples
+            .iter()
+            .filter(|example| !words::contains(&example.terms, *word));
+        examples.len() >= EXAMPLES_MIN && without.nth(examples.len() / 10).is_none()
+    };
+    words::split(terms)[0]
+        .iter()
+        .copied()
+        .filter(is_universal)
+        .collect()
+}
+
+/// Returns different tasks that taught different things.
 fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
-    let mut lessons = BTreeSet::new();
+    let mut taught = BTreeSet::new();
     let mut samples = Vec::new();
     for document in closest {
         if let Some((_, task)) = &document.task
             && task.len() > PASSAGE_BYTES_MIN
             && samples.len() < SAMPLES_MAX
             && !samples.contains(&&**task)
-            && lessons.insert(document.id.lesson)
+            && taught.insert(document.teaching())
         {
             samples.push(&**task);
         }
@@ -116,15 +143,13 @@ fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
     samples
 }
 
-/// Returns for each byte of a task whether it lies in a long passage that several samples contain, and more than half.
+/// Returns for each byte of a task whether it lies in a long passage of several samples, or in text that most of them share.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
-    let cut = task.find(&format!("[{}", hygiene::OMISSION));
-    let task = task.as_bytes();
-    let mut is_shared = vec![false; task.len()];
     if samples.len() < 2 {
-        return is_shared;
+        return vec![false; task.len()];
     }
-    let mut holders: HashMap<&[u8], u32> = task.windows(PIECE_BYTES).map(|piece| (piece, 0)).collect();
+    let pieces = || task.as_bytes().windows(PIECE_BYTES);
+    let mut holders: HashMap<&[u8], u32> = pieces().map(|piece| (piece, 0)).collect();
     for (number, sample) in samples.iter().enumerate() {
         for piece in sample.as_bytes().windows(PIECE_BYTES) {
             if let Some(bits) = holders.get_mut(piece) {
@@ -132,15 +157,44 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
             }
         }
     }
-    for (start, piece) in task.windows(PIECE_BYTES).enumerate() {
-        let is_near_cut = cut.is_some_and(|cut| cut.abs_diff(start) < CUT_BYTES);
-        let least = if is_near_cut { 1 } else { samples.len() / 2 + 1 };
-        if holders[piece].count_ones() as usize >= least {
-            is_shared[start..start + PIECE_BYTES].fill(true);
+    let holders: Vec<u32> = pieces().map(|piece| holders[piece]).collect();
+    let covered_by = |least: usize| {
+        let mut is_covered = vec![false; task.len()];
+        for (start, _) in holders
+            .iter()
+            .enumerate()
+            .filter(|(_, bits)| bits.count_ones() as usize >= least)
+        {
+            is_covered[start..start + PIECE_BYTES].fill(true);
+        }
+        is_covered
+    };
+    let mut is_shared = covered_by(2);
+    for run in is_shared
+        .chunk_by_mut(bool::eq)
+        .filter(|run| run.len() < PASSAGE_BYTES_MIN)
+    {
+        run.fill(false);
+    }
+    // The labels of a form are short, but add up. Tasks of another form do not count.
+    let is_alike = |number: &usize| {
+        let shared = holders.iter().filter(|bits| **bits & (1 << number) != 0);
+        shared.count() >= PIECE_BYTES
+    };
+    let in_most = covered_by(((0..samples.len()).filter(is_alike).count() / 2 + 1).max(2));
+    if in_most.iter().filter(|byte| **byte).count() >= PASSAGE_BYTES_MIN {
+        for (byte, in_most) in is_shared.iter_mut().zip(in_most) {
+            *byte |= in_most;
         }
     }
-    if is_shared.iter().filter(|byte| **byte).count() < PASSAGE_BYTES_MIN {
-        is_shared.fill(false);
+    if let Some(cut) = hygiene::cut_in(task).filter(|_| is_shared.contains(&true)) {
+        let in_any = covered_by(1);
+        let is_outside = |at: &usize| !is_shared[*at];
+        let before = (0..cut.start).rev().take(CUT_BYTES).take_while(is_outside);
+        let after = (cut.end..task.len()).take(CUT_BYTES).take_while(is_outside);
+        for at in before.chain(after).collect::<Vec<_>>() {
+            is_shared[at] = in_any[at];
+        }
     }
     is_shared
 }

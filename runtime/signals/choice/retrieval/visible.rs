@@ -18,15 +18,20 @@ impl<'a> VisibleCorpus<'a> {
         self.corpus.len() - self.absent.len()
     }
 
-    pub(super) fn documents(&self) -> impl Iterator<Item = &'a Document> {
-        let slots = (0..).zip(&self.corpus.documents);
-        let present = slots.filter(|(slot, _)| self.absent.binary_search(slot).is_err());
-        present.filter_map(|(_, document)| document.as_ref())
+    /// Returns the documents with a task of the query's tenants, in an order that is the same on every node.
+    pub(super) fn tasks(&self, query: &Query<'_>) -> impl Iterator<Item = &'a Document> {
+        let tenants = query.audience.tenants.iter();
+        self.present(tenants.flat_map(|tenant| self.corpus.task_slots(*tenant)))
     }
 
-    pub(super) fn task_count(&self) -> usize {
-        let absent = self.absent.iter().filter_map(|slot| self.corpus.at(*slot));
-        self.corpus.task_count() - absent.filter(|document| document.task.is_some()).count()
+    /// Returns the documents without a task, likewise.
+    pub(super) fn lessons(&self) -> impl Iterator<Item = &'a Document> {
+        self.present(self.corpus.lesson_slots())
+    }
+
+    fn present(&self, slots: impl Iterator<Item = u32>) -> impl Iterator<Item = &'a Document> {
+        let present = slots.filter(|slot| self.absent.binary_search(slot).is_err());
+        present.filter_map(|slot| self.corpus.at(slot))
     }
 
     pub(super) fn frequency(&self, term: u32) -> usize {

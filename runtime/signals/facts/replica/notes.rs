@@ -35,7 +35,7 @@ pub const REVISION: u8 = 151;
 pub const KINDS: std::ops::RangeInclusive<u8> = TASK..=REVISION;
 
 /// Most bytes of a task in a note.
-pub const TASK_BYTES_MAX: usize = 2000;
+pub const TASK_BYTES_MAX: usize = 4000;
 
 /// Returns a note about a lesson. Its writer sets the time.
 pub const fn about(kind: u8, lesson: SignalId, content: Vec<u8>) -> Other {

@@ -1,0 +1,188 @@
+//! Tasks that share a template, and right answers.
+
+use super::*;
+use crate::choice::retrieval::DocumentId;
+
+const TICKETS: [(&str, &str); 3] = [
+    ("The rear tyre is flat again after one ride.", "workshop"),
+    ("I was charged twice for my monthly pass.", "payments"),
+    ("The dock on Elm Street is offline.", "stations"),
+];
+
+/// Returns made-up prose of about this length.
+fn prose(seed: usize, bytes: usize) -> String {
+    (0..bytes / 32)
+        .map(|number| topic(1000 * seed + number) + " ")
+        .collect()
+}
+
+impl Agent {
+    /// Returns an agent from which no lesson is withheld without a reason.
+    fn unaudited() -> Self {
+        let mut agent = Self::new(1);
+        agent.base.held.params.control_share = 0.0;
+        agent.base.held.params.audit_share = 0.0;
+        agent
+    }
+
+    fn answer(&mut self, task: &str, answer: &str) -> SignalId {
+        self.now += 10;
+        let receipt = Receipt {
+            task: Some(hygiene::task_excerpt(task)),
+            external: None,
+            ..self.recall(task)
+        };
+        let text = format!("{ANSWER_PREFIX}{answer}");
+        let added = self
+            .base
+            .add_verdict_lesson(&receipt, &text, Visibility::Tenant, self.now);
+        added.expect("an answer").0.id
+    }
+}
+
+#[test]
+fn a_prefix_of_all_tasks_is_ignored_by_keywords_and_embeddings() {
+    let mut agent = Agent::unaudited();
+    let task = |words: &str| format!("Classify the following customer ticket: {words}");
+    // The first number stands for the prefix, and one other for each topic.
+    let embedding = |number: usize| {
+        let numbers = (0..32).map(|place| {
+            if place == 0 {
+                120
+            } else {
+                20 * i8::from(place == number + 1)
+            }
+        });
+        Vector::new(numbers.collect::<Vec<i8>>()).expect("a direction")
+    };
+    let mut lessons = Vec::new();
+    for number in 0..20 {
+        let lesson = agent.teach(&format!("{ANSWER_PREFIX}{number}"));
+        let text = task(&topic(number));
+        agent.link(lesson, &text);
+        agent
+            .base
+            .set_vector(DocumentId::of_task(lesson, tenant(), &text), embedding(number));
+        lessons.push(lesson);
+    }
+    for (words, meaning, expected) in [
+        (topic(3), None, vec![lessons[3]]),
+        (topic(30), None, vec![]),
+        (topic(30), Some(embedding(5)), vec![lessons[5]]),
+        (topic(30), Some(embedding(30)), vec![]),
+    ] {
+        let request = agent.request(&task(&words));
+        let receipt = agent.base.recall_external(request, meaning.as_ref(), agent.now);
+        assert_eq!(shown(&receipt), expected, "{meaning:?}");
+    }
+}
+
+#[test]
+fn only_the_words_within_a_template_find_an_answer() {
+    for (before, after) in [(300, 0), (1200, 1200), (1800, 6000), (6000, 1800), (0, 20_000)] {
+        let mut agent = Agent::unaudited();
+        let wrap = |ticket: &str| format!("{}{ticket}\n{}", prose(1, before), prose(2, after));
+        let [_, payments, _] = TICKETS.map(|(ticket, answer)| agent.answer(&wrap(ticket), answer));
+        for (ticket, expected) in [
+            (TICKETS[1].0, vec![payments]),
+            (
+                "Hello, I was charged twice for my monthly pass. Thanks",
+                vec![payments],
+            ),
+            ("Do you open on Sundays?", vec![]),
+            ("???", vec![]),
+        ] {
+            assert_eq!(
+                shown(&agent.recall(&wrap(ticket))),
+                expected,
+                "{before}, {after}: {ticket}"
+            );
+        }
+    }
+}
+
+#[test]
+fn tasks_that_differ_only_in_their_omitted_middle_keep_their_answers() {
+    let mut agent = Agent::unaudited();
+    let tasks = ["one", "two"].map(|middle| format!("{}{middle} {}", prose(1, 3000), prose(2, 10_000)));
+    let answers = [0, 1].map(|number| agent.answer(&tasks[number], TICKETS[number].1));
+    for (task, answer) in tasks.iter().zip(answers) {
+        assert_eq!(shown(&agent.recall(task))[0], answer);
+    }
+}
+
+#[test]
+fn a_footer_of_two_tasks_does_not_outweigh_the_words_of_a_third() {
+    let mut agent = Agent::unaudited();
+    let footer = prose(1, 1200);
+    for (ticket, answer) in &TICKETS[..2] {
+        agent.answer(&format!("{ticket}\n{footer}"), answer);
+    }
+    let stations = agent.answer(TICKETS[2].0, TICKETS[2].1);
+    agent.answer(&prose(2, 200), "legal");
+    agent.answer(&prose(3, 200), "accounts");
+    let task = format!("Your dock on Elm Street looks offline.\n{footer}");
+    assert_eq!(shown(&agent.recall(&task))[0], stations);
+}
+
+#[test]
+fn a_recurring_task_is_no_template() {
+    let mut agent = Agent::unaudited();
+    let alert = |order: &str| format!("{}Order {order}", prose(1, 160));
+    let billing = agent.answer(&alert("1001"), "billing");
+    agent.answer(&alert("2002"), "billing (They handle declines.)");
+    let dunning = agent.answer(&alert("3003"), "dunning");
+    for order in ["4004", "4004, and the customer is asking for a call"] {
+        let lessons = shown(&agent.recall(&alert(order)));
+        assert!(
+            lessons.contains(&billing) && lessons.contains(&dunning),
+            "{order}"
+        );
+    }
+    let refunds: Vec<_> = (0..20)
+        .map(|number| agent.answer(&format!("Refund {}", topic(number)), "refunds"))
+        .collect();
+    assert_eq!(shown(&agent.recall("I want a refund")), refunds[..1]);
+}
+
+#[test]
+fn advice_that_matches_only_the_template_is_judged_by_its_outcomes() {
+    let mut agent = Agent::new(1);
+    let prompt = prose(1, 200);
+    for (ticket, answer) in TICKETS {
+        agent.answer(&format!("{prompt}{ticket}"), answer);
+    }
+    let advice = agent.teach(&format!("Omit {}", &prompt[..64]));
+    let failed = (0..300).filter(|number| {
+        !agent.run(&format!("{prompt}{}", topic(*number)), |shown| {
+            f64::from(!shown.contains(&advice))
+        })
+    });
+    let failed = failed.count();
+    assert!((1..100).contains(&failed), "{failed} of 300 runs failed");
+}
+
+#[test]
+fn only_the_first_answer_is_blamed_and_its_own_task_still_finds_it_first() {
+    let mut agent = Agent::unaudited();
+    let [first, second] = [
+        ("The chain is rusty", "workshop"),
+        ("The chain is rusty, again", "legal"),
+    ]
+    .map(|(task, answer)| agent.answer(task, answer));
+    for _ in 0..2 {
+        let receipt = agent.recall("the chain is rusty!");
+        assert_eq!(shown(&receipt), [first, second]);
+        agent.call_harmful(receipt);
+    }
+    assert!(agent.base.is_quarantined(first, tenant(), agent.now));
+    assert!(!agent.base.is_quarantined(second, tenant(), agent.now));
+
+    let [failing, _] = [("My bell is gone", "parts"), ("My bell is gone!", "theft")]
+        .map(|(task, answer)| agent.answer(task, answer));
+    agent.link(failing, &topic(1));
+    for _ in 0..2 {
+        agent.run(&topic(1), |_| 0.0);
+    }
+    assert_eq!(shown(&agent.recall("My bell is gone"))[0], failing);
+}
