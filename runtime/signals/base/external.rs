@@ -18,6 +18,7 @@ use super::{Contributed, Contribution, KnowledgeBase, Refusal, learn, retraction
 use crate::beliefs::reporters::Report;
 use crate::beliefs::{credit, lifecycle};
 use crate::choice::hygiene;
+use crate::choice::retrieval::TAGS_END;
 use crate::choice::retrieval::Vector;
 use crate::facts::dedup::{canonical_args, signal_id};
 use crate::facts::fact::{Fact, ScopeId};
@@ -52,6 +53,7 @@ impl ExternalRecall {
         let job_id = JobId::external(receipt_id);
         let listed: Vec<String> = query.options.iter().map(|option| arguments(option)).collect();
         let ways = BTreeMap::from_iter((!listed.is_empty()).then(|| (OPTION.to_owned(), listed)));
+        let separator = if query.tags.is_empty() { " " } else { TAGS_END };
         Self {
             ask: RecallRequest {
                 receipt_id,
@@ -63,7 +65,7 @@ impl ExternalRecall {
                 tenant,
                 scope,
                 bundle: BundleClass::default(),
-                text: format!("{} {}", query.tags.join(" "), query.task),
+                text: [&query.tags.join(" "), separator, &query.task].concat(),
                 state: query.attributes(),
                 schemas: ways.keys().cloned().collect(),
                 ways,

@@ -24,7 +24,7 @@ use partitions::Partitions;
 
 use crate::params::Params;
 
-pub use asked::{Hidden, QUERY_BYTES_MAX, Query};
+pub use asked::{Hidden, QUERY_BYTES_MAX, Query, TAGS_END};
 pub use ranking::CANDIDATES_MAX;
 pub use vectors::{DIMENSIONS_MAX, Vector};
 pub use words::term;

@@ -466,11 +466,15 @@ impl<'a> LessonSelector<'a> {
     fn expose(&mut self, candidate: &Candidate, best: &mut Option<f64>) {
         let known = &self.choice.considered[candidate.place];
         // An agent most likely followed the first match, or one that is almost as close.
-        let rank = match *best {
-            None => 1.0,
+        let is_shown_answer = |earlier: &Selection| {
+            self.choice.considered[earlier.place].verdict != Verdict::Withheld
+                && is_answer(&self.choice.signals[earlier.place])
+        };
+        let rank = if is_answer(&self.choice.signals[candidate.place]) {
             // It can give only one answer.
-            Some(_) if is_answer(&self.choice.signals[candidate.place]) => 0.0,
-            Some(best) => 0.5 * (candidate.score / best).powi(4),
+            f64::from(!self.choice.lessons.iter().any(is_shown_answer))
+        } else {
+            best.map_or(1.0, |best| 0.5 * (candidate.score / best).powi(4))
         };
         let credit = rank * (known.relevance / FULL_CREDIT_RELEVANCE).powi(2).min(1.0);
         if known.verdict != Verdict::Withheld {

@@ -186,3 +186,45 @@ fn only_the_first_answer_is_blamed_and_its_own_task_still_finds_it_first() {
     }
     assert_eq!(shown(&agent.recall("My bell is gone"))[0], failing);
 }
+
+#[test]
+fn a_recurring_task_keeps_its_answers_beside_comments_and_within_a_prompt() {
+    let mut agent = Agent::unaudited();
+    let prompt = prose(1, 170);
+    for (ticket, answer) in TICKETS {
+        agent.answer(&format!("{prompt}{ticket}"), answer);
+    }
+    let alert = |order: usize| format!("{prompt}{}Order {order}", prose(2, 160));
+    let answers =
+        [(1001, "billing"), (2002, "dunning")].map(|(order, answer)| agent.answer(&alert(order), answer));
+    for order in 3003..3006 {
+        let comment = agent.teach(&format!("Mind {}.", topic(order)));
+        agent.link(comment, &alert(order));
+        let lessons = shown(&agent.recall(&alert(9119)));
+        assert!(answers.iter().all(|answer| lessons.contains(answer)), "{order}");
+    }
+}
+
+#[test]
+fn the_first_answer_is_credited_behind_advice_and_found_despite_tags() {
+    let mut agent = Agent::unaudited();
+    let advice = agent.teach("The rear tyre is flat again.");
+    agent
+        .base
+        .pin_lesson(tenant(), advice, true, agent.now)
+        .expect("it is stored");
+    let answer = agent.answer(TICKETS[0].0, TICKETS[0].1);
+    let receipt = agent.recall("The rear tyre is flat again.");
+    assert_eq!(shown(&receipt), [advice, answer]);
+    assert_eq!(receipt.exposures[1].credit_milli, Some(1000));
+
+    let wrap = |ticket: &str| format!("{}{ticket} {}", prose(1, 2500), prose(2, 3000));
+    let answers = TICKETS.map(|(ticket, answer)| agent.answer(&wrap(ticket), answer));
+    let query = RecallQuery {
+        task: wrap(TICKETS[1].0),
+        tags: vec!["email".to_owned()],
+        ..RecallQuery::default()
+    };
+    let request = ExternalRecall::new(query, receipt.scope, TenantId::default(), "key", 1);
+    assert!(shown(&agent.base.recall_external(request, None, agent.now)).contains(&answers[1]));
+}

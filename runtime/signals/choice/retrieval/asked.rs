@@ -11,6 +11,9 @@ use crate::facts::visibility::Audience;
 /// Most bytes of a task's text that are looked at.
 pub const QUERY_BYTES_MAX: usize = 4096;
 
+/// White space that ends the tags before an external agent's task.
+pub const TAGS_END: &str = "\u{2028}\t";
+
 /// What is asked: a task, and who asks.
 #[derive(Debug, Clone, Copy)]
 pub struct Query<'a> {
@@ -41,6 +44,10 @@ pub struct Hidden {
 }
 
 impl Query<'_> {
+    pub(super) fn without_tags(&self) -> &str {
+        self.text.split_once(TAGS_END).map_or(self.text, |(_, task)| task)
+    }
+
     /// Returns whether the task has no text, so that every lesson matches it.
     pub(super) fn is_blank(&self) -> bool {
         self.text.trim().is_empty()

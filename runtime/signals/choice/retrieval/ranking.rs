@@ -123,7 +123,7 @@ impl Index {
         let examples = search.examples(query);
         let mut usable = closest;
         usable.retain(|document| document.task.is_none() || is_usable(document.id.lesson));
-        let task = LazyCell::new(|| hygiene::task_excerpt(query.text));
+        let task = LazyCell::new(|| hygiene::task_excerpt(query.without_tags()));
         let mut matches = match Template::find(&task, terms, &examples, &usable) {
             Some(template) => {
                 let own = search.beside_template(query, &template, &examples);
@@ -202,7 +202,8 @@ impl<'a> Search<'a> {
             .collect()
     }
 
-    /// Adds those of `general`, the matches of the whole task, that may concern its template. A right answer does not.
+    /// Adds those of `general`, the matches of the whole task, that may concern its template. A right answer does so only
+    /// if the template has few.
     fn with_weak_matches(
         &self,
         mut own: Vec<(SignalId, f64)>,
@@ -210,21 +211,24 @@ impl<'a> Search<'a> {
         template: &Template,
         closest: &[&Document],
     ) -> Vec<(SignalId, f64)> {
-        let holders = closest
-            .iter()
-            .filter(|document| template.strip(document).is_some());
-        let teachings: BTreeSet<&str> = holders.map(|document| document.teaching()).collect();
+        let holders = template.holders(closest);
+        let teachings: BTreeSet<&str> = holders.iter().map(|document| document.teaching()).collect();
         let may_recur = teachings.len() <= RECURRING_TEACHINGS_MAX;
         let is_subject = template.is_most_of_task()
             && (may_recur || general.iter().all(|(document, _)| document.task.is_none()));
         if is_subject || (may_recur && own.is_empty()) {
             return corroborated(general, self.hidden);
         }
+        let answers = holders.iter().filter_map(|document| document.answer());
+        let answers: BTreeSet<String> = answers.map(str::to_lowercase).collect();
+        let may_hold = |answer: &str| {
+            answers.len() <= RECURRING_TEACHINGS_MAX && answers.contains(&answer.to_lowercase())
+        };
         let mut weak = BTreeMap::<_, usize>::new();
         for (document, relevance) in general {
             let lesson = document.id.lesson;
             if own.iter().any(|(known, _)| *known == lesson)
-                || (document.answer().is_some() && !may_recur)
+                || !document.answer().is_none_or(may_hold)
                 || !(self.is_usable)(lesson)
             {
                 continue;
@@ -233,7 +237,9 @@ impl<'a> Search<'a> {
                 own.push((lesson, WEAK_RELEVANCE.max(relevance / 2.0)));
                 continue;
             }
-            let count = weak.entry((document.node, document.source)).or_default();
+            let count = weak
+                .entry((document.node, document.source, document.answer()))
+                .or_default();
             *count += 1;
             own.extend((*count <= TEMPLATE_MATCHES_MAX).then_some((lesson, WEAK_RELEVANCE)));
         }

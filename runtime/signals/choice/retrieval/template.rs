@@ -97,6 +97,16 @@ impl Template {
         (2 * (document.terms.len() - own.len()) >= self.terms.len()).then_some(own)
     }
 
+    /// Returns the documents that contain about as much of the template as any does. Others share only a prompt around it.
+    pub(super) fn holders<'a>(&self, documents: &[&'a Document]) -> Vec<&'a Document> {
+        let held =
+            |document: &&'a Document| Some((document.terms.len() - self.strip(document)?.len(), *document));
+        let holders: Vec<_> = documents.iter().filter_map(held).collect();
+        let most = holders.iter().map(|(terms, _)| *terms).max().unwrap_or(0);
+        let fullest = holders.into_iter().filter(|(terms, _)| 5 * terms >= 4 * most);
+        fullest.map(|(_, document)| document).collect()
+    }
+
     /// Returns the template's direction among embeddings: the mean of the examples that contain it.
     pub(super) fn direction<'a>(
         &self,
