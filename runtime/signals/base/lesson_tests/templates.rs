@@ -139,6 +139,9 @@ fn a_recurring_task_is_no_template() {
             "{order}"
         );
     }
+    agent.answer(&alert("5005"), "fraud");
+    assert!(shown(&agent.recall(&alert("7777"))).contains(&billing));
+
     let refunds: Vec<_> = (0..20)
         .map(|number| agent.answer(&format!("Refund {}", topic(number)), "refunds"))
         .collect();

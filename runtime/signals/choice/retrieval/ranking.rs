@@ -216,7 +216,7 @@ impl<'a> Search<'a> {
         let may_recur = teachings.len() <= RECURRING_TEACHINGS_MAX;
         let is_subject = template.is_most_of_task()
             && (may_recur || general.iter().all(|(document, _)| document.task.is_none()));
-        if is_subject || (may_recur && own.is_empty()) {
+        if is_subject || (own.is_empty() && (may_recur || template.is_most_of(&holders))) {
             return corroborated(general, self.hidden);
         }
         let answers = holders.iter().filter_map(|document| document.answer());

@@ -107,6 +107,17 @@ impl Template {
         fullest.map(|(_, document)| document).collect()
     }
 
+    /// Returns whether most of these holders have as few words of their own, besides their answer, as an alert has.
+    pub(super) fn is_most_of(&self, holders: &[&Document]) -> bool {
+        let is_alike = |document: &&&Document| {
+            let own = self.strip(document).unwrap_or_default();
+            let taught = words::terms(document.teaching(), &[]);
+            let own = words::split(&own)[0].iter();
+            own.filter(|word| !words::contains(&taught, **word)).count() < OWN_WORDS_MIN
+        };
+        2 * holders.iter().filter(is_alike).count() > holders.len()
+    }
+
     /// Returns the template's direction among embeddings: the mean of the examples that contain it.
     pub(super) fn direction<'a>(
         &self,

@@ -16,6 +16,10 @@ use crate::sqlite::{creation, schema};
 
 type Answer = Result<(), KnowledgeError>;
 
+/// The log takes about this many bytes for each byte of a batch, because small rows with random keys each change a page. Every
+/// recall waits during a checkpoint, so these must stay short.
+const LOG_GROWTH: u64 = 16;
+
 struct Command {
     batch: KnowledgeBatch,
     reply: oneshot::Sender<Answer>,
@@ -154,7 +158,7 @@ impl Writer {
             .transaction_with_behavior(TransactionBehavior::Immediate)?;
         for command in group {
             tables::write(&tx, &command.batch)?;
-            self.log_bytes += tables::bytes(&command.batch);
+            self.log_bytes += LOG_GROWTH * tables::bytes(&command.batch);
         }
         tx.commit()?;
         if self.log_bytes >= self.options.checkpoint_bytes {
