@@ -203,11 +203,9 @@ fn the_latest_answer_to_a_task_holds_and_a_masked_one_is_rejected() {
 
 #[test]
 fn tickets_in_a_long_template_get_their_own_answers_and_no_others() {
-    let clauses = |count: usize| -> String {
-        (0..count)
-            .map(|number| format!("Clause {number}: staff treat every rider's message as confidential.\n"))
-            .collect()
-    };
+    let clause =
+        |number: usize| format!("Clause {number}: staff treat every rider's message as confidential.\n");
+    let clauses = |count: usize| (0..count).map(clause).collect::<Vec<_>>().concat();
     for (before, after) in [(3, 0), (20, 0), (0, 80), (200, 5)] {
         let served = Served::start(SHOW_ALL);
         let person = Client::new(&served, "--evidence human");

@@ -102,6 +102,26 @@ fn only_the_words_within_a_template_find_an_answer() {
 }
 
 #[test]
+fn a_word_of_the_template_counts_outside_of_it() {
+    let mut agent = Agent::unaudited();
+    let wrap = |ticket: &str| {
+        format!(
+            "{}No refund is promised. {}\n{ticket}",
+            prose(1, 200),
+            prose(2, 200)
+        )
+    };
+    for number in 0..20 {
+        agent.answer(
+            &wrap(&[topic(number), topic(number + 20)].join(" ")),
+            &topic(number + 40),
+        );
+    }
+    let payments = agent.answer(&wrap("Refund me"), "payments");
+    assert_eq!(shown(&agent.recall(&wrap("Refund?"))), [payments]);
+}
+
+#[test]
 fn tasks_that_differ_only_in_their_omitted_middle_keep_their_answers() {
     let mut agent = Agent::unaudited();
     let tasks = ["one", "two"].map(|middle| format!("{}{middle} {}", prose(1, 3000), prose(2, 10_000)));

@@ -60,19 +60,27 @@ impl Template {
             return None;
         }
         let in_passage = shared_passages(task, &samples);
+        let mut start = 0;
+        let split = task.split_inclusive(|c: char| !c.is_alphanumeric() || words::is_unspaced(c));
+        let marked: Vec<(&str, u32, bool)> = split
+            .map(|word| {
+                let letters = word.trim_end_matches(|c: char| !c.is_alphanumeric());
+                let is_in_passage = !in_passage[start..start + letters.len().max(1)].contains(&false);
+                start += word.len();
+                (word, words::term(letters), is_in_passage)
+            })
+            .collect();
+        // A passage explains why all examples have its words. Outside of it, they are the task's own.
+        let of_passages = marked.iter().filter(|(.., is_in_passage)| *is_in_passage);
+        let explained: BTreeSet<u32> = of_passages.map(|(_, term, _)| *term).collect();
         let mut shared_text = String::new();
         let mut own_text = String::new();
-        let mut start = 0;
-        for word in task.split_inclusive(|c: char| !c.is_alphanumeric() || words::is_unspaced(c)) {
-            let letters = word.trim_end_matches(|c: char| !c.is_alphanumeric());
-            let is_shared = !in_passage[start..start + letters.len().max(1)].contains(&false)
-                || words::contains(&universal, words::term(letters));
-            if is_shared {
+        for (word, term, is_in_passage) in marked {
+            if is_in_passage || (words::contains(&universal, term) && !explained.contains(&term)) {
                 shared_text.push_str(word);
             } else {
                 own_text.push_str(word);
             }
-            start += word.len();
         }
         (!shared_text.is_empty()).then(|| Self {
             terms: words::terms(&shared_text, &[]),
