@@ -7,12 +7,14 @@ use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::BundleClass;
 
 use super::evidence::Evidence;
-use super::lifecycle::HARM_MAX;
 use super::posterior::{Posterior, noise};
 use super::view::Reading;
 use crate::facts::fact::{Cell, CellKey, ScopeId, Sums};
 use crate::facts::fixed;
 use crate::params::Params;
+
+/// Incidents of harm from which a signal is quarantined, or its trial as a convention ends.
+pub const HARM_MAX: u32 = 2;
 
 /// Most runs that each group of one origin remembers, so that old evidence can be overturned.
 const WINDOW_RUNS: f64 = 128.0;

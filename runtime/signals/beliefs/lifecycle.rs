@@ -16,6 +16,7 @@ use std::fmt;
 use anthill_contracts::id::SignalId;
 use anthill_contracts::knowledge::signal::{Origin, Polarity, Signal, SignalState};
 
+pub use crate::beliefs::contrast::HARM_MAX;
 use crate::beliefs::contrast::{Contrast, Role};
 use crate::beliefs::posterior::Posterior;
 use crate::beliefs::view::{BeliefCache, ReadContext, Reading};
@@ -37,9 +38,6 @@ pub const QUARANTINE_FROM: f64 = 0.95;
 pub const RUNS_MIN: f64 = 8.0;
 /// See [`RUNS_MIN`].
 pub const VOICES_MIN: usize = 2;
-
-/// Incidents of harm from which it is quarantined.
-pub const HARM_MAX: u32 = 2;
 
 /// Most nodes that show a signal on probation, each to one run at a time.
 pub const PROBATION_SEATS: usize = 24;

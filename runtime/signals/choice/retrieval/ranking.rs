@@ -153,7 +153,7 @@ impl<'a> Search<'a> {
         let estimates = self
             .corpora
             .iter()
-            .flat_map(|visible| visible.estimates(&weighted, query, self.hidden));
+            .flat_map(|visible| visible.estimates(&weighted.rarest, query, self.hidden));
         let closest = best(estimates.collect(), query, self.is_usable);
         (weighted, closest)
     }

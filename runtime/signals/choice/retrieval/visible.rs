@@ -1,7 +1,6 @@
 //! A corpus as one query sees it, and the first pass over it.
 
 use super::corpus::{Corpus, Document};
-use super::weights::WeightedTerms;
 use super::{Hidden, Query, Vector};
 
 /// Most embeddings of a corpus that the first pass compares exactly. Their sketches choose them.
@@ -49,13 +48,13 @@ impl<'a> VisibleCorpus<'a> {
     /// Returns the documents that may match, each with an estimate of its similarity.
     pub(super) fn estimates(
         &self,
-        terms: &WeightedTerms,
+        weights: &[(u32, f32)],
         query: &Query<'_>,
         hidden: &Hidden,
     ) -> Vec<(f32, &'a Document)> {
         let corpus = self.corpus;
         let mut scores = vec![f32::from(query.is_blank()); corpus.scales.len()];
-        for (term, weight) in &terms.rarest {
+        for (term, weight) in weights {
             for slot in corpus.postings(*term) {
                 scores[*slot as usize] += weight;
             }
