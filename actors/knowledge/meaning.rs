@@ -12,6 +12,7 @@ use std::time::Duration;
 use anthill_contracts::knowledge::recall::RecallRequest;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use anthill_signals::base::KnowledgeBase;
+use anthill_signals::choice::email;
 use anthill_signals::choice::retrieval::{DocumentId, Vector};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -41,6 +42,7 @@ pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Opt
 }
 
 pub(super) async fn of_text(embedder: &dyn Embedder, text: &str) -> Option<Vector> {
+    let text = email::without_envelope(text);
     if text.trim().is_empty() {
         return None;
     }

@@ -1,6 +1,7 @@
 //! Choice: what a run gets of all that is believed, and what may be proposed at all.
 
 pub mod draw;
+pub mod email;
 pub mod guard;
 pub mod hygiene;
 pub mod ladder;

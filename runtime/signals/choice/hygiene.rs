@@ -15,6 +15,7 @@ use anthill_contracts::knowledge::signal::{
 use anthill_contracts::knowledge::verdict::ANSWER_PREFIX;
 use icu_normalizer::ComposingNormalizerBorrowed;
 
+use super::email;
 use crate::facts::codec::{NAME_BYTES_MAX, PARENTS_MAX, REQUIRE_MAX, TERMS_MAX, VALUE_BYTES_MAX};
 use crate::facts::dedup::{canonical_args, canonical_text, has_valid_id};
 use crate::facts::redact;
@@ -297,6 +298,7 @@ pub fn excerpt(text: &str, bytes_max: usize) -> String {
 /// Returns a task as it is stored: an [`excerpt`] of all of it, or of its start and its end. A hash then stands for the middle,
 /// so that tasks that differ only there stay different.
 pub fn task_excerpt(task: &str) -> String {
+    let task = email::without_envelope(task);
     let task = task.trim();
     let skipped = task.floor_char_boundary(task.len().saturating_sub(TASK_END_BYTES));
     let end = excerpt(&task[skipped..], 2 * TASK_END_BYTES);

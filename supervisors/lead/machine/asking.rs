@@ -212,7 +212,7 @@ fn values_text(value: &Value) -> String {
         Value::Array(values) => values.iter().map(values_text).collect(),
         Value::Object(fields) => fields.values().map(values_text).collect(),
     };
-    parts.join(" ")
+    parts.join("\n")
 }
 
 /// How many tasks of the job are of this task's node.

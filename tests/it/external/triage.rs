@@ -94,6 +94,37 @@ fn a_job_tells_tickets_apart_after_a_long_preamble() {
 }
 
 #[test]
+fn a_second_daemon_routes_an_email_by_its_content_and_not_by_its_sender() {
+    if !has_programs() {
+        return;
+    }
+    let [one, two] = [(); 2].map(|()| Served::start(&format!("{FLEET}{SHOW_ALL}")));
+    join(&one, &two);
+    let mail = |subject: &str, body: &str| {
+        format!(
+            "From: Anna Weber <anna@northwind.example>\nTo: help@bikes.example\nSubject: {subject}\n\n{body}\n\n\
+             Kind regards,\nAnna Weber\nNorthwind Holdings, 12 Harbour Street\n\n\
+             This message is confidential. If it has reached you in error, delete it and notify the sender.\n"
+        )
+    };
+    one.place
+        .write("old/1.eml", mail("Charge", "I was charged twice."));
+    one.place.write("old/2.txt", "The tyre is flat.");
+    two.place
+        .write("new/3.eml", mail("Puncture", "My front tyre went flat."));
+    follow(
+        &one.place,
+        "anthill run examples/triage/job.toml --input old
+        anthill job verdict triage 1.eml bad --answer payments
+        anthill job verdict triage 2.txt bad --answer workshop",
+    );
+    wait_for("the verdicts", || (json!(runs(&two)) == 2.0).then_some(()));
+    follow(&two.place, "anthill run examples/triage/job.toml --input new");
+    let routes = two.place.read("anthill-out/triage/triage.json");
+    assert!(routes.contains("workshop"), "{routes}");
+}
+
+#[test]
 fn a_second_daemon_routes_by_the_corrections_of_the_first() {
     if !has_programs() {
         return;

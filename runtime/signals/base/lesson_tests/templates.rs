@@ -146,6 +146,44 @@ fn a_footer_of_two_tasks_does_not_outweigh_the_words_of_a_third() {
 }
 
 #[test]
+fn short_lessons_do_not_crowd_out_tasks_in_a_long_template() {
+    let mut agent = Agent::unaudited();
+    let wrap = |ticket: &str| format!("{ticket}\n{}", prose(1, 3000));
+    let [_, payments, _] = TICKETS.map(|(ticket, answer)| agent.answer(&wrap(ticket), answer));
+    for number in 0..40 {
+        agent.teach(&format!("{ANSWER_PREFIX}monthly {number}"));
+    }
+    let task = wrap("Why was I charged twice for the monthly pass?");
+    assert_eq!(shown(&agent.recall(&task))[0], payments);
+}
+
+#[test]
+fn embeddings_are_ignored_beside_a_template_of_more_than_a_thousand_bytes() {
+    let embedding = |number: usize| {
+        let numbers = (0..32).map(|place| 100 * i8::from(place == 0) + 20 * i8::from(place == number + 1));
+        Vector::new(numbers.collect::<Vec<i8>>()).expect("a direction")
+    };
+    for (bytes, is_used) in [(700, true), (1300, false)] {
+        let mut agent = Agent::unaudited();
+        let wrap = |number: usize| format!("{}{}", prose(1, bytes), topic(number));
+        let mut lessons = Vec::new();
+        for number in 0..20 {
+            let lesson = agent.answer(&wrap(number), &number.to_string());
+            let task = hygiene::task_excerpt(&wrap(number));
+            agent
+                .base
+                .set_vector(DocumentId::of_task(lesson, tenant(), &task), embedding(number));
+            lessons.push(lesson);
+        }
+        let request = agent.request(&wrap(30));
+        let receipt = agent
+            .base
+            .recall_external(request, Some(&embedding(5)), agent.now);
+        assert_eq!(shown(&receipt).contains(&lessons[5]), is_used, "{bytes}");
+    }
+}
+
+#[test]
 fn a_recurring_task_is_no_template() {
     let mut agent = Agent::unaudited();
     let alert = |order: &str| format!("{}Order {order}", prose(1, 160));

@@ -16,7 +16,7 @@ use super::template::{EXAMPLES_MAX, EXAMPLES_MIN, Template};
 use super::visible::{VisibleCorpus, cosine, vector};
 use super::weights::WeightedTerms;
 use super::{ACTIONS_MAX, DocumentId, Hidden, Index, Query, Vector, words};
-use crate::choice::hygiene;
+use crate::choice::{email, hygiene};
 
 /// Most lessons that a query returns.
 pub const CANDIDATES_MAX: usize = 32;
@@ -66,7 +66,7 @@ impl Index {
         hidden: &Hidden,
         is_usable: &dyn Fn(SignalId) -> bool,
     ) -> Vec<(SignalId, f64)> {
-        let terms = words::terms(beginning(query.text), &[]);
+        let terms = words::terms(beginning(&email::without_envelope(query.text)), &[]);
         let is_triggered =
             |wanted: &[u32]| wanted.is_empty() || wanted.iter().any(|word| words::contains(&terms, *word));
         let actions = query
@@ -118,7 +118,7 @@ impl Index {
             hidden,
             is_usable,
         };
-        let (weighted, closest) = search.first_pass(query, terms);
+        let (weighted, closest) = search.first_pass(query, terms, 0);
         let found = search.score(query, &weighted, &closest, None);
         let examples = search.examples(query);
         let mut usable = closest;
@@ -148,12 +148,18 @@ impl Index {
 
 impl<'a> Search<'a> {
     /// Returns a task's terms, and the documents that are worth scoring exactly.
-    fn first_pass(&self, query: &Query<'_>, terms: &[u32]) -> (WeightedTerms, Vec<&'a Document>) {
+    fn first_pass(
+        &self,
+        query: &Query<'_>,
+        terms: &[u32],
+        template_terms: usize,
+    ) -> (WeightedTerms, Vec<&'a Document>) {
         let weighted = WeightedTerms::new(terms, &self.corpora);
+        let lengths = [template_terms, terms.len()];
         let estimates = self
             .corpora
             .iter()
-            .flat_map(|visible| visible.estimates(&weighted.rarest, query, self.hidden));
+            .flat_map(|visible| visible.estimates(&weighted.rarest, lengths, query, self.hidden));
         let closest = best(estimates.collect(), query, self.is_usable);
         (weighted, closest)
     }
@@ -194,7 +200,7 @@ impl<'a> Search<'a> {
             vector: own_vector.as_ref(),
             ..*query
         };
-        let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]));
+        let (weighted, closest) = self.first_pass(&own, &words::terms(own.text, &[]), template.len());
         let found = self.score(&own, &weighted, &closest, Some((template, direction.as_ref())));
         found
             .into_iter()

@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use super::corpus::Document;
 use super::{Vector, words};
-use crate::choice::hygiene;
+use crate::choice::{email, hygiene};
 
 /// Most examples of a kind that are read.
 pub(super) const EXAMPLES_MAX: usize = 32;
@@ -56,7 +56,7 @@ impl Template {
     ) -> Option<Self> {
         let universal = universal_words(terms, examples);
         let samples = samples(closest);
-        if universal.is_empty() && samples.len() < 2 {
+        if universal.is_empty() && samples.is_empty() {
             return None;
         }
         let in_passage = shared_passages(task, &samples);
@@ -87,6 +87,11 @@ impl Template {
             bytes: shared_text.len(),
             own_text,
         })
+    }
+
+    /// Returns the number of its terms.
+    pub(super) fn len(&self) -> usize {
+        self.terms.len()
     }
 
     /// Returns whether the task has too few words of its own to be about something else than the shared text.
@@ -161,7 +166,7 @@ fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
     let mut samples = Vec::new();
     for document in closest {
         if let Some((_, task)) = &document.task
-            && task.len() > PASSAGE_BYTES_MIN
+            && (task.len() > PASSAGE_BYTES_MIN || email::signatures(task).next().is_some())
             && samples.len() < SAMPLES_MAX
             && !samples.contains(&&**task)
             && taught.insert(document.teaching())
@@ -172,9 +177,10 @@ fn samples<'a>(closest: &[&'a Document]) -> Vec<&'a str> {
     samples
 }
 
-/// Returns for each byte of a task whether it lies in a long passage of several samples, or in text that most of them share.
+/// Returns for each byte of a task whether it lies in a long passage of several samples, in text that most of them share, or in
+/// a part of a signature that any has.
 fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
-    if samples.len() < 2 {
+    if samples.len() < 2 && email::signatures(task).next().is_none() {
         return vec![false; task.len()];
     }
     let pieces = || task.as_bytes().windows(PIECE_BYTES);
@@ -216,8 +222,11 @@ fn shared_passages(task: &str, samples: &[&str]) -> Vec<bool> {
             *byte |= in_most;
         }
     }
+    let in_any = covered_by(1);
+    for signature in email::signatures(task) {
+        is_shared[signature.clone()].copy_from_slice(&in_any[signature]);
+    }
     if let Some(cut) = hygiene::cut_in(task).filter(|_| is_shared.contains(&true)) {
-        let in_any = covered_by(1);
         let is_outside = |at: &usize| !is_shared[*at];
         let before = (0..cut.start).rev().take(CUT_BYTES).take_while(is_outside);
         let after = (cut.end..task.len()).take(CUT_BYTES).take_while(is_outside);

@@ -45,10 +45,12 @@ impl<'a> VisibleCorpus<'a> {
                 .count()
     }
 
-    /// Returns the documents that may match, each with an estimate of its similarity.
+    /// Returns the documents that may match, each with an estimate of its similarity. The numbers of terms are those of the task's
+    /// template and of its own words.
     pub(super) fn estimates(
         &self,
         weights: &[(u32, f32)],
+        [template_terms, own_terms]: [usize; 2],
         query: &Query<'_>,
         hidden: &Hidden,
     ) -> Vec<(f32, &'a Document)> {
@@ -61,6 +63,14 @@ impl<'a> VisibleCorpus<'a> {
         }
         for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
             *score *= scale;
+        }
+        if template_terms > 0 {
+            // A template must not make its tasks look long, or short lessons would take all places.
+            for (score, scale) in scores.iter_mut().zip(&corpus.scales) {
+                let length = scale.powi(-2);
+                let own = (length - template_terms as f32).max(own_terms as f32);
+                *score *= (length / own).max(1.0).sqrt();
+            }
         }
         for slot in &self.absent {
             scores[*slot as usize] = f32::NEG_INFINITY;

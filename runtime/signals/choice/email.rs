@@ -1,0 +1,212 @@
+//! Separates what an e-mail says from who sent it.
+//!
+//! Statistics cannot do that: a name or a footer that one stored task has looks like the rarest of subjects.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// The marks around a signature. They have no letters, so that they match nothing.
+const SIGNATURE: [&str; 2] = ["[-- ", " --]"];
+
+/// Most words of a line such as "Kind regards,".
+const CLOSING_WORDS_MAX: usize = 3;
+
+/// A longer text is left as it is from here on.
+const BYTES_MAX: usize = 64 * 1024;
+
+/// Returns a text without the headers of its e-mails, except their subjects, and without their senders' names below them.
+/// [`signatures`] finds what followed such a name.
+pub fn without_envelope(text: &str) -> Cow<'_, str> {
+    let (start, rest) = text.split_at(text.floor_char_boundary(BYTES_MAX));
+    if !start.contains("From: ") {
+        return Cow::Borrowed(text);
+    }
+    let lines: Vec<&str> = start.split_inclusive('\n').flat_map(split_headers).collect();
+    let mut kept = String::new();
+    let mut sender = "";
+    let mut body = 0;
+    let mut at = 0;
+    while at < lines.len() {
+        let block = header_block(&lines[at..]);
+        let value = |name: &str| block.iter().find_map(|line| line.strip_prefix(name));
+        let is_mail =
+            |from: &&str| value("Subject: ").is_some() || (from.contains('@') && value("To: ").is_some());
+        if let Some(from) = value("From: ").filter(is_mail) {
+            push_body(&mut kept, &lines[body..at], sender);
+            sender = from;
+            kept.extend(content_lines(block));
+            body = at + block.len();
+        }
+        at += block.len().max(1);
+    }
+    push_body(&mut kept, &lines[body..], sender);
+    Cow::Owned(kept + rest)
+}
+
+/// Returns the signatures in a result of [`without_envelope`], or in an excerpt of it.
+pub(crate) fn signatures(text: &str) -> impl Iterator<Item = Range<usize>> {
+    text.match_indices(SIGNATURE[0]).map(|(start, _)| {
+        let length = text[start..].find(SIGNATURE[1]);
+        start..length.map_or(text.len(), |length| start + length)
+    })
+}
+
+/// Splits a line before its headers. A prompt may precede the first, and a document's passage has all of them in one line.
+fn split_headers(line: &str) -> Vec<&str> {
+    const FIRST: [&str; 4] = ["From: ", "Received: ", "Return-Path: ", "Delivered-To: "];
+    const LATER: [&str; 4] = ["To: ", "Cc: ", "Date: ", "Subject: "];
+    let mut parts = Vec::new();
+    let mut start = 0;
+    for (at, space) in line.match_indices(char::is_whitespace) {
+        let next = at + space.len();
+        let later = if line[start..].starts_with("Subject: ") || name_of(&line[start..]).is_none() {
+            &[]
+        } else {
+            &LATER[..]
+        };
+        if FIRST
+            .iter()
+            .chain(later)
+            .any(|name| line[next..].starts_with(name))
+        {
+            parts.push(&line[start..next]);
+            start = next;
+        }
+    }
+    parts.push(&line[start..]);
+    parts
+}
+
+/// Splits a line such as "Regards, Ann Lee Acme Ltd", which is a signature whose line breaks were lost.
+fn split_name<'a>(line: &'a str, name: &str) -> Vec<&'a str> {
+    match line.split_once(", ") {
+        Some((closing, rest))
+            if !name.is_empty() && rest.starts_with(name) && words(closing).len() <= CLOSING_WORDS_MAX =>
+        {
+            let (name, rest) = rest.split_at(name.len());
+            vec![&line[..closing.len() + 2], name, rest]
+        }
+        _ => vec![line],
+    }
+}
+
+/// Returns the first lines while they are `Name: value`, or continue such a line.
+fn header_block<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
+    let is_header =
+        |(number, line): &(usize, &&str)| name_of(line).is_some() || (*number > 0 && is_folded(line));
+    &lines[..lines.iter().enumerate().take_while(is_header).count()]
+}
+
+fn name_of(line: &str) -> Option<&str> {
+    let length = line
+        .bytes()
+        .take(80)
+        .position(|byte| !byte.is_ascii_alphanumeric() && byte != b'-')?;
+    (length > 0 && line[length..].starts_with(':')).then(|| &line[..length])
+}
+
+fn is_folded(line: &str) -> bool {
+    line.starts_with([' ', '\t']) && !line.trim().is_empty()
+}
+
+/// Returns a block's subject, and the lines that an application has added to it, such as `Body: ...`.
+fn content_lines<'a>(block: &[&'a str]) -> impl Iterator<Item = &'a str> {
+    const ENVELOPE: [&str; 9] = [
+        "From",
+        "To",
+        "Cc",
+        "Bcc",
+        "Date",
+        "Sent",
+        "Sender",
+        "Received",
+        "References",
+    ];
+    let mut is_content = false;
+    block.iter().filter_map(move |line| {
+        if let Some(name) = name_of(line) {
+            // Nearly all other registered headers have a hyphen.
+            is_content = !ENVELOPE.contains(&name) && !name.contains('-');
+        }
+        is_content.then(|| line.strip_prefix("Subject: ").unwrap_or(line))
+    })
+}
+
+/// Appends a message's body. Its signature starts with its closing and the sender's name, and ends before quoted text.
+fn push_body(kept: &mut String, lines: &[&str], from: &str) {
+    let name = from
+        .split('<')
+        .next()
+        .unwrap_or_default()
+        .trim()
+        .trim_matches('"');
+    let sender = words(from.split('@').next().unwrap_or_default());
+    let lines: Vec<&str> = lines.iter().flat_map(|line| split_name(line, name)).collect();
+    let quoted = lines.iter().position(|line| line.starts_with('>'));
+    let (own, quoted) = lines.split_at(quoted.unwrap_or(lines.len()));
+    let is_name = |line: &str| {
+        let words = words(line);
+        !words.is_empty() && words.iter().all(|word| sender.contains(word))
+    };
+    let starts_signature = |line: &&str| is_name(line) || (!sender.is_empty() && line.trim_end() == "--");
+    let has_words = |line: &&str| line.contains(char::is_alphanumeric);
+    let text = own
+        .iter()
+        .position(has_words)
+        .map_or(own.len(), |first| first + 1);
+    match own[text..].iter().position(starts_signature) {
+        Some(name) => {
+            let has_closing = name > 0 && words(own[text + name - 1]).len() <= CLOSING_WORDS_MAX;
+            let (message, signature) = own.split_at(text + name - usize::from(has_closing));
+            kept.extend(message.iter().copied());
+            kept.push_str(SIGNATURE[0]);
+            kept.extend(signature.iter().copied().filter(|line| !is_name(line)));
+            kept.extend([SIGNATURE[1], "\n"]);
+        }
+        None => kept.extend(own.iter().copied()),
+    }
+    kept.extend(quoted.iter().copied());
+}
+
+fn words(text: &str) -> Vec<String> {
+    let words = text.split(|c: char| !c.is_alphanumeric());
+    words
+        .filter(|word| !word.is_empty())
+        .map(str::to_lowercase)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_envelope_and_the_senders_name_are_removed() {
+        for (text, expected) in [
+            (
+                "Route this: Received: from a\n\tby b\nFrom: Ann Lee <a@b.example>\nSubject: Flat\n tyre\nX-Mailer: m\n\nIt is flat.\nBest,\nAnn\nAcme\n> Old\n",
+                "Route this: Flat\n tyre\n\nIt is flat.\n[-- Best,\nAcme\n --]\n> Old\n",
+            ),
+            (
+                "From: Ann Lee <a@b.example> To: c Subject: Flat\nIt is flat.\nBest, Ann Lee Acme",
+                "Flat\nIt is flat.\n[-- Best,  Acme --]\n",
+            ),
+            (
+                "From: ann.lee@b.example\r\nSubject: Flat\r\nBody: Ann Lee has a flat tyre.",
+                "Flat\r\nBody: Ann Lee has a flat tyre.",
+            ),
+            (
+                "From: Acme <a@b.example>\nTo: c\n\nAcme\nYour invoice is due.\nFrom: Bo\nSubject: Due\nPay.\n-- \nBo\nCEO",
+                "\nAcme\nYour invoice is due.\nDue\nPay.\n[-- -- \nCEO --]\n",
+            ),
+        ] {
+            assert_eq!(without_envelope(text), expected);
+        }
+        for text in [
+            "From: Paris\nTo: Rome\nDate: 3 May",
+            "From: 5 to 6\n--\nSubject: x",
+        ] {
+            assert_eq!(without_envelope(text), text);
+        }
+    }
+}
