@@ -12,8 +12,7 @@ use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, WriteStep};
 use serde_json::Value;
 
-/// The result of every write in draft mode.
-pub const DRAFT_RESULT: &str = r#"{"draft":true}"#;
+pub use anthill_contracts::job::call::DRAFT_RESULT;
 
 /// A call that an agent wants to make in its current step.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,12 +57,31 @@ pub enum CallOrder {
         /// The blob that holds its text, if the outcome comes from the ledger.
         stored: Option<Digest>,
     },
+    /// Record the outcome of an earlier call, with a list of the writes that came after it. The exchange ends.
+    Replay {
+        /// The outcome, with a note that the list is added to.
+        output: Box<ToolOutput>,
+        /// The blob that holds its text.
+        stored: Option<Digest>,
+        /// The tools and arguments of the later writes.
+        later: Vec<(String, Digest)>,
+    },
     /// Record this blob, the outcome of a step of the fork's parent, as the step's outcome. The exchange ends.
     Recorded(Digest),
     /// Record a page of these steps as the outcome of `expand`. The exchange ends.
     Page(Vec<StepRecord>),
     /// Stop; the lead has already decided what becomes of the task.
     Stop,
+}
+
+impl CallOrder {
+    /// Returns the order to record an outcome as it is.
+    pub fn of(output: ToolOutput) -> Self {
+        Self::Return {
+            output: Box::new(output),
+            stored: None,
+        }
+    }
 }
 
 /// Returns the note that informs an agent of an approver's edit.

@@ -170,7 +170,9 @@ impl Gate {
         role: &str,
         worker: &WorkerRun,
     ) -> Result<Option<Listener>, Box<Obstacle>> {
-        let Some(parts) = &self.0 else { return Ok(None) };
+        let Some(parts) = self.0.as_ref().filter(|parts| parts.workers.is_reachable()) else {
+            return Ok(None);
+        };
         let _noted =
             [Activity::Agent, Activity::Wait].map(|activity| parts.under_way.begin(origin.job_id, activity));
         // The client of an endpoint call does not come back after a restart.

@@ -28,15 +28,13 @@ use serde_json::Value;
 
 use crate::stall::StallDetector;
 
+pub use anthill_contracts::job::step::POST_ARTIFACT;
 pub use ending::Ending;
 pub(crate) use ending::is_at_limit;
 pub use searches::BARREN_SEARCHES_MAX;
 
 mod ending;
 mod searches;
-
-/// The tool whose argument is the answer itself.
-pub const POST_ARTIFACT: &str = "post_artifact";
 
 /// What has happened in a task since its first request, as its recorded steps and reviews tell it.
 #[derive(Debug, Clone, PartialEq)]

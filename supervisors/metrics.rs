@@ -17,6 +17,8 @@ use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogra
 
 /// Runs of jobs that ended, by `tenant` and `status`.
 pub const JOB_RUNS: &str = "anthill_supervisors_job_runs_total";
+/// Agents that are not restarted because their input crashes them, by `strategy` and `kind`.
+pub const QUARANTINES: &str = "anthill_supervisors_quarantines_total";
 /// Runs that paused on purpose, by `tenant`: for a person, a hold or a shutdown.
 pub const PLANNED_PAUSES: &str = "anthill_supervisors_planned_pauses_total";
 /// Running jobs without progress for half an hour, by `tenant`.
@@ -118,6 +120,12 @@ pub fn describe() {
     describe_jobs();
     describe_tenants();
     describe_calls();
+    describe_counter!(
+        QUARANTINES,
+        "Agents that are not restarted, by `strategy` and `kind`. Moves when a task fails because its input \
+         keeps crashing its agent."
+    );
+    quarantined(0);
     describe_counter!(
         CONCLUSIONS_GIVEN_UP,
         "Run outcomes that the knowledge service did not record, by `occasion` (run or opening). Moves when \
@@ -340,6 +348,10 @@ pub(crate) fn job_ended(tenant: &TenantId, status: JobStatus, reason: Option<Rea
         counter!(PLANNED_PAUSES, "tenant" => Arc::clone(&tenant)).increment(1);
     }
     histogram!(JOB_RUN_SECONDS, "tenant" => tenant).record(took);
+}
+
+pub(crate) fn quarantined(agents: u64) {
+    counter!(QUARANTINES, "strategy" => "one_for_one", "kind" => "worker").increment(agents);
 }
 
 pub(crate) fn spent(tenant: &TenantId, cost: &Amount) {

@@ -9,7 +9,7 @@ use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::ports::clock::SystemClock;
 use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, OwnTools, Setting, ToolRun, ToolSpec};
+use anthill_contracts::ports::tool::{EffectClass, OwnTool, OwnTools, Repeats, Setting, ToolRun, ToolSpec};
 use anthill_contracts::ports::workspace::{Commands, Workspace};
 use futures::future::BoxFuture;
 
@@ -120,6 +120,8 @@ fn context_with(seq: u32, (name, effect): (&str, EffectClass)) -> ToolContext {
             seconds_max: 60,
             ..Program::new(vec!["true".to_owned()])
         }),
+        repeats: Repeats::Equal,
+        success: None,
     };
     let own = OwnTools {
         tools: BTreeMap::from([(name.to_owned(), Arc::new(tool))]),

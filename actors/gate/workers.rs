@@ -62,6 +62,7 @@ fn places(tenant: &TenantId, role: &str) -> RangeInclusive<Place> {
 pub struct WorkerQueues {
     state: Mutex<State>,
     clock: Arc<dyn Clock>,
+    is_reachable: bool,
 }
 
 #[derive(Default)]
@@ -104,7 +105,19 @@ impl WorkerQueues {
         Self {
             state: Mutex::default(),
             clock,
+            is_reachable: true,
         }
+    }
+
+    /// Marks the queues of a process that no worker can connect to.
+    #[must_use]
+    pub const fn unreachable(mut self) -> Self {
+        self.is_reachable = false;
+        self
+    }
+
+    pub(super) const fn is_reachable(&self) -> bool {
+        self.is_reachable
     }
 
     /// Waits until a worker has leased a task.

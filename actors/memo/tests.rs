@@ -6,7 +6,7 @@ use anthill_contracts::digest::Blob;
 use anthill_contracts::job::document::{DocumentKind, DocumentSlice, Encoding, SkipReason, Skipped};
 use anthill_contracts::ports::program::{Program, ProgramFiles};
 use anthill_contracts::ports::sources::{Document, Listing};
-use anthill_contracts::ports::tool::{OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{OwnTool, Repeats, ToolRun};
 
 use super::*;
 use crate::testing::{node, roles, spec};
@@ -151,6 +151,8 @@ fn work_with_tools_of_the_bundle_is_remembered_where_they_are_pure_and_the_same(
             probe: None,
             undo: None,
             run: ToolRun::Program(Program::new(vec![program.to_owned()])),
+            repeats: Repeats::Equal,
+            success: None,
         };
         bundle.tools.insert("sum".to_owned(), Arc::new(tool));
         let roles = Roles::new(Arc::new(bundle)).expect("the bundle has no flaw");

@@ -15,7 +15,7 @@ use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Counted, Message, ModelReply, StopReason, Usage};
 use anthill_contracts::ports::native::TaskView;
 use anthill_contracts::ports::tool::{
-    EffectClass, HttpCall, HttpMethod, OwnTool, ToolCall, ToolOutput, ToolRun,
+    EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, ToolCall, ToolOutput, ToolRun,
 };
 use serde_json::{Value, json};
 
@@ -662,7 +662,10 @@ fn work_with_less_has_short_prompts_and_then_no_network() {
             hosts: vec!["weather.example".to_owned()],
             headers: BTreeMap::new(),
             seconds_max: 10,
+            form: false,
         }),
+        repeats: Repeats::Equal,
+        success: None,
     };
     let weather = page.spec("weather");
     bundle.tools.insert("weather".to_owned(), Arc::new(page));

@@ -167,20 +167,95 @@ pub fn of_debate(debate: &Debate, statements: &[Attempt], tokens: &[u64]) -> Mov
 
 /// Returns the key under which an answer is compared. Letter case, spacing, a final period and the form of numbers do not count.
 pub fn key_of(answer: &Value, compare: Option<&str>) -> Digest {
+    let parsed = answer
+        .as_str()
+        .and_then(|text| serde_json::from_str::<Value>(&content(text).join("\n")).ok());
     let part = match (compare, answer) {
-        (Some(LAST_LINE), Value::String(text)) => text.trim().lines().next_back().map(Value::from),
-        (Some(pointer), _) => answer.pointer(pointer).cloned(),
-        (None, _) => None,
+        (Some(LAST_LINE), Value::String(text)) => last_line(text).map(Value::from),
+        (Some(pointer), _) => parsed.as_ref().unwrap_or(answer).pointer(pointer).cloned(),
+        (None, _) => parsed.filter(|parsed| parsed.is_object() || parsed.is_array()),
     };
     Digest::of(canonical_json(&normal(part.as_ref().unwrap_or(answer))).as_bytes())
 }
 
+/// Returns the lines of a text that are neither blank nor the fence of a code block.
+fn content(text: &str) -> Vec<&str> {
+    let is_fence = |line: &str| {
+        let rest = line.trim_start_matches(['`', '~']);
+        line.len() - rest.len() >= 3
+            && rest
+                .chars()
+                .all(|letter| letter.is_alphanumeric() || "+-".contains(letter))
+    };
+    let lines = text.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty() && !is_fence(line)).collect()
+}
+
+/// Returns the last line that is more than a rule, or the end of a block or of a tag.
+fn last_line(text: &str) -> Option<&str> {
+    content(text).into_iter().rfind(|line| {
+        let is_rule = line.len() > 1 && line.chars().all(|letter| "-=_*$".contains(letter));
+        let is_end = line.chars().all(|letter| "}])\\;,".contains(letter));
+        let is_tag = line.starts_with("</") && line.find('>') == Some(line.len() - 1);
+        !is_rule && !is_end && !is_tag
+    })
+}
+
+/// Returns a text in lower case, without Markdown, quotes, a label or a final period. A number has its shortest form.
+fn plain(text: &str) -> String {
+    const AROUND: [(&str, &str); 14] = [
+        ("`", "`"),
+        ("*", "*"),
+        ("_", "_"),
+        ("$", "$"),
+        ("\"", "\""),
+        ("'", "'"),
+        ("\u{201c}", "\u{201d}"),
+        ("\\boxed{", "}"),
+        ("\\(", "\\)"),
+        ("\\[", "\\]"),
+        ("final answer:", ""),
+        ("answer:", ""),
+        ("# ", ""),
+        ("", "."),
+    ];
+    let words = content(text).join(" ").to_lowercase();
+    // A single pair of stars is a power.
+    let words = if words.matches("**").count().is_multiple_of(2) {
+        words.replace("**", "")
+    } else {
+        words
+    };
+    let words = words.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut text = words.as_str();
+    loop {
+        let heading = text.strip_prefix('#').filter(|rest| rest.starts_with('#'));
+        let inner = AROUND
+            .iter()
+            .find_map(|(start, end)| text.strip_prefix(start)?.strip_suffix(end));
+        match heading.or(inner).map(str::trim) {
+            Some(inner) if !inner.is_empty() => text = inner,
+            _ => break,
+        }
+    }
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    let mut groups = whole.trim_start_matches('-').split(',');
+    let is_number = groups
+        .next()
+        .is_some_and(|first| !first.is_empty() && is_digits(first))
+        && groups.all(|group| group.len() == 3 && is_digits(group))
+        && is_digits(fraction);
+    if !is_number {
+        return text.to_owned();
+    }
+    let number = format!("{}.{}", whole.replace(',', ""), fraction.trim_end_matches('0'));
+    number.trim_end_matches('.').to_owned()
+}
+
 fn normal(value: &Value) -> Value {
     match value {
-        Value::String(text) => {
-            let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-            words.trim_end_matches('.').to_lowercase().into()
-        }
+        Value::String(text) => plain(text).into(),
         // `4.0` prints as `4`.
         Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string().into(),
         Value::Number(number) => number.to_string().into(),

@@ -14,6 +14,7 @@ use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Mail;
+use anthill_text::line::shortened;
 use ractor::{ActorProcessingErr, ActorRef};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
@@ -28,6 +29,10 @@ use crate::{claims, metrics};
 
 /// Maximum bytes of a write's result that a model is shown.
 const SHOWN_BYTES_MAX: usize = 16 * 1024;
+
+/// Most later writes that a replayed result lists, and most characters of the arguments of each.
+const LISTED_WRITES_MAX: usize = 10;
+const LISTED_CHARS_MAX: usize = 200;
 
 impl AgentState {
     pub(super) fn take_tool(
@@ -235,6 +240,17 @@ impl Caller {
                     }
                 }
                 CallOrder::Return { output, stored } => return Ok(self.returned(*output, stored).await),
+                CallOrder::Replay {
+                    mut output,
+                    stored,
+                    later,
+                } => {
+                    output
+                        .note
+                        .get_or_insert_default()
+                        .push_str(&self.listed(later).await);
+                    return Ok(self.returned(*output, stored).await);
+                }
                 CallOrder::Recorded(digest) => {
                     let output = transcript::body(&self.ports, digest).await;
                     return Ok(ended(self.step_id, output.unwrap_or_else(ToolOutput::not_begun)));
@@ -296,6 +312,24 @@ impl Caller {
         let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
         output.note = edit.as_deref().map(edit_note);
         Ok(output)
+    }
+
+    /// Lists the last of these writes for a model.
+    async fn listed(&self, writes: Vec<(String, Digest)>) -> String {
+        let skipped = writes.len().saturating_sub(LISTED_WRITES_MAX);
+        let mut lines = vec![match skipped {
+            0 => " These writes came after it, and may have changed what it did:".to_owned(),
+            _ => format!(
+                " {} writes came after it, and may have changed what it did. The last are:",
+                writes.len()
+            ),
+        }];
+        for (tool, arguments) in writes.into_iter().skip(skipped) {
+            let blob = self.ports.store.blob(arguments).await.ok();
+            let arguments = String::from_utf8_lossy(blob.as_ref().map_or(&[], |blob| blob.bytes()));
+            lines.push(format!("- {tool} {}", shortened(&arguments, LISTED_CHARS_MAX)));
+        }
+        lines.join("\n")
     }
 
     async fn returned(&self, mut output: ToolOutput, stored: Option<Digest>) -> AgentMessage {

@@ -10,8 +10,9 @@ use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::request::KeptRequest;
-use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::{CallDetails, Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::tool::{EffectClass, ToolOutput};
 use anthill_contracts::trace::JobTrace;
@@ -423,7 +424,23 @@ impl AgentState {
         };
         let (mut details, edit) = match outcome {
             Outcome::Replied(request, reply) => (details_of(request, reply), None),
-            Outcome::Returned(.., output) => (None, output.edit.clone()),
+            Outcome::Returned(call, _, output) => {
+                // A built-in tool fails in ordinary work, as when a test fails or a file does not exist.
+                let has_failed = !output.ok
+                    && self.arguments.ports.roles.tool(&call.tool).is_none_or(|_| {
+                        self.arguments
+                            .ports
+                            .roles
+                            .own_tools()
+                            .tools
+                            .contains_key(&call.tool)
+                    });
+                let details = has_failed.then(|| CallDetails {
+                    failure: Some(Trouble::message(&output.text)),
+                    ..CallDetails::default()
+                });
+                (details.map(Box::new), output.edit.clone())
+            }
         };
         if let Stage::Running(running) = &mut self.stage
             && let Some(mismatch) = running.mismatch.take()

@@ -212,6 +212,7 @@ impl JobReads for OneJob {
             job_id,
             moves: false,
             reasons: vec![ended],
+            trouble: None,
         })
     }
 

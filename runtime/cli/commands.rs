@@ -34,6 +34,7 @@ mod run;
 mod schema;
 mod serve;
 mod tenant;
+mod tool;
 mod top;
 mod transcript;
 mod verdict;
@@ -216,6 +217,9 @@ pub enum Command {
     /// Test a single role of a bundle
     #[command(subcommand)]
     Role(RoleCommand),
+    /// Test a single tool of a bundle
+    #[command(subcommand)]
+    Tool(tool::ToolCommand),
     /// Run, record and compare a bundle's evals, with fault injection
     #[command(subcommand)]
     Eval(EvalCommand),
@@ -596,6 +600,9 @@ pub struct RunOptions {
     /// Serve Prometheus metrics on this address; `:9464` binds to loopback, and port 0 picks a free port
     #[arg(long, value_name = "ADDR")]
     pub metrics_addr: Option<String>,
+    /// Exit with an error if an item or a call of one of the bundle's tools has failed, although the job has succeeded
+    #[arg(long)]
+    pub strict: bool,
 }
 
 /// The arguments of `anthill job fork`.
@@ -1103,6 +1110,7 @@ pub fn perform(arguments: Arguments, console: &mut Console) -> Result<u8, Failur
         Command::Init { dir } => bundle::init(&common, &dir, console),
         Command::Bundle(command) => bundle::perform(&common, command, console),
         Command::Role(command) => role::perform(&common, command, console),
+        Command::Tool(command) => tool::perform(&common, command, console),
         Command::Eval(command) => eval::perform(&common, command, console),
         Command::Serve(arguments) => serve::serve(&common, &arguments, console),
         Command::Reload => reload::reload(&common, console),

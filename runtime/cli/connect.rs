@@ -7,7 +7,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anthill_actors::gate::Gate;
 use anthill_api::{Address, Client};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -194,7 +193,7 @@ impl Workplace {
 
     /// Jobs of a node in this process.
     pub(crate) async fn own(config: &Config) -> Result<Self, UserError> {
-        let node = Box::new(OwnNode::start(config, boot::clock(), |_| Gate::open()).await?);
+        let node = Box::new(OwnNode::start_for_command(config, boot::clock()).await?);
         let service = JobService::new(JobServiceArguments {
             node: node.node.clone(),
             cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),

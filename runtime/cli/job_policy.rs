@@ -40,13 +40,14 @@ pub(crate) fn recorded(data_dir: &Path, job_id: JobId) -> Result<Option<PathBuf>
     }
 }
 
-/// Fails if a job would run in this process without the policy of the stopped daemon whose directory it is in.
+/// Fails if a job would run in this process without the policy or the limits of the stopped daemon whose directory it is in.
 pub(crate) fn require(config: &Config) -> Result<(), UserError> {
-    if !anthill_daemon::policy::is_missing(config) {
+    let Some(control) = anthill_daemon::policy::missing(config) else {
         return Ok(());
-    }
-    let message = "the daemon of this data directory has a policy, but is not running; \
-                   start it, or pass its configuration with `--config`";
+    };
+    let message = format!(
+        "the daemon of this data directory has {control}, but is not running; start it, or pass its configuration with `--config`"
+    );
     Err(UserError::new(&codes::USAGE, message))
 }
 

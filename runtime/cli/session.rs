@@ -6,6 +6,7 @@
 
 mod approving;
 mod compensating;
+mod items;
 mod patch;
 mod prompt;
 pub(crate) mod watching;
@@ -28,7 +29,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{Resumption, Submission};
 use anthill_contracts::ports::sources::Listing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::call_answer::CallAnswer;
@@ -56,6 +57,8 @@ pub struct Session<'a> {
     outputs: Outputs,
     call: Call,
     hint: Option<&'static str>,
+    /// Whether a failed item or tool call makes the command fail.
+    pub(crate) is_strict: bool,
     approver: Approver,
     /// The policy file of this process's node, if any.
     policy: Option<PathBuf>,
@@ -117,6 +120,7 @@ impl<'a> Session<'a> {
             outputs: outputs.configured(setting.config_file.as_deref()),
             call: setting.call.clone(),
             hint: None,
+            is_strict: false,
             approver: Approver::default(),
             policy,
             _metrics: metrics,
@@ -142,6 +146,48 @@ impl<'a> Session<'a> {
             Ok(begun) => self.follow(begun).await,
             Err(failure) => self.refuse(failure.into_problem()).await,
         }
+    }
+
+    /// Runs a job of one tool call, and prints its result instead of writing files.
+    pub(crate) async fn try_tool(mut self, spec: JobSpec) -> Result<u8, Failure> {
+        let submitting = async {
+            let bundle = Bundle::clone(bundles::of_job(&spec)?.bundle());
+            let spec = self
+                .place
+                .addressed(spec, (&bundle, self.outputs.data_dir()))
+                .await?;
+            let job_id = self.place.control.submit(Submission { spec, key: None }).await?;
+            self.record_policy(job_id).await.map(|()| job_id)
+        };
+        let job_id = match submitting.await {
+            Ok(job_id) => job_id,
+            Err(failure) => return self.refuse(failure.into_problem()).await,
+        };
+        let Some(row) = self.finish(job_id, 1).await? else {
+            return Ok(crate::signals::KILLED_EXIT);
+        };
+        let jobs = &*self.place.jobs;
+        let shown = match row.output {
+            Some(digest) => {
+                let body = jobs.body(job_id, digest).await?;
+                let text = || String::from_utf8_lossy(body.bytes()).into();
+                match serde_json::from_slice(body.bytes()).unwrap_or_else(|_| text()) {
+                    result if self.console.is_json() => self
+                        .console
+                        .object(&json!({ "job_id": job_id, "result": result })),
+                    Value::String(text) => text
+                        .lines()
+                        .try_for_each(|line| self.console.line(crate::words::name(line))),
+                    result => self.console.line(result),
+                }
+            }
+            None if row.status.is_terminal() => Ok(()),
+            None => watching::summary(jobs, (&row, &self.call), None)
+                .await?
+                .print(self.console),
+        };
+        self.place.close().await?;
+        shown.and_then(|()| verdict(&row))
     }
 
     /// Submits a job whose result can be written.
@@ -345,6 +391,7 @@ impl<'a> Session<'a> {
         let spec = self.spec(row.job_id).await?;
         let mut files = results::files_of(&row.name, body.bytes())?;
         files.extend(patch::file(&*self.place.jobs, row, &spec).await?);
+        files.extend(items::file(&*self.place.jobs, row, body.bytes()).await?);
         let effects = Effects::read(&*self.place.jobs, row).await?;
         files.push(report::of(
             (row, &effects),
@@ -431,6 +478,10 @@ impl<'a> Session<'a> {
             // What cannot be told of an earlier result takes nothing from this one.
             summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();
         }
+        let has_failures = self.is_strict && row.status == JobStatus::Succeeded && row.trouble.is_some();
+        if has_failures {
+            summary.exit = codes::JOB_HAS_FAILURES.exit;
+        }
         let shown = summary.print(self.console);
         let applied = patch::check_applied(&*self.place.jobs, row, &*self.spec(row.job_id).await?).await;
         self.place.close().await?;
@@ -439,6 +490,10 @@ impl<'a> Session<'a> {
         }
         let exit = verdict(row)?;
         applied?;
+        if has_failures {
+            let message = format!("{} `{}` has failed items or tool calls", row.job_id, row.name);
+            return Err(UserError::new(&codes::JOB_HAS_FAILURES, message).into());
+        }
         match self.view.lost().map_or(shown, Err) {
             // The job is done; a reader that left early changes nothing about how it ended.
             Ok(()) | Err(Failure::ReaderGone) => Ok(exit),

@@ -10,11 +10,13 @@ pub mod effects;
 pub mod fields;
 mod lines;
 mod live;
+pub(crate) mod older_names;
 pub mod progress;
 pub mod questions;
 pub mod score;
 pub mod summary;
 pub mod tiers;
+pub(crate) mod trouble;
 
 pub(crate) use anthill_text::exact;
 use std::io::IsTerminal as _;

@@ -200,6 +200,8 @@ codes! {
     JOB_UNWRITTEN = "AH0514", 3, "the writer failed; the result lists the verified findings", "use the result as it is, or retry only the writer with `anthill job resume JOB`";
     /// A job's patch was denied, or conflicts with the input directory.
     PATCH_NOT_APPLIED = "AH0515", 1, "the patch was not applied", "apply the patch file of the result with `git apply`; add `--reject` if it conflicts";
+    /// With `--strict`, a job has succeeded although an item or a tool call has failed.
+    JOB_HAS_FAILURES = "AH0516", 1, "the job has failed items or tool calls", "fix what the summary names, then redo a task with `anthill job invalidate JOB TASK --because TEXT`";
     /// The knowledge does not answer.
     KNOWLEDGE_AWAY = "AH0601", 70, "the knowledge service is unavailable", "try again; the log has the cause";
     /// The knowledge cannot be kept.

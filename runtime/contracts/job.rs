@@ -26,6 +26,8 @@ pub mod state;
 pub mod status;
 pub mod step;
 pub mod task;
+pub mod tool_names;
+pub mod trouble;
 pub mod wait;
 pub mod why;
 pub mod workspace;

@@ -232,7 +232,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         bundles,
         gate,
     } = ground;
-    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir);
+    let mcp = mcp_client(Arc::clone(&bundles.programs), &config.data.dir).with_store(Arc::clone(&store));
     let host = Arc::new(crate::bundles::host(&config.data.dir));
     let own_tools = OwnToolPorts {
         programs: Arc::clone(&bundles.programs),

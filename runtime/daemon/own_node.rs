@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::thread;
 
 use anthill_actors::gate::Gate;
+use anthill_actors::gate::lease::Trust;
 use anthill_cluster::Enrollment;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -12,17 +13,28 @@ use anthill_contracts::id::NodeId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore as _};
+use anthill_contracts::ports::operations::Hold;
 use anthill_contracts::ports::policy::Policy;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
-use anthill_store::{Engine, KnowledgeDb, SqliteStore};
+use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
 use anthill_supervisors::node::{BundlePorts, Node, OpenSources};
 
 use crate::boot::{self, NodeDependencies};
 use crate::bundles;
 use crate::config::Config;
 use crate::services::fleet::enroll;
+use crate::services::holds;
 use crate::services::traces::Traces;
+use crate::shares::Shares;
+
+/// Returns the holds that a stopped daemon has left in its data directory.
+pub async fn stored_holds(config: &Config) -> Result<Vec<Hold>, UserError> {
+    match ControlDb::open_read_only(&config.data.dir)? {
+        Some(control) => Ok(holds::stored_holds(&control).await?),
+        None => Ok(Vec::new()),
+    }
+}
 
 /// A node of this process, with the data directory that it holds. Clones are the same node.
 #[derive(Clone)]
@@ -72,6 +84,33 @@ impl OwnNode {
     ) -> Result<Self, UserError> {
         let identity = (boot::policy(config)? as _, boot::new_node_id(&*clock));
         Self::start_under(identity, None, config, clock, gate).await
+    }
+
+    /// Starts the node of a command that runs jobs, under the holds of its directory and the limits of its configuration.
+    pub async fn start_for_command(config: &Config, clock: Arc<dyn Clock>) -> Result<Self, UserError> {
+        let holds = stored_holds(config).await?;
+        if holds.is_empty() && !crate::policy::limits_tenants(config) {
+            return Self::start(config, clock, |_| Gate::open()).await;
+        }
+        let policy = boot::policy(config)?;
+        let identity = (Arc::clone(&policy) as _, boot::new_node_id(&*clock));
+        let mut shares = None;
+        let starting = Self::start_under(identity, None, config, Arc::clone(&clock), |store| {
+            let made = Shares::of_command(config, Arc::clone(store) as _, clock);
+            shares.insert(made).gate(Trust::default())
+        });
+        let own = starting.await?;
+        let shares = shares.expect("a node starts behind its gate");
+        for hold in holds {
+            shares.holds.set(hold);
+        }
+        shares.switch_drafts_of(&policy);
+        if let Err(problem) = shares.accounts.open().await {
+            // The first problem is the one to report.
+            let _ = own.close().await;
+            return Err(problem.into());
+        }
+        Ok(own)
     }
 
     /// Starts the node like [`Self::start`], with a loaded policy and a given id, on shared stores if there are any. `gate` receives

@@ -11,6 +11,8 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::bundle::Bundle;
+use anthill_contracts::job::tool_names;
+use anthill_contracts::ports::operations::PeriodLimits;
 pub use anthill_rules::{
     Author, Case, Explanation, Flaw, LivePolicy, PolicyFile, RuleResult, Settings, Spent, explain,
 };
@@ -106,9 +108,14 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
         })
 }
 
-/// Returns a warning for each tool that a bundle's rules name and the bundle lacks. Such a rule never applies.
+/// Returns a warning for each name in a policy that stands for no tool of a bundle. Its rule never applies there.
 pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
-    let unknown = file.tools().into_iter().filter(|tool| roles.tool(tool).is_none());
+    let own = roles.bundle().tools.keys().map(String::as_str);
+    let known: Vec<&str> = own.chain(tool_names::DEFAULTS).collect();
+    let is_known = |name: &&str| {
+        roles.tool(name).is_some() || known.iter().any(|tool| tool_names::stands_for(name, tool))
+    };
+    let unknown = file.tools().into_iter().filter(|name| !is_known(name));
     let warnings = unknown.map(|tool| folder::Flaw {
         file: folder::POLICY.to_owned(),
         line: 0,
@@ -118,27 +125,47 @@ pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
     warnings.collect()
 }
 
-/// Records whether a daemon restricts calls, so that its jobs cannot continue without its rules while it is stopped.
+/// Records whether a daemon restricts calls or tenants, so that its jobs cannot continue without that while it is stopped.
 pub(crate) fn mark(config: &Config) -> Result<(), UserError> {
-    let marker = config.data.dir.join(MARKER);
-    let written = if restricts(&config.policy) {
-        fs::write(&marker, "")
-    } else if marker.exists() {
-        fs::remove_file(&marker)
-    } else {
-        Ok(())
-    };
-    written.map_err(|error| {
-        UserError::new(
-            &codes::DATA_NOT_WRITABLE,
-            format!("{}: {error}", marker.display()),
-        )
-    })
+    for (name, _, is_set) in controls(config) {
+        let marker = config.data.dir.join(name);
+        let written = if is_set {
+            fs::write(&marker, "")
+        } else if marker.exists() {
+            fs::remove_file(&marker)
+        } else {
+            Ok(())
+        };
+        written.map_err(|error| {
+            UserError::new(
+                &codes::DATA_NOT_WRITABLE,
+                format!("{}: {error}", marker.display()),
+            )
+        })?;
+    }
+    Ok(())
 }
 
-/// Whether a configuration has no policy, although the last daemon on its data directory had one.
-pub fn is_missing(config: &Config) -> bool {
-    !restricts(&config.policy) && config.data.dir.join(MARKER).exists()
+/// Names a control that a configuration lacks, although the last daemon on its data directory had it.
+pub fn missing(config: &Config) -> Option<&'static str> {
+    let mut controls = controls(config).into_iter();
+    controls
+        .find_map(|(name, words, is_set)| (!is_set && config.data.dir.join(name).exists()).then_some(words))
+}
+
+/// Returns the marker file and the name of each control, and whether a configuration has it.
+fn controls(config: &Config) -> [(&'static str, &'static str, bool); 2] {
+    [
+        (MARKER, "a policy", restricts(&config.policy)),
+        ("has-limits", "budgets or lists of models", limits_tenants(config)),
+    ]
+}
+
+/// Whether a configuration limits what tenants spend, or which models they use.
+pub(crate) fn limits_tenants(config: &Config) -> bool {
+    let mut tenants = config.serve.tenants.values();
+    config.serve.budget != PeriodLimits::default()
+        || tenants.any(|tenant| tenant.budget != PeriodLimits::default() || !tenant.models.is_empty())
 }
 
 fn restricts(policy: &PolicyConfig) -> bool {

@@ -26,8 +26,8 @@ pub(crate) const OLDER_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "re
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
 
-/// Most files of one result: two that hold it, the patch of a workspace, and the report.
-pub const FILES_MAX: usize = 4;
+/// Most files of one result: two that hold it, the outputs by item, the patch of a workspace, and the report.
+pub const FILES_MAX: usize = 5;
 
 /// A file of a result: its name and what it holds.
 pub type ResultFile = (String, Vec<u8>);
@@ -45,7 +45,16 @@ pub fn names(spec: &JobSpec, bundle: &Bundle) -> Vec<String> {
     let others = [true, false].map(|is_data| name(job_name, is_data));
     let names = briefs.copied().chain([REPORT]).map(str::to_owned);
     let patch = spec.workspace.iter().map(|_| patch_name(job_name));
-    names.chain(others).chain(patch).collect()
+    names
+        .chain(others)
+        .chain(patch)
+        .chain([items_name(job_name)])
+        .collect()
+}
+
+/// Returns the name of the file that lists the items of a job's maps with their outputs.
+pub fn items_name(job_name: &str) -> String {
+    format!("{job_name}.items.json")
 }
 
 /// Returns the name of the file that holds the patch of a job's workspace.

@@ -69,6 +69,20 @@ impl Shares {
         }
     }
 
+    /// The shares of a command without a daemon, which only the holds and the tenants' limits bind.
+    pub(crate) fn of_command(config: &Config, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            workers: Arc::new(WorkerQueues::new(Arc::clone(&clock)).unreachable()),
+            turns: Arc::new(Turns::new(TurnLimits::default(), Arc::clone(&clock))),
+            disk: Arc::new(Disk::new(
+                DiskQuotas::default(),
+                Arc::clone(&store),
+                Arc::clone(&clock),
+            )),
+            ..Self::new(config, store, clock)
+        }
+    }
+
     /// The gate that asks them.
     pub(crate) fn gate(&self, trust: Trust) -> Gate {
         Gate::new(GateParts {

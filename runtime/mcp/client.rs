@@ -1,7 +1,7 @@
 //! The MCP client: a pool of connections to the servers of bundles.
 //!
-//! A connection belongs to one tenant and one definition of a server. It is made by the first call, replaced by the next call after
-//! it has failed, and closed when it has been idle for [`IDLE`].
+//! A connection belongs to one job and one definition of a server, or to a tenant if the server is stateless. It is made by the first
+//! call, replaced by the next call after it has failed, and closed when its job has ended or it has been idle for [`IDLE`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -9,9 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::TenantId;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpServer};
 use anthill_contracts::ports::program::{ProgramFiles, Programs};
+use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolContext, WriteOutcome};
 use anthill_contracts::secret::Vault;
 use futures::future::BoxFuture;
@@ -20,17 +22,26 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::connection::{Connection, fingerprint};
+use self::sessions::LostSession;
 
 mod calls;
 mod connection;
+mod http;
 mod launch;
 mod packages;
 mod pipes;
+mod sessions;
 
 pub use packages::Package;
 
-/// How long an unused connection stays open, at least.
-const IDLE: Duration = Duration::from_mins(10);
+/// How long an unused connection stays open.
+const IDLE: Duration = Duration::from_mins(20);
+
+/// How often an unused connection looks whether its job has ended.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// With more connections, the one that has been unused for longest is closed.
+const CONNECTIONS_MAX: usize = 128;
 
 /// What the client needs to reach servers.
 #[derive(Clone)]
@@ -45,16 +56,30 @@ pub struct Ports {
     pub packages: PathBuf,
 }
 
-/// The connection to one server, and the number of calls that have used it.
-type Slot = tokio::sync::Mutex<(Option<Arc<Connection>>, u64)>;
+/// The connection to one server.
+#[derive(Default)]
+struct Link {
+    connection: Option<Arc<Connection>>,
+    lost: LostSession,
+    /// The time of its latest call.
+    used_at: Duration,
+}
 
-type Slots = Mutex<HashMap<(TenantId, Digest), Arc<Slot>>>;
+type Slot = tokio::sync::Mutex<Link>;
+
+/// A tenant, a server's definition, and the job unless the server is stateless.
+type SlotKey = (TenantId, Digest, Option<JobId>);
+
+type Slots = Mutex<HashMap<SlotKey, Arc<Slot>>>;
 
 /// The client of a node.
 pub struct Client {
     ports: Ports,
     slots: Arc<Slots>,
     closers: Mutex<JoinSet<()>>,
+    /// The record of the jobs that call tools.
+    store: Option<Arc<dyn Store>>,
+    clock: Arc<SystemClock>,
 }
 
 impl Client {
@@ -64,6 +89,17 @@ impl Client {
             ports,
             slots: Arc::default(),
             closers: Mutex::default(),
+            store: None,
+            clock: Arc::new(SystemClock::new()),
+        }
+    }
+
+    /// Lets it see when a job has ended, and which calls a job has made on an earlier connection.
+    #[must_use]
+    pub fn with_store(self, store: Arc<dyn Store>) -> Self {
+        Self {
+            store: Some(store),
+            ..self
         }
     }
 
@@ -85,12 +121,29 @@ impl Client {
     fn slot(&self, context: &ToolContext, server: &McpServer) -> Arc<Slot> {
         let definition = serde_json::to_vec(server).unwrap_or_default();
         let address = Digest::of_parts([definition.as_slice(), context.own.files.address.as_bytes()]);
-        let key = (context.setting.tenant.clone(), address);
+        let key = (
+            context.setting.tenant.clone(),
+            address,
+            (!server.stateless).then_some(context.job_id),
+        );
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        if slots.len() >= CONNECTIONS_MAX && !slots.contains_key(&key) {
+            let unused = slots
+                .iter_mut()
+                .filter_map(|(key, slot)| Some((used_at(slot)?, key)));
+            if let Some(oldest) = unused.min().map(|(_, key)| key.clone()) {
+                slots.remove(&oldest);
+            }
+        }
         let slot = slots.entry(key.clone()).or_insert_with(|| {
             let mut closers = self.closers.lock().unwrap_or_else(PoisonError::into_inner);
             while closers.try_join_next().is_some() {}
-            closers.spawn(close_when_idle(Arc::downgrade(&self.slots), key));
+            closers.spawn(close_when_unused(
+                Arc::downgrade(&self.slots),
+                key,
+                self.store.as_ref().map(Arc::downgrade),
+                Arc::clone(&self.clock),
+            ));
             Arc::default()
         });
         Arc::clone(slot)
@@ -107,11 +160,12 @@ impl Client {
         // Listing before a write also finds a dead connection, on which the write would be in doubt.
         let is_write = locked.effect.writes();
         let mut slot = slot.lock().await;
-        slot.1 += 1;
+        slot.used_at = self.clock.mono();
         let mut found = None;
-        if let Some(known) = slot.0.clone() {
+        if let Some(known) = slot.connection.clone() {
             match known.tools(is_write).await {
                 Ok(tools) => found = Some((known, tools)),
+                Err(outcome @ WriteOutcome::Later { .. }) => return Err(outcome),
                 // A server that is busy with other calls is not replaced.
                 Err(outcome) if Arc::strong_count(&known) > 2 && !known.peer().is_transport_closed() => {
                     return Err(outcome);
@@ -122,15 +176,29 @@ impl Client {
         let (connection, tools) = if let Some(found) = found {
             found
         } else {
-            slot.0 = None;
+            slot.connection = None;
             let opened = Arc::new(Connection::open(&self.ports, &call.server, &context.own.files).await?);
             let tools = opened.tools(true).await?;
-            slot.0 = Some(Arc::clone(&opened));
+            slot.lost = match self
+                .store
+                .as_deref()
+                .filter(|_| opened.has_session() && !call.server.stateless)
+            {
+                Some(store) => {
+                    let lost = LostSession::read(store, context, &call.server).await;
+                    lost.map_err(|error| WriteOutcome::NotSent(error.to_string()))?
+                }
+                None => LostSession::default(),
+            };
+            slot.connection = Some(Arc::clone(&opened));
             (opened, tools)
         };
         let change = match tools.get(&call.tool) {
             None => "is gone",
             Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
+                if let Some(store) = self.store.as_deref() {
+                    slot.lost.restore(store, context, &connection).await?;
+                }
                 return Ok(connection);
             }
             Some(_) => "has changed",
@@ -178,23 +246,39 @@ impl McpClient for Client {
                     }
                 };
             let called = timeout(limit, calls::call(&connection, locked, call, arguments)).await;
-            called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond")))
+            match called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond"))) {
+                // The session has ended, and the next try starts a new one.
+                WriteOutcome::NotSent(detail) => WriteOutcome::Later { detail, wait: None },
+                outcome => outcome,
+            }
         })
     }
 }
 
-/// Removes a slot once no call has used it for a whole period, which ends its server.
-async fn close_when_idle(slots: Weak<Slots>, key: (TenantId, Digest)) {
-    let mut seen = 0;
+/// Returns the time of a slot's latest call, unless one is in flight.
+fn used_at(slot: &mut Arc<Slot>) -> Option<Duration> {
+    Some(Arc::get_mut(slot)?.get_mut().used_at)
+}
+
+/// Removes a slot once its job has ended or it has been idle, which ends its server.
+async fn close_when_unused(
+    slots: Weak<Slots>,
+    key: SlotKey,
+    store: Option<Weak<dyn Store>>,
+    clock: Arc<SystemClock>,
+) {
     loop {
-        tokio::time::sleep(IDLE).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let has_ended = match key.2.zip(store.as_ref().and_then(Weak::upgrade)) {
+            Some((job_id, store)) => {
+                matches!(store.job(job_id).await, Ok(Some(job)) if job.status.is_terminal())
+            }
+            None => false,
+        };
         let Some(slots) = slots.upgrade() else { return };
         let mut slots = slots.lock().unwrap_or_else(PoisonError::into_inner);
-        // A call in flight holds the slot too.
-        let Some((_, calls)) = slots.get_mut(&key).and_then(Arc::get_mut).map(Slot::get_mut) else {
-            continue;
-        };
-        if std::mem::replace(&mut seen, *calls) == *calls {
+        let Some(slot) = slots.get_mut(&key) else { return };
+        if used_at(slot).is_some_and(|at| has_ended || clock.mono() > at + IDLE) {
             slots.remove(&key);
             return;
         }

@@ -6,6 +6,7 @@ mod table;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use anthill_contracts::id::ModelName;
+use anthill_contracts::ports::clock::{Clock as _, SystemClock, Timestamp};
 use anthill_contracts::ports::model::Price;
 
 use crate::config::{BUILTIN, ModelOptions, ModelsConfig, PriceConfig, SCRIPTED};
@@ -59,23 +60,38 @@ impl Catalog {
 
     /// Returns the facts about a model.
     pub(crate) fn facts(&self, model: &ModelName) -> ModelFacts {
-        let (sources, name) = (self.read(), model.to_string());
+        self.facts_at(model, SystemClock::new().now())
+    }
+
+    fn facts_at(&self, model: &ModelName, now: Timestamp) -> ModelFacts {
+        let sources = self.read();
         let config = &sources.config;
+        let name = model.to_string();
+        let names = [name.as_str(), undated(&name)];
         let mut facts = ModelFacts {
             options: config.options.get(&name).cloned().unwrap_or_default(),
             ..ModelFacts::default()
         };
-        let listed = sources
-            .tables()
-            .find_map(|(table, source)| Some((table.models.get(&name)?, source)));
-        if let Some((entry, source)) = listed {
+        let now = now.to_string();
+        // Of two tables, the one with the later knowledge of the price counts.
+        let listed = names.iter().find_map(|name| {
+            let found = sources
+                .tables()
+                .filter_map(|(table, source)| Some((table.find(name, &now)?, source)));
+            found.max_by_key(|((.., day), _)| *day)
+        });
+        if let Some(((entry, price, _), source)) = listed {
             let options = &mut facts.options;
             options.context_tokens = options.context_tokens.or(entry.context_tokens);
             options.output_tokens_max = options.output_tokens_max.or(entry.output_tokens_max);
-            (facts.price, facts.source) = (Some(entry.price), source);
+            (facts.price, facts.source) = (Some(price), source);
         }
         let of_provider = || config.prices.get(&format!("{}/*", model.provider()));
-        if let Some(price) = config.prices.get(&name).or_else(of_provider) {
+        if let Some(price) = names
+            .iter()
+            .find_map(|name| config.prices.get(*name))
+            .or_else(of_provider)
+        {
             (facts.price, facts.source) = (Some(*price), "the configuration");
         }
         facts
@@ -101,16 +117,27 @@ impl Catalog {
 }
 
 impl Sources {
-    /// Returns the price tables with their names, newest first.
+    /// Returns the price tables with their names.
     fn tables(&self) -> impl Iterator<Item = (&PriceTable, &'static str)> {
-        let built_in = PriceTable::built_in();
         let imported = self.imported.as_ref().map(|table| (table, "the imported table"));
-        let newer = imported.filter(|(table, _)| table.date >= built_in.date);
-        newer
-            .into_iter()
-            .chain([(built_in, "the built-in table")])
-            .chain(imported)
+        std::iter::once((PriceTable::built_in(), "the built-in table")).chain(imported)
     }
+}
+
+/// Returns a model's name without the date of a snapshot, as in `-2026-04-23` or `-20260423`.
+fn undated(name: &str) -> &str {
+    let fits = |(letter, wanted): (u8, u8)| {
+        if wanted == b'N' {
+            letter.is_ascii_digit()
+        } else {
+            letter == wanted
+        }
+    };
+    let base = ["-20NN-NN-NN", "-20NNNNNN", "@20NNNNNN"].iter().find_map(|form| {
+        let (base, date) = name.split_at_checked(name.len().checked_sub(form.len())?)?;
+        date.bytes().zip(form.bytes()).all(fits).then_some(base)
+    });
+    base.unwrap_or(name)
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::job::provenance::Trial;
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::rollouts::{
     Evidence, Rollout, RolloutRequest, RolloutState, Stage, Tally, Trigger,
 };
@@ -18,6 +19,9 @@ const LISTED_MAX: usize = 100;
 /// Number of counted jobs that are remembered, so that one which is resumed and ends again counts once.
 const REMEMBERED: usize = 256;
 
+/// Fewest earlier jobs of the first tenants that the candidate is tested against.
+const EARLIER_MIN: u64 = 10;
+
 /// A rollout with the state of its tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Course {
@@ -25,6 +29,18 @@ pub struct Course {
     pub rollout: Rollout,
     tests: [Test; 4],
     counted: VecDeque<JobId>,
+    /// Set once the stage has its number of jobs.
+    #[serde(default)]
+    pub closing: Option<Closing>,
+}
+
+/// The end of a stage. The jobs that end first are no fair sample, since a failure may be slow.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Closing {
+    /// The time from which its open jobs count as failures.
+    pub deadline: Timestamp,
+    /// Its jobs that were open when it had its number, and are not counted yet.
+    pub open: Vec<JobId>,
 }
 
 /// Returns the stages that a request asks for, or what is wrong with it.
@@ -62,6 +78,7 @@ impl Course {
             rollout,
             tests: Default::default(),
             counted: VecDeque::new(),
+            closing: None,
         }
     }
 
@@ -87,28 +104,28 @@ impl Course {
             stage,
             ..
         } = &self.rollout;
-        let is_first = stages
+        let first = stages
             .iter()
-            .any(|stage| matches!(stage, Stage::Tenants(tenants) if tenants.contains(tenant)));
-        let is_candidate = match stages.get(*stage).filter(|_| self.rollout.is_active()) {
-            None | Some(Stage::Shadow(_)) => return (false, None),
-            // These jobs are not drawn, so they would bias the tests.
-            Some(Stage::Share(percent)) if is_first || *percent == 100 => return (true, None),
-            Some(Stage::Share(percent)) => self.draws(job_id, *percent),
-            Some(Stage::Tenants(_)) => is_first,
+            .position(|stage| matches!(stage, Stage::Tenants(tenants) if tenants.contains(tenant)));
+        let (is_candidate, stage) = match (stages.get(*stage).filter(|_| self.rollout.is_active()), first) {
+            (None | Some(Stage::Shadow(_)), _) => return (false, None),
+            (Some(Stage::Share(100)), _) => return (true, None),
+            // These jobs are not drawn, so they remain part of their own stage.
+            (_, Some(first)) => (true, first),
+            (Some(Stage::Share(percent)), None) => (self.draws(job_id, *percent), *stage),
+            (Some(Stage::Tenants(_)), None) => (false, *stage),
         };
-        (
+        let trial = Trial {
+            rollout_id: *rollout_id,
+            stage,
             is_candidate,
-            Some(Trial {
-                rollout_id: *rollout_id,
-                stage: *stage,
-                is_candidate,
-            }),
-        )
+        };
+        (is_candidate, Some(trial))
     }
 
-    /// Counts a job that has ended, given as a tally of one. That may end the stage or the rollout.
+    /// Counts a job that has ended, given as a tally of one. That may end the rollout.
     pub fn observe(&mut self, job_id: JobId, trial: Trial, job: Tally) {
+        self.forget(job_id);
         let rollout = &mut self.rollout;
         if !rollout.is_active() || trial.rollout_id != rollout.rollout_id || self.counted.contains(&job_id) {
             return;
@@ -120,10 +137,18 @@ impl Course {
         self.counted.push_back(job_id);
         self.counted
             .drain(..self.counted.len().saturating_sub(REMEMBERED));
-        let before = rollout.of_stable.plus(rollout.of_candidate);
+        let mut before = rollout.of_stable.plus(rollout.of_candidate);
+        let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
-            Some(Stage::Share(percent)) => f64::from(*percent) / 100.0,
-            _ => (rollout.of_candidate.jobs + 1) as f64 / (before.jobs + 2) as f64,
+            Some(Stage::Share(percent)) => Some(f64::from(*percent) / 100.0),
+            // Each job of a first tenant is paired with the mean of its earlier ones.
+            _ if rollout.of_earlier.jobs >= EARLIER_MIN => {
+                before = rollout.of_earlier;
+                earlier = Some(before);
+                trial.is_candidate.then_some(0.5)
+            }
+            _ => (trial.stage == rollout.stage)
+                .then(|| (rollout.of_candidate.jobs + 1) as f64 / (before.jobs + 2) as f64),
         };
         let discount = if trial.is_candidate {
             1.0 + f64::from(rollout.cost_tolerance_percent) / 100.0
@@ -132,14 +157,14 @@ impl Course {
         };
         rollout.evidence.clear();
         for (trigger, test) in Trigger::ALL.into_iter().zip(&mut self.tests) {
-            let harm = match trigger {
-                Trigger::Failures => Some(job.failures as f64),
-                Trigger::Cost => excess_cost(job, before, discount),
-                Trigger::Denials => Some(job.denials as f64),
-                Trigger::Rejections => Some(job.rejections as f64),
-            };
-            if let Some(harm) = harm {
+            if let Some((harm, share)) = harm(trigger, job, before, discount).zip(share) {
                 test.observe(harm, trial.is_candidate, share);
+            }
+            if let Some((harm, share)) = earlier
+                .and_then(|earlier| harm(trigger, earlier, before, 1.0))
+                .zip(share)
+            {
+                test.observe(harm, false, share);
             }
             rollout.evidence.push(Evidence {
                 trigger,
@@ -163,13 +188,44 @@ impl Course {
                 RolloutState::RolledBack,
                 format!("the candidate is worse in {trigger}, after {jobs} of its jobs"),
             );
-        } else if rollout.stage_jobs >= rollout.stage_jobs_needed {
+        }
+    }
+
+    /// Whether the stage has its number of jobs, and they give no reason to stay in it.
+    pub fn is_full(&self) -> bool {
+        let rollout = &self.rollout;
+        rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
+    }
+
+    /// Starts to wait for the jobs of a full stage that are still open.
+    pub fn close(&mut self, mut open: Vec<JobId>, now: Timestamp) {
+        if self.is_full() && self.closing.is_none() {
+            open.retain(|job_id| !self.counted.contains(job_id));
+            self.rollout.awaited_jobs = open.len();
+            let deadline = Timestamp(now.0.saturating_add(self.rollout.wait.0));
+            self.closing = Some(Closing { deadline, open });
+        }
+    }
+
+    /// Stops waiting for a job.
+    pub fn forget(&mut self, job_id: JobId) {
+        if let Some(closing) = &mut self.closing {
+            closing.open.retain(|open| *open != job_id);
+            self.rollout.awaited_jobs = closing.open.len();
+        }
+    }
+
+    /// Advances if all jobs that were waited for are counted, and the stage is still full.
+    pub fn conclude(&mut self) {
+        if self.closing.take_if(|closing| closing.open.is_empty()).is_some() && self.is_full() {
             self.advance();
         }
     }
 
     /// Starts the next stage, if there is one.
-    pub const fn advance(&mut self) {
+    pub fn advance(&mut self) {
+        self.closing = None;
+        self.rollout.awaited_jobs = 0;
         if !self.rollout.is_at_end() {
             self.rollout.stage += 1;
             self.rollout.stage_jobs = 0;
@@ -180,6 +236,19 @@ impl Course {
     pub fn end(&mut self, state: RolloutState, why: String) {
         (self.rollout.state, self.rollout.why) = (state, why);
         self.counted.clear();
+        self.closing = None;
+        self.rollout.awaited_jobs = 0;
+    }
+}
+
+/// Returns the mean harm of some jobs in one respect, from 0 to 1.
+fn harm(trigger: Trigger, jobs: Tally, before: Tally, discount: f64) -> Option<f64> {
+    let count = jobs.jobs.max(1) as f64;
+    match trigger {
+        Trigger::Failures => Some(jobs.failures as f64 / count),
+        Trigger::Cost => excess_cost(jobs, before, discount),
+        Trigger::Denials => Some(jobs.denials as f64 / count),
+        Trigger::Rejections => Some(jobs.rejections as f64 / count),
     }
 }
 
@@ -194,7 +263,8 @@ fn excess_cost(job: Tally, before: Tally, discount: f64) -> Option<f64> {
     let successes = before.jobs - before.failures;
     let usual = (total > 0 && successes > 0).then(|| total as f64 / successes as f64)?;
     // A job counts with at most four times the usual cost, so that one outlier decides nothing.
-    Some(((cost as f64 / discount / usual).min(4.0) + job.failures as f64) / 5.0)
+    let count = job.jobs.max(1) as f64;
+    Some(((cost as f64 / count / discount / usual).min(4.0) + job.failures as f64 / count) / 5.0)
 }
 
 #[cfg(test)]

@@ -6,10 +6,14 @@ use std::io;
 use std::iter::successors;
 
 use anthill_contracts::ports::store::StoreError;
+use tokio_postgres::error::Severity;
 
 /// Prefixes of the `SQLSTATE` codes after which a statement is sent again: lost connections, a read-only server, a transaction that
 /// idled or deadlocked, exhausted resources, and shutdowns.
 const TRANSIENT: [&str; 7] = ["08", "25006", "25P03", "40", "53", "55P03", "57"];
+
+/// Prefixes of the codes that end a connection for a reason that waiting does not change: its user, database or options.
+const LOGIN: [&str; 5] = ["0A", "22", "28", "3D", "42"];
 
 pub(crate) fn unusable(detail: impl Display) -> StoreError {
     let detail = detail.to_string();
@@ -40,7 +44,14 @@ pub(crate) fn of_statement(error: &tokio_postgres::Error) -> StoreError {
     };
     let code = rejection.code().code();
     let detail = format!("{} (SQLSTATE {code})", rejection.message());
-    if TRANSIENT.iter().any(|prefix| code.starts_with(prefix)) {
+    // A pooler reports its own faults as internal errors, and ends the connection.
+    let is_lost = rejection.severity() == "FATAL"
+        || matches!(
+            rejection.parsed_severity(),
+            Some(Severity::Fatal | Severity::Panic)
+        );
+    let is_login = LOGIN.iter().any(|prefix| code.starts_with(prefix));
+    if TRANSIENT.iter().any(|prefix| code.starts_with(prefix)) || (is_lost && !is_login) {
         return unavailable(detail);
     }
     unusable(detail)
@@ -63,7 +74,10 @@ pub(crate) fn of_connecting(error: &tokio_postgres::Error) -> StoreError {
     match of_statement(error) {
         // pgbouncer reports a wrong password or database as a protocol violation.
         StoreError::Unavailable { detail }
-            if is_tls || detail.contains("authentication failed") || detail.contains("no such database") =>
+            if is_tls
+                || ["authentication failed", "no such database", "user not found"]
+                    .iter()
+                    .any(|words| detail.contains(words)) =>
         {
             unusable(detail)
         }

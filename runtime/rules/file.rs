@@ -7,8 +7,8 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::call::Decision;
+use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::policy::PolicyRuling;
-use anthill_contracts::ports::tool::is_tool_name;
 use anthill_text::toml_file;
 use serde::Deserialize;
 use serde_json::json;
@@ -198,7 +198,9 @@ impl PolicyFile {
 impl Rule {
     /// Whether the rule's filter covers a tool.
     pub(crate) fn covers(&self, tool: &str) -> bool {
-        self.tools.as_ref().is_none_or(|tools| tools.contains(tool))
+        self.tools
+            .as_ref()
+            .is_none_or(|tools| tools.iter().any(|name| tool_names::stands_for(name, tool)))
     }
 }
 
@@ -285,10 +287,10 @@ impl Reader {
             .tools
             .iter()
             .flatten()
-            .find(|tool| !is_name(tool) && !is_of_server(tool))
+            .find(|tool| !tool_names::is_well_formed(tool))
         {
             return Err(format!(
-                "invalid tool name `{tool}`; name each tool in full, or omit `tools` to cover all"
+                "invalid tool name `{tool}`; write it as in a role, or omit `tools` to cover all"
             ));
         }
         if form.message.chars().count() > MESSAGE_CHARS_MAX {
@@ -351,11 +353,6 @@ fn check_terms(form: &RuleForm) -> Result<(), String> {
         }
         _ => Ok(()),
     }
-}
-
-/// Returns whether a name can be that of an MCP server's tool, which may have capitals.
-fn is_of_server(tool: &str) -> bool {
-    tool.starts_with("mcp__") && is_tool_name(tool)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::{APPLYING, JobState, PLANNING, TaskState, UNDOING};
-use anthill_contracts::job::step::StepRecord;
+use anthill_contracts::job::step::{POST_ARTIFACT, Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
@@ -24,8 +24,10 @@ use anthill_contracts::ports::store::{
 };
 
 use calls::CallFacts;
+use trouble::Failures;
 
 mod calls;
+mod trouble;
 
 /// A job's rows that may still change.
 #[derive(Debug, Clone)]
@@ -46,6 +48,9 @@ pub struct JobFold {
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
     /// One element for each ledger entry.
     calls: Vec<CallFacts>,
+    /// The latest reply of each agent. The answer cache gets it once it is known not to be a rejected answer.
+    unjudged: HashMap<(TaskId, Phase), MemoEntry>,
+    failures: Failures,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -122,6 +127,8 @@ impl JobFold {
             held: BTreeMap::new(),
             versions: HashMap::new(),
             calls: Vec::new(),
+            unjudged: HashMap::new(),
+            failures: Failures::default(),
         }
     }
 
@@ -188,6 +195,7 @@ impl JobFold {
             draft: spec.draft,
             effects: state.calls.counts(),
             provenance: state.provenance.clone(),
+            trouble: self.failures.trouble(state),
         })
     }
 
@@ -269,6 +277,7 @@ impl JobFold {
                 }
             }
             self.note_calls(frame.at, delta);
+            self.failures.note(&self.state, &event, &changed);
             self.list(event, (frame.at, changed.first().copied()), delta);
             delta.tasks.extend(changed);
         }
@@ -318,7 +327,20 @@ impl JobFold {
                 self.held.remove(&step_id);
             }
             JobEvent::StepRecorded { task_id, step } => {
-                delta.memos.extend(self.cached_answer(&step, at));
+                let earlier = self.unjudged.remove(&(task_id, step.phase));
+                // A reply is followed by its calls. An answer is followed by another request only if it was rejected.
+                if let StepKind::Tool { tool, .. } = &step.kind {
+                    match earlier {
+                        Some(answer) if tool == POST_ARTIFACT => {
+                            _ = self.unjudged.insert((task_id, step.phase), answer)
+                        }
+                        reply => delta.memos.extend(reply),
+                    }
+                }
+                self.unjudged.extend(
+                    self.cached_answer(&step, at)
+                        .map(|answer| ((task_id, step.phase), answer)),
+                );
                 self.record(task_id, step, at, delta);
             }
             JobEvent::ArtifactPosted { version, .. }
@@ -327,10 +349,15 @@ impl JobFold {
                 self.post(version, at, delta);
             }
             JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),
-            JobEvent::TaskSucceeded { memo: Some(key), .. } => {
-                delta
-                    .memos
-                    .extend(changed.and_then(|position| self.memo(position, key, at)));
+            JobEvent::TaskSucceeded { task_id, memo, .. } => {
+                let answers =
+                    [Phase::Work, Phase::Review].map(|phase| self.unjudged.remove(&(task_id, phase)));
+                delta.memos.extend(answers.into_iter().flatten());
+                delta.memos.extend(
+                    changed
+                        .zip(memo)
+                        .and_then(|(position, key)| self.memo(position, key, at)),
+                );
             }
             _ => {}
         }

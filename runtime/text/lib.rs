@@ -15,6 +15,7 @@ pub mod overlap;
 pub mod page_url;
 pub mod quotation;
 pub mod redact;
+pub mod retry_after;
 pub mod script;
 pub mod sentence;
 pub mod toml_file;

@@ -7,7 +7,7 @@ use anthill_actors::agent::AgentKind;
 use anthill_actors::step_agent::Recording;
 use anthill_bundle::roles::Roles;
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{JobId, ModelName, ReceiptId, TaskId};
+use anthill_contracts::id::{JobId, ModelName, ReceiptId, TaskId, TenantId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::RoutingSpec;
@@ -16,7 +16,7 @@ use anthill_contracts::knowledge::recall::{Cut, RecallRequest, RunReport};
 use anthill_contracts::knowledge::signal::{Receipt, SignalBody, worker_receipt};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::knowledge::{Knowledge, KnowledgeError};
-use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
 use futures::future::BoxFuture;
 
 use super::machine::Inheritance;
@@ -83,6 +83,21 @@ impl Parent {
 
     pub(crate) fn inheritance(&self, is_draft: bool) -> Inheritance {
         Inheritance::new(&self.job, &self.tasks, &self.live, is_draft)
+    }
+
+    /// Adds the writes of the live forks of `parent` to the inheritance of one of them, or of the parent itself.
+    pub(crate) async fn add_live_forks(
+        store: &dyn Store,
+        (parent, tenant): (JobId, &TenantId),
+        own: JobId,
+        inheritance: &mut Inheritance,
+    ) -> Result<(), StoreError> {
+        let forks = store.jobs(JobFilter::forks(parent, tenant)).await?;
+        for row in forks.iter().rev().filter(|row| !row.draft && row.job_id != own) {
+            let fork = Self::read(store, row.job_id, own, None).await?;
+            inheritance.add_fork(&fork.job, &fork.tasks);
+        }
+        Ok(())
     }
 
     /// `roles` are the parent's and the fork's.

@@ -81,6 +81,7 @@ mod reading;
 mod recalls;
 mod record;
 mod reopening;
+mod repeats;
 mod reports;
 mod rework;
 mod rounds;

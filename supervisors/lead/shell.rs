@@ -296,13 +296,27 @@ impl LeadShell {
         let spec = spec.as_deref();
         let roles = services.ports.bundles.of_known(spec, &*services.store).await?;
         let mut ports = agent_ports(&arguments, spec, &roles)?;
-        let inheritance = match fork_point(&job, &arguments.opening) {
+        let point = fork_point(&job, &arguments.opening);
+        let mut inheritance = match point {
             Some(point) => {
                 Box::pin(inherit((point, &job), spec, &mut ports, &mut arguments.services)).await?
             }
-            None => Arc::default(),
+            None => Inheritance::default(),
         };
         let services = &arguments.services;
+        let may_have_forks = job.has_ended || job.status.is_terminal();
+        let parent = point
+            .map(|point| point.parent)
+            .or(may_have_forks.then_some(job.job_id));
+        if let Some(family) = parent.zip(spec.filter(|spec| !spec.draft).map(|spec| &spec.tenant)) {
+            Box::pin(Parent::add_live_forks(
+                &*services.store,
+                family,
+                job.job_id,
+                &mut inheritance,
+            ))
+            .await?;
+        }
         let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
@@ -328,7 +342,7 @@ impl LeadShell {
                 .with_tools(tools, prices)
                 .with_rules(policy)
                 .with_opening(arguments.opening.clone())
-                .with_inheritance(inheritance),
+                .with_inheritance(Arc::new(inheritance)),
             ports,
             blackboard: None,
             registry: AgentRegistry::default(),
@@ -693,7 +707,7 @@ async fn inherit(
     spec: Option<&JobSpec>,
     ports: &mut AgentPorts,
     services: &mut LeadServices,
-) -> Result<Arc<Inheritance>, ActorProcessingErr> {
+) -> Result<Inheritance, ActorProcessingErr> {
     let parent = Parent::read(&*services.store, point.parent, job.job_id, point.at).await?;
     let is_draft = spec.is_some_and(|spec| spec.draft);
     if parent.job.spec.is_none() && !is_draft {
@@ -712,7 +726,7 @@ async fn inherit(
     )));
     let inheritance = parent.inheritance(is_draft);
     services.ports.knowledge = Arc::new(parent.knowledge(Arc::clone(&services.ports.knowledge)));
-    Ok(Arc::new(inheritance))
+    Ok(inheritance)
 }
 
 /// Returns what the agents of a job need.

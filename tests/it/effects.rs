@@ -3,9 +3,14 @@
 mod audit_log;
 mod commands;
 mod faults;
+mod guarantees;
 mod injection;
 mod ledger;
 mod network;
 mod policy;
+mod receivers;
 mod refunds;
+mod repeats;
 mod routes;
+mod scripted;
+mod trouble;

@@ -26,6 +26,9 @@ impl Notes {
     fn start(config: &str) -> Self {
         let model = ModelServer::start(|call| match call.system() {
             system if system.contains("Ramble") => call.says("no JSON"),
+            system if system.contains("odd notes") && !call.user().contains("Odd") => {
+                call.says(r#"{"is_brief": true}"#)
+            }
             system if system.contains("Dawdle") => Response::raw("").then_pause(Duration::from_mins(5)),
             system => call.says(json!({ "is_brief": system.contains("brief") }).to_string()),
         });

@@ -8,6 +8,7 @@ use crate::cli::workplace;
 
 mod faults;
 mod reference;
+mod sessions;
 mod setup;
 
 const PYTHON: &str = "/usr/bin/python3";

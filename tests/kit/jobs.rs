@@ -60,5 +60,6 @@ pub fn job_row() -> JobRow {
         draft: false,
         effects: anthill_contracts::job::call::CallCounts::default(),
         provenance: None,
+        trouble: None,
     }
 }

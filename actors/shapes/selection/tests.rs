@@ -93,3 +93,33 @@ fn answers_agree_despite_their_form() {
     assert!(!agree(json!("4.1"), json!("41"), None));
     assert!(!agree(json!({ "a": 1 }), json!({ "a": 2 }), Some("/missing")));
 }
+
+#[test]
+fn votes_compare_answers_and_not_their_formatting() {
+    let key = |text: &str| key_of(&text.into(), Some(LAST_LINE));
+    for text in [
+        "```\n4200\n```",
+        "So:\n```text\n4200\n```\n\n---",
+        "**Answer:** 4,200.",
+        "#### `4200.00`",
+        "$$\n\\boxed{4200}\n$$",
+        "<answer>\n4200\n</answer>",
+    ] {
+        assert_eq!(key(text), key("4200"), "{text}");
+        assert_ne!(key(&text.replace("200", "201")), key("4200"), "{text}");
+    }
+    for (one, other) in [
+        ("-4", "4"),
+        ("2**3", "23"),
+        ("4,2", "42"),
+        ("40", "4"),
+        ("a\n<", "a\n>"),
+    ] {
+        assert_ne!(key(one), key(other), "{one}");
+    }
+    let whole = |text: &str| key_of(&text.into(), None);
+    assert_eq!(
+        whole("```json\n{\"a\": 1, \"b\": 2}\n```"),
+        whole("{\"b\":2.0,\"a\":1}")
+    );
+}

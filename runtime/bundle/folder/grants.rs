@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
+use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased};
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
@@ -16,22 +17,6 @@ use crate::front_matter::{Names, RoleFile, Tools};
 use crate::roles::{CODE_TOOLS, named_only};
 use crate::written::{self, hint};
 
-/// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
-const DEFAULTS: [&str; 9] = [
-    "bash",
-    "edit_file",
-    "glob",
-    "grep",
-    "list_files",
-    "read_file",
-    "search",
-    "show_changes",
-    "write_file",
-];
-
-/// The name under which coding assistants list the tools of skills.
-const SKILL: &str = "skill";
-
 /// The built-in tools that return the contents of files.
 const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search", "show_changes"];
 
@@ -39,46 +24,6 @@ const REVEALING: [&str; 6] = ["bash", "edit_file", "grep", "read_file", "search"
 /// does not miss them.
 const PARTS_OF_BASH: &str = "bashoutput killbash killshell awaitterminal getterminaloutput gettaskoutput terminallastcommand \
                              runtask runtests testfailure";
-
-/// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
-const ALIASES: [(&str, &[&str]); 11] = [
-    (
-        "read read/* read/readfile search/readfile readfile view notebookread",
-        &["read_file"],
-    ),
-    (
-        "grep grep_search search/textsearch textsearch codebase search/codebase semantic_search usages search/usages",
-        &["grep", "search"],
-    ),
-    (
-        "glob file_search search/filesearch filesearch findtestfiles",
-        &["glob", "list_files"],
-    ),
-    (
-        "ls list list_dir search/listdirectory listdirectory",
-        &["list_files"],
-    ),
-    ("search search/*", &["glob", "grep", "list_files", "search"]),
-    (
-        "write create createfile create_file edit/createfile edit/createdirectory",
-        &["write_file"],
-    ),
-    (
-        "multiedit patch str_replace replace_string_in_file",
-        &["edit_file"],
-    ),
-    (
-        "edit edit/* editfiles edit/editfiles",
-        &["edit_file", "write_file"],
-    ),
-    (
-        "bash shell terminal terminalcommand execute execute/* runcommands runinterminal run_in_terminal execute/runinterminal \
-         runcommands/runinterminal runtasks execute/createandruntask",
-        &["bash"],
-    ),
-    ("changes search/changes git_diff git_status", &["show_changes"]),
-    ("all", &DEFAULTS),
-];
 
 /// One entry of `disallowedTools`, `permission` or a `tools` map.
 struct Rule {
@@ -380,12 +325,6 @@ impl Reader<'_> {
 /// The remedy for a path pattern.
 const PATTERN_REMEDY: &str =
     "remove the pattern, and select files with `include` and `exclude` in the job's `inputs`";
-
-fn aliased(name: &str) -> &'static [&'static str] {
-    let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
-    let found = ALIASES.iter().find(|(names, _)| is_alias(names));
-    found.map_or(&[], |(_, tools)| tools)
-}
 
 /// Splits an entry such as `Read(./src/**)` into the tool's name and whether it is limited to some paths.
 fn unscoped(entry: &str) -> (String, bool) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use anthill_contracts::job::tool_names::of_server as tool_name;
 use anthill_contracts::ports::mcp::ListedTool;
 use anthill_contracts::ports::tool::EffectClass;
 use serde::{Deserialize, Serialize};
@@ -29,6 +30,12 @@ pub struct LockedTool {
     pub description: String,
     /// JSON Schema of its arguments.
     pub arguments: Arc<Value>,
+    /// Whether a model may repeat a write at once. A person may set it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub repeatable: bool,
+    /// The arguments that identify a write which must happen only once. A person may set them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub once: Vec<String>,
 }
 
 /// The effect classes that a tool of a server can have. The protocol has no idempotency key, so no write is ever resent.
@@ -70,12 +77,8 @@ impl LockedTool {
             effect,
             description: listed.description,
             arguments: listed.arguments,
+            repeatable: earlier.is_some_and(|earlier| earlier.repeatable),
+            once: earlier.map(|earlier| earlier.once.clone()).unwrap_or_default(),
         }
     }
-}
-
-/// Returns the name under which roles list a server's tool.
-pub fn tool_name(server: &str, tool: &str) -> String {
-    let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
-    format!("mcp__{server}__{tool}").replace(is_replaced, "_")
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anthill_contracts::job::bundle::TEXT;
 use anthill_contracts::ports::mcp::{McpCall, McpServer, McpTransport};
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{OwnTool, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
+use anthill_contracts::ports::tool::{OwnTool, Repeats, TOOL_NAME_CHARS_MAX, ToolRun, is_tool_name};
 use anthill_text::redact::is_secret;
 use anthill_text::{page_url, variables};
 use serde::Deserialize;
@@ -55,6 +55,7 @@ struct Settings {
     seconds_max: u32,
     silence_seconds_max: u32,
     errors_have_no_effect: bool,
+    stateless: bool,
 }
 
 impl Default for Settings {
@@ -64,6 +65,7 @@ impl Default for Settings {
             seconds_max: 600,
             silence_seconds_max: 60,
             errors_have_no_effect: false,
+            stateless: false,
         }
     }
 }
@@ -120,6 +122,7 @@ impl Reader<'_> {
             seconds_max,
             silence_seconds_max,
             errors_have_no_effect,
+            stateless,
         } = entry.anthill;
         for key in entry.others.keys() {
             let remedy = match written::nearest(key, ["args", "command", "env", "headers", "url"]) {
@@ -184,6 +187,7 @@ impl Reader<'_> {
             seconds_max,
             silence_seconds_max,
             errors_have_no_effect,
+            stateless,
         })
     }
 
@@ -215,12 +219,16 @@ impl Reader<'_> {
                 server: Arc::clone(server),
                 tool: tool.clone(),
             };
-            let tool = OwnTool::new(
+            let mut tool = OwnTool::new(
                 &locked.description,
                 locked.effect.into(),
                 Arc::clone(&locked.arguments),
                 ToolRun::Mcp(call),
             );
+            match Repeats::of(locked.repeatable, &locked.once, &tool) {
+                Ok(repeats) => tool.repeats = repeats,
+                Err(problem) => self.flaw(0, format!("`{name}`: {problem}"), "correct or remove the key"),
+            }
             self.add_tool(&name, tool, TEXT);
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anthill_contracts::job::bundle::{EVERY_TOOL, JSON, TEXT};
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use anthill_contracts::ports::program::{Permits, Program};
-use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, OwnTool, Repeats, Success, ToolRun};
 use anthill_contracts::secret::SecretRef;
 use anthill_text::page_url;
 use schemars::JsonSchema;
@@ -87,6 +87,19 @@ pub struct ToolFile {
     /// Write tools: the call that undoes this one.
     #[serde(default)]
     undo: Option<UndoFile>,
+    /// Write tools: whether a model's equal calls in a row are all sent, as for adding an item to a cart.
+    #[serde(default)]
+    repeatable: bool,
+    /// Write tools: the arguments that identify a write which must happen only once in a job and its live forks, such as
+    /// `["order"]`.
+    #[serde(default)]
+    once: Vec<String>,
+    /// What the JSON result of a successful call looks like, such as `{ at = "/ok" }`.
+    #[serde(default)]
+    success: Option<Success>,
+    /// HTTP tools that write: whether the body is sent as `application/x-www-form-urlencoded`.
+    #[serde(default)]
+    form: bool,
 }
 
 impl ToolFile {
@@ -110,6 +123,7 @@ impl ToolFile {
             headers: self.headers.clone(),
             seconds_max: self.seconds_max.unwrap_or(PAGE_SECONDS),
             method,
+            form: self.form && !method.is_get(),
         }
     }
 }
@@ -266,12 +280,12 @@ impl Reader<'_> {
         let run = self.tool_run(&source);
         let key = run.as_ref().and_then(|run| self.key(&source, run));
         let probe = run.as_ref().and_then(|run| self.probe(&source, run));
-        let (Some(arguments), Some(result), Some(run)) = (arguments, result, run) else {
+        let (Some(arguments), Some(result), Some(run)) = (arguments.clone(), result, run) else {
             // A plan that names it is not to blame.
             self.reading.is_partial = true;
             return;
         };
-        let tool = OwnTool {
+        let mut tool = OwnTool {
             description: file.description.clone(),
             version: file.version.clone(),
             effect: file.effect.0,
@@ -282,7 +296,31 @@ impl Reader<'_> {
             probe,
             // It is set once all tools are known.
             undo: None,
+            repeats: Repeats::Equal,
+            success: file.success.clone(),
         };
+        match Repeats::of(file.repeatable, &file.once, &tool) {
+            Ok(repeats) => tool.repeats = repeats,
+            Err(problem) => self.flaw(
+                at("once").max(at("repeatable")),
+                problem,
+                "correct or remove the key",
+            ),
+        }
+        if let Some(success) = file.success.as_ref().filter(|success| !is_pointer(&success.at)) {
+            let message = format!(
+                "invalid `at` in `success`: `{}` is not a JSON pointer",
+                success.at
+            );
+            self.flaw(source.at("success"), message, "write a path such as `/ok`");
+        }
+        if file.form && (file.url.is_none() || !file.effect.0.writes()) {
+            self.flaw(
+                at("form"),
+                "`form` applies only to a tool that writes to a `url`",
+                "remove it",
+            );
+        }
         self.add_tool(name, tool, &file.result);
     }
 

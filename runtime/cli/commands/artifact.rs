@@ -20,6 +20,7 @@ use similar::{ChangeTag, TextDiff};
 
 use crate::commands::{ArtifactCommand, Common, prefix};
 use crate::console::{Console, Failure};
+use crate::view::older_names;
 use crate::{blocking, connect, tables, words};
 
 /// Lines around a change.
@@ -180,7 +181,7 @@ async fn list(jobs: &dyn JobReads, job: &str, console: &mut Console) -> Result<u
     let versions = held(jobs, prefix::job(jobs, job).await?).await?;
     if console.is_json() {
         let rows: Vec<Value> = versions.iter().map(HeldVersion::value).collect();
-        console.document(&json!({ "artifacts": rows }))?;
+        console.document(&older_names::with(json!({ "artifacts": rows })))?;
         return Ok(0);
     }
     let mut table = tables::table([
@@ -331,7 +332,7 @@ async fn show((jobs, job_id): Job<'_>, row: &ArtifactRow, console: &mut Console)
     if console.is_json() {
         let text = || String::from_utf8_lossy(body.bytes()).into();
         let body = if is_exact { text() } else { body_value(&body) };
-        console.document(&json!({ "artifact": row, "body": body }))?;
+        console.document(&older_names::with(json!({ "artifact": row, "body": body })))?;
     } else if is_exact && !io::stdout().is_terminal() {
         console.bytes(body.bytes())?;
     } else {

@@ -64,6 +64,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
                     state: state.map(Into::into),
                     before: None,
                     rows_max: limit as usize,
+                    forks_of: None,
                 };
                 list(&*jobs, filter, console).await
             }
@@ -281,6 +282,7 @@ fn show_head((shown, next): (&JobView, Option<String>), console: &mut Console) -
             words::amount(&job.saved)
         ))?;
     }
+    view::trouble::print(job.trouble.as_deref(), 10, console)?;
     for warning in &job.warnings {
         console.line(format!("  warning    {}", words::name(warning)))?;
     }

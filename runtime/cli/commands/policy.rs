@@ -175,18 +175,23 @@ impl Sources {
         case
     }
 
-    /// Lists the tools that the bundle's rules name and the bundle lacks. Such a rule never applies.
+    /// Lists the tools that rules name and the bundle lacks. Such a rule never applies to it.
     fn warnings(&self) -> Vec<Remark> {
-        let Some((roles, path)) = self.roles.as_ref().zip(self.bundle.path.as_ref()) else {
-            return Vec::new();
-        };
-        let unknown = policy::unknown_tools(&self.bundle.file, roles).into_iter();
-        let warnings = unknown.map(|warning| Remark {
-            file: path.clone(),
-            line: None,
-            message: format!("{}; {}", warning.message, warning.remedy),
-        });
-        warnings.collect()
+        let mut warnings = Vec::new();
+        for source in [&self.operator, &self.bundle] {
+            if let Some((roles, path)) = self.roles.as_ref().zip(source.path.as_ref()) {
+                warnings.extend(
+                    policy::unknown_tools(&source.file, roles)
+                        .into_iter()
+                        .map(|warning| Remark {
+                            file: path.clone(),
+                            line: None,
+                            message: format!("{}; {}", warning.message, warning.remedy),
+                        }),
+                );
+            }
+        }
+        warnings
     }
 }
 

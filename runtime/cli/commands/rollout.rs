@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
-use anthill_contracts::job::budget::Usd;
+use anthill_contracts::job::budget::{Millis, Usd};
 use anthill_contracts::ports::colony::Colony;
 use anthill_contracts::ports::rollouts::{Evidence, Rollout, RolloutRequest, ShadowReport, Stage, Tally};
 use clap::{Args, Subcommand};
@@ -79,6 +79,9 @@ pub struct StartArguments {
     /// Jobs of the candidate that must end in each stage
     #[arg(long, value_name = "N", default_value_t = RolloutRequest::default().jobs)]
     jobs: u32,
+    /// How long a stage then waits for its open jobs; those that take longer count as failures
+    #[arg(long, value_name = "DURATION", default_value_t = RolloutRequest::default().wait, value_parser = super::key::time)]
+    wait: Millis,
     /// Percentage by which the cost per success may rise
     #[arg(long, value_name = "PERCENT", default_value_t = RolloutRequest::default().cost_tolerance_percent)]
     cost_tolerance: u32,
@@ -144,6 +147,7 @@ fn request(arguments: StartArguments) -> Result<RolloutRequest, UserError> {
         tenants: arguments.first.into_iter().collect(),
         steps: arguments.steps,
         jobs: arguments.jobs,
+        wait: arguments.wait,
         cost_tolerance_percent: arguments.cost_tolerance,
     })
 }

@@ -56,6 +56,16 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     if !common.quiet {
         warn_about_agents(&spec);
     }
+    if setting.has_typed_policy
+        && let (Ok(roles), Ok(policy)) = (bundles::of_job(&spec), boot::policy(&setting.config))
+    {
+        for warning in anthill_daemon::policy::unknown_tools(&policy.settings().file, &roles) {
+            notices::notice(&format!(
+                "warning: a rule of the policy cannot apply, because {}",
+                warning.message
+            ));
+        }
+    }
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
@@ -63,6 +73,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
         if asks_for_metrics {
             session.account_for_metrics();
         }
+        session.is_strict = ending.strict;
         if has_question_of_file {
             session.hint("using the goal from the job file; override it with `--goal TEXT`");
         }
@@ -128,7 +139,8 @@ pub(super) fn resume(
             None => None,
         };
         drop(jobs);
-        let session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
+        let mut session = Session::open(&setting, (audience, console), || setting.config_for(job_id)).await?;
+        session.is_strict = ending.strict;
         if asks_for_metrics {
             session.account_for_metrics();
         }

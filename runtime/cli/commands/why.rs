@@ -6,6 +6,7 @@ use anthill_contracts::ports::clock::Timestamp;
 
 use crate::call::Call;
 use crate::console::{Console, Failure};
+use crate::view::trouble;
 use crate::{boot, tables, words};
 
 /// Most characters of a value in the table of differences.
@@ -28,6 +29,7 @@ pub(super) fn tell(why: &Why, call: &Call, console: &mut Console) -> Result<u8, 
             console.line(format!("  {head:<13}  {line}"))?;
         }
     }
+    trouble::print(why.trouble.as_deref(), 14, console)?;
     Ok(0)
 }
 

@@ -11,6 +11,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -50,6 +51,8 @@ struct Report<'a> {
     billing: Billing,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     warnings: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trouble: Option<&'a Trouble>,
     score: Option<Score>,
     #[serde(skip_serializing_if = "Option::is_none")]
     effects: Option<&'a Effects>,
@@ -94,6 +97,7 @@ pub(crate) fn of(
         saved: row.saved,
         billing: row.billing,
         warnings: &row.warnings,
+        trouble: row.trouble.as_deref(),
         score: row.score.as_ref().map(Score::of),
         effects: (!effects.is_empty()).then_some(effects),
         proof: Proof {

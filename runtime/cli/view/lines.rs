@@ -31,7 +31,7 @@ pub fn events(frame: &Frame, console: &mut Console) -> Result<(), Failure> {
             "seq": frame.seq,
             "at": frame.at,
             "event": event.kind(),
-            "fields": fields,
+            "fields": super::older_names::with(fields),
         }))?;
     }
     Ok(())

@@ -8,6 +8,7 @@ use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::document::Skipped;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::model::Billing;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use serde::Serialize;
@@ -18,6 +19,7 @@ use crate::view::effects::Effects;
 use crate::view::fields::Fields;
 use crate::view::questions::OpenQuestion;
 use crate::view::score::{By, Score};
+use crate::view::trouble;
 use crate::{ledger, words};
 
 /// Most skipped or unused files that are named to people; the brief names all of them.
@@ -50,6 +52,9 @@ pub struct Summary {
     pub billing: Billing,
     /// Problems with model calls that did not fail the job.
     pub warnings: Vec<String>,
+    /// Its failed items and failed tool calls, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<Box<Trouble>>,
     /// What reuse saved.
     pub saved: Amount,
     /// How good the work was found, where anything of it was.
@@ -165,6 +170,7 @@ impl Summary {
             spent: row.spent,
             billing: row.billing,
             warnings: row.warnings.clone(),
+            trouble: row.trouble.clone(),
             saved: row.saved,
             score: row.score.as_ref().map(Score::of),
             curve: Vec::new(),
@@ -220,6 +226,7 @@ impl Summary {
                 words::amount(&self.saved)
             ))?;
         }
+        trouble::print(self.trouble.as_deref(), 8, console)?;
         for warning in &self.warnings {
             console.line(format!("  warning  {}", words::name(warning)))?;
         }
@@ -280,7 +287,9 @@ impl Summary {
             .reason
             .map_or_else(String::new, |reason| format!(" ({reason})"));
         let standing = standing(self.status, self.reason);
-        format!("{} `{}` {standing}{reason}", self.job_id, self.name)
+        let has_failures = self.status == JobStatus::Succeeded && self.trouble.is_some();
+        let failures = if has_failures { ", with failures" } else { "" };
+        format!("{} `{}` {standing}{reason}{failures}", self.job_id, self.name)
     }
 }
 

@@ -46,6 +46,9 @@ pub(super) async fn content(visit: &Visit, job: &JobRow) -> Markup {
             ("Score", score(job.score.as_ref())),
             ("Elapsed", html! { (figures::time(job.updated_at.0.saturating_sub(job.submitted_at.0))) }),
         ]))
+        @if let Some(trouble) = &job.trouble {
+            (section("Failures", html! { div.problem { @for line in trouble.lines() { p { (line) } } } }))
+        }
         (section(title, loaded(&why, |why| html! { div.card {
             (reasons(why))
             @for warning in &job.warnings { p.muted { (warning) } }

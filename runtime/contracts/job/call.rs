@@ -26,9 +26,46 @@ pub const ARGUMENTS_DEPTH_MAX: usize = 64;
 /// Maximum length of a reason or a note on a call, in characters.
 pub const NOTE_CHARS_MAX: usize = 2000;
 
+/// The result of every write in draft mode.
+pub const DRAFT_RESULT: &str = r#"{"draft":true}"#;
+
 /// Returns the blob that stores a call's arguments. Equal arguments have equal digests.
 pub fn arguments_blob(arguments: &Value) -> Blob {
     Blob::new(canonical_json(arguments).into_bytes())
+}
+
+/// Returns a digest of arguments in which equal numbers, such as `50` and `50.0`, are the same.
+pub fn normalized_digest(arguments: &Value) -> Digest {
+    arguments_blob(&normalized(arguments)).digest()
+}
+
+/// Returns the identity of a write that happens only once for each value of these arguments. `7` and `"7"` are one value.
+pub fn once_digest(tool: &str, names: &[String], arguments: &Value) -> Digest {
+    let values = names.iter().map(|name| match normalized(&arguments[name]) {
+        Value::String(text) => text,
+        other => canonical_json(&other),
+    });
+    let parts: Vec<String> = std::iter::once(tool.to_owned()).chain(values).collect();
+    Digest::of_parts(parts.iter().map(String::as_bytes))
+}
+
+fn normalized(value: &Value) -> Value {
+    match value {
+        Value::Array(items) => items.iter().map(normalized).collect(),
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name, normalized(field)))
+            .collect(),
+        // A float is displayed as its shortest decimal, without an exponent or a fraction of zero. Adding zero drops the sign of -0.
+        Value::Number(number) if number.is_f64() => {
+            let decimal = (number.as_f64().unwrap_or_default() + 0.0).to_string();
+            let whole = decimal.parse::<i64>().map(Value::from);
+            whole
+                .or_else(|_| decimal.parse::<u64>().map(Value::from))
+                .unwrap_or_else(|_| value.clone())
+        }
+        _ => value.clone(),
+    }
 }
 
 /// Returns the problem with arguments that are nested beyond [`ARGUMENTS_DEPTH_MAX`].
@@ -170,6 +207,12 @@ pub struct CallDecision {
     pub approval: Option<ApprovalTerms>,
     /// The call that this one compensates, if any.
     pub undoes: Option<ToolCallId>,
+    /// Digest of a write's arguments with their numbers normalized, if that differs from `arguments`.
+    #[serde(default)]
+    pub normalized: Option<Digest>,
+    /// Digest of the arguments that identify a write which must happen only once.
+    #[serde(default)]
+    pub once: Option<Digest>,
 }
 
 /// The terms of an approval.

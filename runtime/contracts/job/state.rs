@@ -154,6 +154,9 @@ pub struct JobState {
     /// Its origin.
     #[serde(default)]
     pub provenance: Option<Box<Provenance>>,
+    /// Whether it has ever ended, so that it may have live forks.
+    #[serde(default)]
+    pub has_ended: bool,
 }
 
 /// What a job began with: whatever is drawn by lot for one of its tasks follows from it.
@@ -366,6 +369,7 @@ impl JobState {
             waits: Waits::default(),
             choices: Vec::new(),
             provenance: None,
+            has_ended: false,
         }
     }
 
@@ -517,6 +521,7 @@ impl JobState {
         match event {
             JobEvent::WorkspaceChanged { version } if self.keeps_history || version.name == PATCH => {
                 workspace.record(version);
+                self.calls.note_edit(version.owner);
             }
             _ if !self.keeps_history => {}
             JobEvent::TaskStarted { task_id, .. } => workspace.start(*task_id),
@@ -807,6 +812,7 @@ impl JobState {
         };
         if status.is_terminal() {
             self.compensation = None;
+            self.has_ended = true;
         }
         self.retry_due |= status == JobStatus::Paused && reason.is_some_and(ReasonCode::ends_partial);
         (self.status, self.reason, self.output) = (status, reason, output);

@@ -11,6 +11,9 @@ use crate::id::{StepId, ToolCallId};
 use crate::job::budget::Amount;
 use crate::ports::model::{Billing, Counted, ModelWarning};
 
+/// The tool whose argument is the answer itself.
+pub const POST_ARTIFACT: &str = "post_artifact";
+
 /// The phase of a task that a step belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -82,8 +85,11 @@ pub struct CallDetails {
     #[serde(default)]
     pub cached: bool,
     /// The key under which the answer cache holds this step's answer.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     pub cache_key: Option<Digest>,
+    /// The message with which a call of one of the bundle's tools has failed, shortened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// Kind of step.

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::JobId;
+use crate::job::trouble::Trouble;
 use crate::ports::clock::Timestamp;
 
 /// An explanation of a job's current state.
@@ -20,6 +21,9 @@ pub struct Why {
     /// All known reasons, root cause first; once the first is resolved, the next may still block the job. Contains 1 to 16
     /// entries.
     pub reasons: Vec<Reason>,
+    /// Its failed items and failed tool calls; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<Box<Trouble>>,
 }
 
 impl Why {

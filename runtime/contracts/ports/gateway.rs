@@ -25,7 +25,7 @@ pub const CALL_BUNDLE: &str = "anthill-endpoint";
 pub struct RoleDeclaration {
     /// The name of the role, and of the bundle that holds it.
     pub name: String,
-    /// The worker's version. Jobs that are submitted from now on go only to workers of this version.
+    /// The worker's version. Unless it is a candidate, jobs that are submitted from now on go only to workers of this version.
     pub version: Option<String>,
     /// What the role does.
     pub description: Option<String>,
@@ -38,6 +38,9 @@ pub struct RoleDeclaration {
     /// Its capability card, by which nodes with `needs` find it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub card: Option<Card>,
+    /// Whether a new version is only stored, so that a rollout can try it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub candidate: bool,
 }
 
 /// A role that workers have declared.

@@ -28,6 +28,9 @@ pub struct McpServer {
     /// Whether a write that the server answers with an error is known to have changed nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub errors_have_no_effect: bool,
+    /// Whether no call depends on what the server remembers of earlier ones, so that a tenant's jobs can share a connection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stateless: bool,
 }
 
 /// How an MCP server is reached.

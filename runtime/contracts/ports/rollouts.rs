@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::{JobId, TenantId};
-use crate::job::budget::Usd;
+use crate::job::budget::{Millis, Usd};
 use crate::job::status::JobStatus;
 use crate::ports::clock::Timestamp;
 
@@ -33,6 +33,12 @@ pub struct RolloutRequest {
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
+    /// How long a stage then waits for its jobs that are still open. Those that take longer count as failures.
+    pub wait: Millis,
+}
+
+const fn default_wait() -> Millis {
+    Millis(3_600_000)
 }
 
 impl Default for RolloutRequest {
@@ -45,6 +51,7 @@ impl Default for RolloutRequest {
             steps: vec![10, 50],
             jobs: 150,
             cost_tolerance_percent: 20,
+            wait: default_wait(),
         }
     }
 }
@@ -216,7 +223,13 @@ pub struct Evidence {
 impl Evidence {
     /// The value at which a candidate is rolled back.
     pub const THRESHOLD: f64 = 100.0;
+
+    /// The value from which a rollout does not advance by itself.
+    pub const DOUBT: f64 = 20.0;
 }
+
+/// By how much the candidate's share of failures may exceed the stable version's when a rollout advances by itself.
+const FAILURES_TOLERANCE: f64 = 0.1;
 
 /// The latest rollout of a bundle.
 // Add fields only with a default: this is stored.
@@ -258,6 +271,15 @@ pub struct Rollout {
     pub by: String,
     /// Time of the start.
     pub started_at: Timestamp,
+    /// How long a stage that has its number of jobs waits for those that are still open.
+    #[serde(default = "default_wait")]
+    pub wait: Millis,
+    /// The number of jobs that the stage waits for.
+    #[serde(default)]
+    pub awaited_jobs: usize,
+    /// The latest jobs of the tenants that come first, from before the rollout.
+    #[serde(default)]
+    pub of_earlier: Tally,
 }
 
 impl Rollout {
@@ -276,6 +298,21 @@ impl Rollout {
         self.is_active() && matches!(self.stages.get(self.stage), Some(Stage::Shadow(_)))
     }
 
+    /// Whether the jobs so far fail to show that the candidate is about as good as the stable version.
+    pub fn is_in_doubt(&self) -> bool {
+        let baseline = match self.stages.get(self.stage) {
+            Some(Stage::Tenants(_)) if self.of_earlier.jobs > 0 => self.of_earlier,
+            _ => self.of_stable.plus(self.of_earlier),
+        };
+        let failed = |jobs: Tally| jobs.failures as f64 / jobs.jobs.max(1) as f64;
+        let is_worse = failed(self.of_candidate) > failed(baseline) + FAILURES_TOLERANCE;
+        is_worse
+            || self
+                .evidence
+                .iter()
+                .any(|evidence| evidence.value >= Evidence::DOUBT)
+    }
+
     /// Returns why it ended, or what it waits for.
     pub fn standing(&self) -> String {
         if !self.is_active() {
@@ -287,6 +324,13 @@ impl Rollout {
                 "all new jobs run on the candidate; to finish, point `serve.bundles.{}` at its directory, reload, and advance",
                 self.bundle
             )
+        } else if self.awaited_jobs > 0 {
+            format!(
+                "waits up to {} for {} jobs of this stage that are still open",
+                self.wait, self.awaited_jobs
+            )
+        } else if self.stage_jobs >= self.stage_jobs_needed && self.is_in_doubt() {
+            "stays in this stage, because the candidate looks worse or has too little to be compared with; wait for more jobs, advance it or abort it".to_owned()
         } else {
             format!(
                 "{} of {} jobs of the candidate have ended in this stage",

@@ -26,6 +26,7 @@ use crate::job::provenance::Provenance;
 pub use crate::job::status::JobStatus;
 use crate::job::step::{CallDetails, StepKind};
 use crate::job::task::{ReasonCode, TaskStatus};
+use crate::job::trouble::Trouble;
 use crate::knowledge::signal::{Arm, EvidenceClass, TaskScore};
 use crate::ports::calls::{CallFilter, CallRow, OpenCalls};
 use crate::ports::clock::Timestamp;
@@ -257,8 +258,28 @@ pub struct JobFilter {
     pub state: Option<JobStatus>,
     /// Only jobs older than this one, for paging.
     pub before: Option<JobId>,
+    /// Only the forks of this job. No index serves it.
+    pub forks_of: Option<JobId>,
     /// Most rows of the answer, up to 10 000; 0 means 100.
     pub rows_max: usize,
+}
+
+impl JobFilter {
+    /// Returns a filter for all forks of a job.
+    pub fn forks(parent: JobId, tenant: &TenantId) -> Self {
+        Self {
+            tenant: Some(tenant.clone()),
+            forks_of: Some(parent),
+            rows_max: usize::MAX,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the text that the JSON of a row must contain to pass `forks_of`. JSON escapes the quotes of users' text.
+    pub fn fork_text(&self) -> Option<String> {
+        self.forks_of
+            .map(|parent| format!(r#""fork":{{"parent":"{parent}""#))
+    }
 }
 
 /// Summary of a job.
@@ -331,6 +352,9 @@ pub struct JobRow {
     /// The version of its bundle, its part in a rollout, or the job that it was forked from; absent if it has none of these.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Box<Provenance>>,
+    /// Its failed items and failed tool calls; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<Box<Trouble>>,
 }
 
 impl JobRow {

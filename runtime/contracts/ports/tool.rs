@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use schemars::JsonSchema;
@@ -111,6 +112,78 @@ pub struct OwnTool {
     /// How to undo a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Undo>,
+    /// Which of its calls count as the same write.
+    #[serde(default, skip_serializing_if = "Repeats::is_default")]
+    pub repeats: Repeats,
+    /// What its result looks like if the call succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub success: Option<Success>,
+}
+
+/// Which calls of a tool count as the same write.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Repeats {
+    /// A model's equal calls, unless another write or an edit came between them.
+    #[default]
+    Equal,
+    /// None of one attempt and round.
+    Allowed,
+    /// All calls of a job and its live forks that agree in these arguments.
+    Once(Vec<String>),
+}
+
+impl Repeats {
+    /// Returns the setting of a tool's `repeatable` and `once`, or the problem with them.
+    pub fn of(is_repeatable: bool, once: &[String], tool: &OwnTool) -> Result<Self, String> {
+        let properties = tool.arguments["properties"].as_object();
+        let unknown = once
+            .iter()
+            .find(|name| properties.is_some_and(|known| !known.contains_key(*name)));
+        match (is_repeatable, once.is_empty(), unknown) {
+            (false, true, _) => Ok(Self::Equal),
+            _ if !tool.effect.writes() => {
+                Err("`repeatable` and `once` apply only to a tool that writes".to_owned())
+            }
+            (true, true, _) => Ok(Self::Allowed),
+            (true, false, _) => Err("a tool cannot have both `repeatable` and `once`".to_owned()),
+            (false, false, Some(name)) => Err(format!(
+                "`once` lists `{name}`, which is not one of the arguments"
+            )),
+            (false, false, None) => Ok(Self::Once(once.to_vec())),
+        }
+    }
+
+    /// Whether it is the default.
+    pub const fn is_default(&self) -> bool {
+        matches!(self, Self::Equal)
+    }
+}
+
+/// A condition on the JSON result of a call, for receivers that report a failure with the status of a success.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Success {
+    /// JSON pointer to a value of the result, such as `/ok`.
+    pub at: String,
+    /// The value of a success. `false` also matches `null`, an empty list and no value. If omitted, any other value matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub is: Option<Value>,
+}
+
+impl Success {
+    /// Returns whether a result is that of a success; `None` if it does not say.
+    pub fn holds(&self, text: &str) -> Option<bool> {
+        let result: Value = serde_json::from_str(text).ok()?;
+        let is_no = |value: &Value| {
+            matches!(value, Value::Null | Value::Bool(false)) || value.as_array().is_some_and(Vec::is_empty)
+        };
+        match (&self.is, result.pointer(&self.at)) {
+            (Some(Value::Bool(false)), found) => Some(found.is_none_or(is_no)),
+            (Some(wanted), found) => found.map(|found| found == wanted),
+            (None, found) => found.map(|found| !is_no(found)),
+        }
+    }
 }
 
 /// How the idempotency key reaches a tool and its probe.
@@ -189,8 +262,15 @@ pub enum WriteOutcome {
     Done(String),
     /// The receiver rejected this send, or the probe found no trace of the write.
     NoEffect(String),
-    /// This send did not reach the receiver, or was turned away unprocessed; another one may succeed.
+    /// This send did not reach the receiver; another one may succeed.
     NotSent(String),
+    /// The receiver has done nothing, and asks for another try later.
+    Later {
+        /// Its response.
+        detail: String,
+        /// The wait that it asks for.
+        wait: Option<Duration>,
+    },
     /// Nothing is known: a timeout, a lost response, a server error, a crash.
     Unknown(String),
     /// Nothing was started, and nothing can be until a person fixes this, such as a missing secret.
@@ -255,6 +335,9 @@ pub struct HttpCall {
     /// Its method.
     #[serde(default, skip_serializing_if = "HttpMethod::is_get")]
     pub method: HttpMethod,
+    /// Whether the body of a write is a form, and not JSON.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub form: bool,
 }
 
 impl OwnTool {
@@ -270,6 +353,8 @@ impl OwnTool {
             key: None,
             probe: None,
             undo: None,
+            repeats: Repeats::Equal,
+            success: None,
         }
     }
 

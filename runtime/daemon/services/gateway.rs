@@ -155,6 +155,11 @@ impl Gateway for Desk {
         Box::pin(async move {
             check("name", is_name(&role.name), "1 to 63 of a-z, 0-9, - and _")?;
             check_version(role.version.as_deref())?;
+            check(
+                "candidate",
+                role.version.is_some() || !role.candidate,
+                "a `version` with it",
+            )?;
             let is_known = |output: &String| ["text", "json"].contains(&output.as_str());
             check(
                 "output",

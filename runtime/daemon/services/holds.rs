@@ -39,6 +39,7 @@ mod sync;
 
 pub(crate) use names::NameCheckedHolds;
 use sync::Applied;
+pub(crate) use sync::stored_holds;
 
 /// What the service stands on.
 pub struct HoldServiceArguments {

@@ -38,6 +38,7 @@ mod outcomes;
 mod record;
 mod rollback;
 mod shadows;
+mod stages;
 
 /// Maximum number of attempts to change a row that other nodes are changing too.
 const ATTEMPTS_MAX: usize = 64;
@@ -108,8 +109,13 @@ impl Rollouts {
         Ok(rollouts)
     }
 
-    /// Withdraws what rolled-back versions have taught this node, for as long as it runs.
+    /// Does this node's part in rollouts, for as long as it runs.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::join!(self.keep_withdrawing(), self.keep_advancing());
+    }
+
+    /// Withdraws what rolled-back versions have taught this node.
+    async fn keep_withdrawing(&self) {
         let mut done = BTreeSet::new();
         loop {
             let due: Vec<Digest> = lock(&self.records)

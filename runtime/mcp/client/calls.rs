@@ -128,7 +128,7 @@ fn failed(connection: &Connection, error: &ServiceError) -> WriteOutcome {
             "sent neither a result nor progress for {} s, which is its `silence_seconds_max`",
             timeout.as_secs()
         ))),
-        error => WriteOutcome::Unknown(reporter.error("failed during the call", error)),
+        error => reporter.outcome("failed during the call", error, WriteOutcome::Unknown),
     }
 }
 
@@ -174,6 +174,7 @@ pub(super) fn describe(outcome: WriteOutcome) -> String {
         | WriteOutcome::NoEffect(text)
         | WriteOutcome::NotSent(text)
         | WriteOutcome::Unknown(text)
+        | WriteOutcome::Later { detail: text, .. }
         | WriteOutcome::Asks(text) => text,
     }
 }

@@ -13,21 +13,19 @@ use anthill_contracts::ports::mcp::{ListedTool, McpServer};
 use anthill_contracts::ports::program::ProgramFiles;
 use anthill_contracts::ports::tool::{WriteOutcome, canonical_json};
 use anthill_text::redact::{Redactor, is_secret};
-use rmcp::ServiceError;
 use rmcp::model::PaginatedRequestParams;
 use rmcp::model::{
     ClientCapabilities, ClientConfig, Implementation, ProgressNotificationParam, ProtocolVersion,
 };
-use rmcp::service::ClientInitializeError;
 use rmcp::service::{
     ClientCacheConfig, ClientLifecycleMode, ClientServiceExt as _, NotificationContext, RunningService,
 };
 use rmcp::transport::StreamableHttpClientTransport;
-use rmcp::transport::streamable_http_client::StreamableHttpError;
 use rmcp::{ClientHandler, Peer, RoleClient};
 use serde_json::{Value, json};
 
 use super::Ports;
+use super::http::{Refusal, SessionClient, cause, refusal};
 use super::launch::{Launched, blocked, launch};
 use super::pipes::{Pipes, Symptom};
 
@@ -59,12 +57,14 @@ pub(super) struct Connection {
     clock: SystemClock,
     /// The latest list, and when it was requested.
     tools: Mutex<Option<(Duration, Tools)>>,
+    /// Whether the server may remember earlier calls: it is a process of this connection, or has named a session.
+    has_session: Arc<AtomicBool>,
 }
 
 /// Describes what a server did, without the secrets that it was given.
 #[derive(Clone)]
 pub(super) struct Reporter {
-    name: String,
+    server: Arc<McpServer>,
     symptom: Symptom,
     redactor: Arc<Redactor>,
 }
@@ -79,13 +79,35 @@ impl Reporter {
         let symptom = self.symptom.get().map(|symptom| format!("; {symptom}"));
         self.redact(&format!(
             "the MCP server `{}` {what}{}",
-            self.name,
+            self.server.name,
             symptom.unwrap_or_default()
         ))
     }
 
+    /// Returns the outcome of a request that ended with an error. `otherwise` makes it unless the server has refused the request.
+    pub(super) fn outcome(
+        &self,
+        what: &str,
+        error: &(dyn Error + 'static),
+        otherwise: fn(String) -> WriteOutcome,
+    ) -> WriteOutcome {
+        let detail = self.error(what, error);
+        match refusal(error) {
+            Some(Refusal::Later(wait)) => WriteOutcome::Later { detail, wait },
+            Some(Refusal::SessionEnded) => WriteOutcome::NotSent(detail),
+            Some(Refusal::Unauthorized) => self.unauthorized(),
+            Some(Refusal::Final) => WriteOutcome::NoEffect(detail),
+            None => otherwise(detail),
+        }
+    }
+
+    fn unauthorized(&self) -> WriteOutcome {
+        let problem = "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`; OAuth is not supported";
+        blocked(&self.server, ReasonCode::SecretMissing, problem)
+    }
+
     /// Describes an error of the protocol or the transport.
-    pub(super) fn error(&self, what: &str, error: &(dyn Error + 'static)) -> String {
+    fn error(&self, what: &str, error: &(dyn Error + 'static)) -> String {
         if self
             .symptom
             .get()
@@ -112,7 +134,7 @@ impl ClientHandler for Handler {
 
     async fn on_progress(&self, report: ProgressNotificationParam, _: NotificationContext<RoleClient>) {
         let (server, text) = (
-            &self.reporter.name,
+            &self.reporter.server.name,
             report.message.map(|text| self.reporter.redact(&text)),
         );
         tracing::debug!(
@@ -144,7 +166,7 @@ impl Connection {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
         let reporter = Reporter {
-            name: server.name.clone(),
+            server: Arc::new(server.clone()),
             symptom: Symptom::default(),
             redactor: Arc::new(Redactor::new(secrets.clone())),
         };
@@ -156,6 +178,7 @@ impl Connection {
             preferred_versions: vec![ProtocolVersion::V_2026_07_28],
             legacy_version: Some(ProtocolVersion::V_2025_11_25),
         };
+        let has_session = Arc::new(AtomicBool::new(matches!(launched, Launched::Process(_))));
         let handshake = async {
             match launched {
                 Launched::Process(process) => {
@@ -164,21 +187,22 @@ impl Connection {
                     handler.serve_with_lifecycle(pipes, lifecycle).await
                 }
                 Launched::Endpoint(client, config) => {
+                    let has_session = Arc::clone(&has_session);
+                    let client = SessionClient { client, has_session };
                     let transport = StreamableHttpClientTransport::with_client(client, *config);
                     handler.serve_with_lifecycle(transport, lifecycle).await
                 }
             }
         };
         let service = match tokio::time::timeout(HANDSHAKE_MAX, Box::pin(handshake)).await {
-            Ok(Ok(service)) => Ok(service),
-            Ok(Err(error)) if error.is_authorization_required() || cause(&error).contains("HTTP 401") => {
-                let problem = "rejected the credentials: send a valid token in `headers`, as in `Bearer ${NAME}`; OAuth is not supported";
-                return Err(blocked(server, ReasonCode::SecretMissing, problem));
+            Ok(Ok(service)) => service,
+            Ok(Err(error)) if error.is_authorization_required() => return Err(reporter.unauthorized()),
+            Ok(Err(error)) => return Err(reporter.outcome("is unavailable", &error, WriteOutcome::NotSent)),
+            Err(_) => {
+                let what = format!("did not start within {} s", HANDSHAKE_MAX.as_secs());
+                return Err(WriteOutcome::NotSent(reporter.failure(&what)));
             }
-            Ok(Err(error)) => Err(reporter.error("is unavailable", &error)),
-            Err(_) => Err(reporter.failure(&format!("did not start within {} s", HANDSHAKE_MAX.as_secs()))),
         };
-        let service = service.map_err(WriteOutcome::NotSent)?;
         service
             .set_response_cache_config(ClientCacheConfig::disabled())
             .await;
@@ -189,11 +213,16 @@ impl Connection {
             credentials: Redactor::new(secrets.filter(|(name, value)| is_secret(name, value))),
             clock: SystemClock::new(),
             tools: Mutex::default(),
+            has_session,
         })
     }
 
     pub(super) fn peer(&self) -> &Peer<RoleClient> {
         self.service.peer()
+    }
+
+    pub(super) fn has_session(&self) -> bool {
+        self.has_session.load(Ordering::Relaxed)
     }
 
     /// Makes the next call list the tools again, which also tests the connection.
@@ -235,7 +264,8 @@ impl Connection {
             let page = tokio::time::timeout(self.silence_max, self.service.list_tools(params)).await;
             let page = page.map_err(|_| failed("did not list its tools in time"))?;
             let page = page.map_err(|error| {
-                WriteOutcome::NotSent(self.reporter.error("did not list its tools", &error))
+                self.reporter
+                    .outcome("did not list its tools", &error, WriteOutcome::NotSent)
             })?;
             for tool in page.tools {
                 let schema = serde_json::to_string(&tool.input_schema).unwrap_or_default();
@@ -258,25 +288,5 @@ impl Connection {
             }
         }
         Err(failed("lists too many tools"))
-    }
-}
-
-/// Returns the cause of an error. Those of rmcp's transports hide theirs behind the names of types.
-fn cause(error: &(dyn Error + 'static)) -> String {
-    if let Some(ClientInitializeError::LegacyFallbackFailed { fallback, .. }) = error.downcast_ref() {
-        return cause(&**fallback);
-    }
-    if let Some(ClientInitializeError::TransportError { error, .. }) = error.downcast_ref() {
-        return cause(&*error.error);
-    }
-    if let Some(ServiceError::TransportSend(error)) = error.downcast_ref() {
-        return cause(&*error.error);
-    }
-    match error.downcast_ref::<StreamableHttpError<reqwest::Error>>() {
-        Some(StreamableHttpError::Client(error)) => {
-            let chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-            chain.last().map(ToString::to_string).unwrap_or_default()
-        }
-        _ => error.to_string(),
     }
 }

@@ -75,6 +75,7 @@ fn entry(fields: &Value) -> Option<Entry> {
             .filter(|tokens| *tokens > 0)
     };
     Some(Entry {
+        changes: BTreeMap::new(),
         price: PriceConfig {
             usd_per_million_in: (*input)?,
             usd_per_million_out: (*output)?,

@@ -20,9 +20,12 @@ pub struct PriceTable {
 }
 
 /// One model of a table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) price: PriceConfig,
+    /// Announced prices, by their first day in UTC.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) changes: BTreeMap<String, PriceConfig>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) context_tokens: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -62,6 +65,17 @@ impl PriceTable {
             ..=FORMAT => Ok(serde_json::from_str(json)?),
             newer => Err(TableError::TooNew(newer)),
         }
+    }
+
+    /// Returns a model's entry, its price at a time, and the day on which that price was known to hold.
+    pub(super) fn find(&self, name: &str, now: &str) -> Option<(&Entry, PriceConfig, &str)> {
+        let entry = self.models.get(name)?;
+        Some(
+            match entry.changes.iter().rfind(|(start, _)| start.as_str() <= now) {
+                Some((start, price)) => (entry, *price, start.max(&self.date)),
+                None => (entry, entry.price, &self.date),
+            },
+        )
     }
 
     /// Returns the number of its models.

@@ -1,6 +1,7 @@
 //! Price tables: import, the stored format, precedence, and the built-in one.
 
 use anthill_contracts::id::ModelName;
+use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{Price, Rates};
 use serde_json::{Value, json};
 
@@ -144,7 +145,7 @@ fn the_configuration_precedes_the_newer_table_and_that_the_older() {
     let (exact, all) = (known.as_str(), &*format!("{}/*", model.provider()));
     let imported = |date: &str| {
         let mut table = PriceTable::parse(FORMAT_1).expect("format 1");
-        table.models.insert(known.clone(), table.models["p/m"]);
+        table.models.insert(known.clone(), table.models["p/m"].clone());
         table.date = date.to_owned();
         table
     };
@@ -226,4 +227,31 @@ fn the_built_in_table_is_plausible() {
             .into_keys()
             .collect::<Vec<_>>()
     );
+}
+
+#[test]
+fn a_price_changes_on_its_day_and_a_dated_name_has_that_of_its_model() {
+    const NEW_YEAR_2027: u64 = 1_798_761_600_000;
+    let catalog = Catalog::default();
+    let input = |name: &str, now: u64| {
+        let price = catalog
+            .facts_at(&name.parse().expect("a name"), Timestamp(now))
+            .price;
+        price.map(|price| price.usd_per_million_in.0)
+    };
+    let flash = "gemini/gemini-3.8-flash";
+    let imported = json!({ "format": 1, "date": "2026-12-31", "models": { flash: { "price": { "usd_per_million_in": 0.7, "usd_per_million_out": 3.0 } } } });
+    assert_eq!(input(flash, NEW_YEAR_2027 - 1), Some(750_000));
+    catalog.import(PriceTable::parse(&imported.to_string()).ok());
+    assert_eq!(input(flash, NEW_YEAR_2027 - 1), Some(700_000));
+    assert_eq!(input(flash, NEW_YEAR_2027), Some(1_500_000));
+    for (name, expected) in [
+        ("openai/gpt-5.5-2026-04-23", Some(5_000_000)),
+        ("anthropic/claude-opus-5-6-20261201", Some(4_000_000)),
+        ("openai/gpt-4o-2024-05-13", Some(5_000_000)),
+        ("openai/gpt-4o-2024-08-06", Some(2_500_000)),
+        ("openai/gpt-5.5-turbo", None),
+    ] {
+        assert_eq!(input(name, 0), expected, "{name}");
+    }
 }

@@ -6,10 +6,10 @@
 //! would be left of it is one multiplication.
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use anthill_contracts::ports::clock::{Clock, Timestamp};
-use reqwest::header::{HeaderMap, RETRY_AFTER};
+use anthill_contracts::ports::clock::Clock;
+use reqwest::header::HeaderMap;
 
 use crate::config::ProviderConfig;
 
@@ -52,26 +52,7 @@ impl Backoff {
 
 /// What a provider asks for, in any of the forms in use; nothing where the header is absent or makes no sense.
 pub(crate) fn retry_after(headers: &HeaderMap, clock: &Arc<dyn Clock>) -> Option<Duration> {
-    let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let ms = text("retry-after-ms").and_then(|ms| ms.trim().parse::<f64>().ok());
-    if let Some(ms) = ms {
-        return seconds(ms / 1000.0);
-    }
-    let value = text(RETRY_AFTER.as_str())?.trim();
-    match value.parse::<f64>() {
-        Ok(count) => seconds(count),
-        Err(_) => until(value, clock.now()),
-    }
-}
-
-fn seconds(count: f64) -> Option<Duration> {
-    Duration::try_from_secs_f64(count).ok()
-}
-
-fn until(date: &str, now: Timestamp) -> Option<Duration> {
-    let then = httpdate::parse_http_date(date).ok()?;
-    let since_epoch = then.duration_since(UNIX_EPOCH).ok()?;
-    Some(since_epoch.saturating_sub(Duration::from_millis(now.0)))
+    anthill_text::retry_after::asked(|name| headers.get(name)?.to_str().ok(), clock.now())
 }
 
 #[cfg(test)]

@@ -25,6 +25,9 @@ fn course(seed: u64, request: &RolloutRequest) -> Course {
         evidence: Vec::new(),
         by: String::new(),
         started_at: Timestamp(0),
+        wait: request.wait,
+        awaited_jobs: 0,
+        of_earlier: Tally::default(),
     })
 }
 
@@ -204,12 +207,62 @@ fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
     course.observe(id(1), trial, job);
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (1, 1));
     course.observe(id(2), trial, job);
+    course.close(vec![id(2), id(4)], Timestamp(0));
+    course.conclude();
+    assert_eq!((course.rollout.stage, course.rollout.awaited_jobs), (1, 1));
+    course.observe(id(4), trial, job);
+    course.conclude();
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (2, 0));
-    assert_eq!(course.assign(id(3), &first), (true, None));
+    assert_eq!(course.assign(id(3), &first), (true, Some(trial)));
     let drawn = (0..10_000)
         .filter(|number| course.assign(id(*number), &other).0)
         .count();
     assert!((900..1100).contains(&drawn), "{drawn}");
+}
+
+#[test]
+fn the_first_tenants_are_compared_with_their_earlier_jobs() {
+    let first: TenantId = "first".parse().expect("a name");
+    let request = RolloutRequest {
+        tenants: [first.clone()].into(),
+        ..RolloutRequest::default()
+    };
+    // Earlier jobs and their failures, the candidate's failures in ten, and the result.
+    for (jobs, failures, failing, expected) in [
+        (0, 0, 10, (RolloutState::Active, 0)),
+        (0, 0, 0, (RolloutState::Active, 1)),
+        (50, 5, 10, (RolloutState::RolledBack, 0)),
+        (50, 20, 4, (RolloutState::Active, 1)),
+    ] {
+        let mut course = course(1, &request);
+        course.rollout.of_earlier = Tally {
+            jobs,
+            failures,
+            ..Tally::default()
+        };
+        for number in 0..150 {
+            let job_id = JobId::new(number, 0);
+            let failures = u64::from(number * 3 % 10 < failing);
+            if let Some(trial) = course.assign(job_id, &first).1 {
+                course.observe(
+                    job_id,
+                    trial,
+                    Tally {
+                        jobs: 1,
+                        failures,
+                        ..Tally::default()
+                    },
+                );
+            }
+        }
+        course.close(Vec::new(), Timestamp(0));
+        course.conclude();
+        assert_eq!(
+            (course.rollout.state, course.rollout.stage),
+            expected,
+            "{jobs}, {failing}"
+        );
+    }
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl ReadModels for PgStore {
             // The server plans each statement for its parameters, so the conditions on NULL cost nothing.
             let sql = "SELECT summary FROM anthill.journals
                        WHERE summary IS NOT NULL AND ($1 IS NULL OR tenant = $1) AND ($2 IS NULL OR status = $2)
-                           AND ($3 IS NULL OR job_id < $3)
+                           AND ($3 IS NULL OR job_id < $3) AND ($5::text IS NULL OR strpos(summary, $5) > 0)
                        ORDER BY job_id DESC LIMIT $4";
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
             let (status, before) = (
@@ -134,7 +134,13 @@ impl ReadModels for PgStore {
             self.read(
                 Scope::Tenant,
                 sql,
-                &[&tenant, &status, &before, &bigint(jobs_max(&filter))],
+                &[
+                    &tenant,
+                    &status,
+                    &before,
+                    &bigint(jobs_max(&filter)),
+                    &filter.fork_text(),
+                ],
             )
             .await
         })

@@ -94,3 +94,24 @@ fn a_bundle_has_lower_limits() {
         assert_eq!(flaws(&text, Author::Operator), [""; 0]);
     }
 }
+
+#[test]
+fn a_rule_covers_a_tool_by_every_name_that_grants_it() {
+    for (name, covered, other) in [
+        ("mcp__shop", "mcp__shop__pay", "mcp__shopping__pay"),
+        ("mcp__shop__*", "mcp__shop__pay", "mcp__crm__pay"),
+        ("my.shop/*", "mcp__my_shop__pay", "pay"),
+        ("shop/pay", "mcp__shop__pay", "mcp__shop__payout"),
+        ("Bash", "bash", "grep"),
+        ("Edit", "write_file", "read_file"),
+        ("Skill", "run_skill_script", "bash"),
+        ("search", "search", "grep"),
+    ] {
+        let text = format!("[[rules]]\nname = \"r\"\ntools = [\"{name}\"]\ndecision = \"deny\"\n");
+        let file = PolicyFile::parse(&text, Author::Operator).expect("a valid policy");
+        assert!(
+            file.rules[0].covers(covered) && !file.rules[0].covers(other),
+            "{name}"
+        );
+    }
+}

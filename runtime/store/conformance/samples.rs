@@ -370,6 +370,8 @@ pub fn call(task_id: TaskId, seq: u32) -> CallDecision {
             expires_at: Timestamp(1_700_000_002_000),
         }),
         undoes: None,
+        normalized: None,
+        once: None,
     }
 }
 

@@ -116,6 +116,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 9.
 ",
+    "
+    -- Frames may have event format 10, and tools may have `once`, `repeatable`, `success` and `form`.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

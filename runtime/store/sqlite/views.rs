@@ -282,6 +282,7 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
     };
     let sql = format!(
         "SELECT row FROM jobs WHERE {of_state} AND job_id < ?3 AND (?1 IS NULL OR tenant = ?1)
+             AND (?5 IS NULL OR instr(row, ?5) > 0)
          ORDER BY job_id DESC LIMIT ?4"
     );
     let mut statement = conn.prepare_cached(&sql)?;
@@ -292,7 +293,8 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
         filter.tenant.as_ref().map(TenantId::as_str),
         status,
         before,
-        rows_max
+        rows_max,
+        filter.fork_text()
     ];
     statement.query_map(wanted, |row| parse(row, 0))?.collect()
 }

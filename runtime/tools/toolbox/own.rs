@@ -36,6 +36,9 @@ pub const RESULT_BYTES_MAX: usize = 1024 * 1024;
 /// Most characters of what a tool says of its failure.
 const FAILURE_CHARS_MAX: usize = 2000;
 
+/// Most tries of a read whose receiver answers "not now".
+const READ_TRIES_MAX: u32 = 5;
+
 /// Maximum number of cached validators.
 const VALIDATORS_MAX: usize = 256;
 
@@ -116,7 +119,15 @@ impl OwnToolRunner {
                     let asked = (args, context.span);
                     self.pages.read(page, asked, &self.ports.vault).await
                 }
-                ToolRun::Mcp(call) => read_from(self.call_server(context, tool, call, args).await),
+                ToolRun::Mcp(call) => {
+                    let mut patience = Patience::new(call.server.seconds_max);
+                    loop {
+                        match self.call_server(context, tool, call, args).await {
+                            WriteOutcome::Later { wait, .. } if patience.waits(wait).await => {}
+                            outcome => break read_from(outcome),
+                        }
+                    }
+                }
                 ToolRun::ApplyPatch(_) => Err(ToolOutput::failure("it only writes")),
                 ToolRun::SkillText(texts) => skills::read(texts, args),
                 ToolRun::SkillScript(shell) => skills::run(&self.ports.programs, shell, context, args).await,
@@ -127,6 +138,15 @@ impl OwnToolRunner {
         let text = ended
             .map_err(|_| ToolOutput::unknown(late(name, seconds)))?
             .map_err(|output| told_of(name, output))?;
+        if tool
+            .success
+            .as_ref()
+            .is_some_and(|success| success.holds(&text) != Some(true))
+        {
+            return Err(ToolOutput::failure(beginning_of_failure(&format!(
+                "its result is no success: {text}"
+            ))));
+        }
         let Some(schema) = &tool.result else {
             return Ok(text);
         };
@@ -188,13 +208,46 @@ impl OwnToolRunner {
     }
 }
 
+/// The waits of a read whose receiver answers "not now". They end before the tool's timeout.
+struct Patience {
+    left: Duration,
+    tries: u32,
+}
+
+impl Patience {
+    fn new(seconds_max: u32) -> Self {
+        Self {
+            left: Duration::from_secs(seconds_max.into()).saturating_sub(Duration::from_secs(1)),
+            tries: 0,
+        }
+    }
+
+    /// Waits as asked, or with a backoff. Returns false if the read has to fail instead.
+    async fn waits(&mut self, asked: Option<Duration>) -> bool {
+        let wait = asked.unwrap_or(Duration::from_millis(250) * (1 << self.tries));
+        self.tries += 1;
+        let Some(left) = self
+            .left
+            .checked_sub(wait)
+            .filter(|_| self.tries < READ_TRIES_MAX)
+        else {
+            return false;
+        };
+        self.left = left;
+        tokio::time::sleep(wait).await;
+        true
+    }
+}
+
 /// Returns the outcome of a call to an MCP server as that of a read.
 fn read_from(outcome: WriteOutcome) -> Result<String, ToolOutput> {
     Err(match outcome {
         WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => too_long(),
         WriteOutcome::Done(text) => return Ok(text),
         WriteOutcome::NoEffect(text) => ToolOutput::failure(text),
-        WriteOutcome::NotSent(text) | WriteOutcome::Unknown(text) => ToolOutput::unknown(text),
+        WriteOutcome::NotSent(text)
+        | WriteOutcome::Unknown(text)
+        | WriteOutcome::Later { detail: text, .. } => ToolOutput::unknown(text),
         WriteOutcome::Blocked(failure) => ToolOutput::not_begun(failure),
         WriteOutcome::Asks(question) => ToolOutput {
             question: Some(question.clone()),

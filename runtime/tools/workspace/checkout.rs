@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anthill_contracts::ports::workspace::WorkDirectory;
 
 use super::disk::Directory;
-use super::scan::{Seen, look, scan};
+use super::scan::{Seen, keep_moved, look, scan};
 use super::tree::{Changes, Tree};
 
 /// A directory with the state in which it was last written or read.
@@ -47,7 +47,8 @@ impl Checkout {
 
     /// Returns what has changed since the last write.
     pub(crate) fn read(&mut self) -> Result<Changes, String> {
-        let seen = scan(self.path(), &self.seen, &|_, _| true)?;
+        let mut seen = scan(self.path(), &self.seen, &|_, _| true)?;
+        keep_moved(self.path(), &self.seen, &mut seen).map_err(|error| error.to_string())?;
         Ok(std::mem::replace(&mut self.seen, seen)
             .tree
             .changes_to(&self.seen.tree))

@@ -1,6 +1,6 @@
 //! Reads a directory into a tree. As in git, ignore rules apply only to files that the tree does not have yet.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -20,6 +20,9 @@ static ALWAYS_IGNORED: LazyLock<Gitignore> = LazyLock::new(|| {
                  node_modules .anthill anthill-out __pycache__ .pytest_cache .mypy_cache .ruff_cache .DS_Store";
     rules(names.split(' '))
 });
+
+/// Most names that are searched for files that have moved.
+const SEARCHED_MAX: usize = 200_000;
 
 /// The metadata by which an unchanged file is recognized without reading it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +74,66 @@ pub(crate) fn scan(
     let root = Directory::open(root).map_err(|error| format!("expected a directory: {error}"))?;
     scan.directory(&root, "")?;
     Ok(scan.found)
+}
+
+/// Adds the ignored files to `after` that are files which `before` had elsewhere. Otherwise such a move would be a deletion.
+pub(super) fn keep_moved(root: &Path, before: &Seen, after: &mut Seen) -> io::Result<()> {
+    let is_gone = |path: &&Arc<str>| !after.tree.0.contains_key(*path);
+    let mut gone: Vec<&Arc<str>> = before.stamps.keys().filter(is_gone).collect();
+    // What has moved to a place that is not ignored is found already.
+    let inodes: BTreeSet<i128> = after.stamps.values().map(|stamp| stamp.inode).collect();
+    gone.retain(|path| {
+        !inodes.contains(&before.stamps[*path].inode)
+            || !after
+                .tree
+                .0
+                .values()
+                .any(|entry| Some(entry) == before.tree.0.get(*path))
+    });
+    let latest = before
+        .stamps
+        .values()
+        .map(|stamp| stamp.changed)
+        .max()
+        .unwrap_or_default();
+    let root = Directory::open(root)?;
+    let mut open = VecDeque::from([String::new()]);
+    let mut visited = 0;
+    while let Some(prefix) = open
+        .pop_front()
+        .filter(|_| !gone.is_empty() && visited < SEARCHED_MAX)
+    {
+        let inside = format!("{prefix}.");
+        let Ok((directory, _)) = root.parent(&inside) else {
+            continue;
+        };
+        for name in names(&directory)?.iter().filter(|name| !is_git(name)) {
+            let path = format!("{prefix}{name}");
+            let (kind, stamp) = look(&directory, name)?;
+            visited += 1;
+            if kind.is_dir() {
+                open.push_back(path + "/");
+                continue;
+            }
+            if !kind.is_file() || after.tree.0.contains_key(&*path) {
+                continue;
+            }
+            let is_source = |old: &&Arc<str>| {
+                let known = before.stamps[*old];
+                let is_renamed = known.inode == stamp.inode;
+                let may_be_equal = known.length == stamp.length
+                    && (is_renamed || stamp.length > 0 && stamp.changed >= latest);
+                (is_renamed && old.rsplit('/').next() == Some(name))
+                    || (may_be_equal && directory.read(name).ok().as_ref() == before.tree.0.get(*old))
+            };
+            if let Some(source) = gone.iter().position(is_source) {
+                gone.swap_remove(source);
+                after.tree.0.insert(path.as_str().into(), directory.read(name)?);
+                after.stamps.insert(path.into(), stamp);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the type and the stamp of a name, without following a link.
@@ -161,7 +224,7 @@ fn rules_of(file: Option<&Arc<Entry>>) -> Gitignore {
 }
 
 /// Returns the names in a directory that are UTF-8.
-fn names(directory: &Directory) -> io::Result<Vec<String>> {
+pub(super) fn names(directory: &Directory) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in Dir::read_from(&directory.0)? {
         let name = entry?.file_name().to_str().map(str::to_owned);

@@ -262,3 +262,47 @@ fn applying_follows_no_link() {
     ));
     assert_eq!(read(outside.path()), Tree::default());
 }
+
+#[test]
+fn a_file_that_moves_to_an_ignored_place_is_kept() {
+    let files = [
+        (".gitignore", "data/\n"),
+        ("a.csv", "a"),
+        ("b.csv", "b"),
+        ("c.csv", "c"),
+        ("logs/d.csv", "d"),
+    ];
+    let mut checkout = checkout(&tree(&files));
+    let script =
+        "mkdir data && mv a.csv logs data/ && cp b.csv data/e.csv && rm b.csv c.csv && echo build > data/out";
+    let status = Command::new("sh")
+        .args(["-c", script])
+        .current_dir(checkout.path())
+        .status();
+    assert!(status.expect("a shell").success());
+    let changes = checkout.read().expect("a scan");
+    let added: Vec<&str> = changes
+        .iter()
+        .filter(|(_, entry)| entry.is_some())
+        .map(|(path, _)| &**path)
+        .collect();
+    assert_eq!(added, ["data/a.csv", "data/e.csv", "data/logs/d.csv"]);
+}
+
+#[test]
+fn nothing_is_removed_if_an_ignored_file_is_in_the_way() {
+    let old = tree(&[("lib/a.py", "a"), ("top.py", "t")]);
+    let new = tree(&[("core/a.py", "a"), ("lib", "moved")]);
+    let project = checkout(&old);
+    let cache = project.path().join("lib/__pycache__");
+    fs::create_dir(&cache).expect("a directory");
+    let refused = apply(project.path(), &old, old.changes_to(&new));
+    assert!(
+        format!("{refused:?}").contains("Untouched(\"`lib`: `lib/__pycache__` is in the way"),
+        "{refused:?}"
+    );
+    assert_eq!(read(project.path()), old);
+    fs::remove_dir(&cache).expect("it is empty");
+    apply(project.path(), &old, old.changes_to(&new)).expect("nothing is in the way");
+    assert_eq!(read(project.path()), new);
+}

@@ -39,6 +39,15 @@ fn concerned(job: &JobState, choice: &Choice) -> Vec<usize> {
 /// Returns the score of a choice: for a node the mean of its tasks, and for a job that of its last one, or 0 if it has failed.
 pub(super) fn score(job: &JobState, choice: &Choice) -> Option<u16> {
     let nodes = concerned(job, choice);
+    // Work that was reused shows neither how well a choice does nor what it costs.
+    let is_reused = |task_id: &TaskId| {
+        let task = &job.tasks[task_id];
+        let mut details = task.steps.iter().filter_map(|step| step.details.as_ref());
+        task.reused.is_some() || details.any(|details| details.cached)
+    };
+    if tasks_of(job, &with_parts(job, &nodes)).iter().any(is_reused) {
+        return None;
+    }
     let scores: Vec<u32> = tasks_of(job, &nodes)
         .into_iter()
         .filter_map(|task_id| score_of_task(job, task_id))
@@ -88,28 +97,23 @@ fn score_of_task(job: &JobState, task_id: TaskId) -> Option<u32> {
     }
 }
 
+/// Returns these nodes with their attempts and subtasks.
+fn with_parts(job: &JobState, nodes: &[usize]) -> Vec<usize> {
+    let is_owned = |node: &PlanNode| {
+        let owner = node.within.as_ref().and_then(|owner| job.node_index(owner));
+        node.part.is_some() && owner.is_some_and(|owner| nodes.contains(&owner))
+    };
+    with_subtasks(job, [nodes.to_vec(), nodes_where(job, is_owned)].concat())
+}
+
 /// Returns the tokens of a choice: those of the job, or the mean of a node's tasks with their attempts and subtasks.
 pub(super) fn spent(job: &JobState, choice: &Choice) -> Spent {
     let nodes = concerned(job, choice);
-    let is_owned = |node: &PlanNode| {
-        node.part.is_some()
-            && node
-                .within
-                .as_ref()
-                .and_then(|owner| job.node_index(owner))
-                .is_some_and(|owner| nodes.contains(&owner))
-    };
     let (total, runs) = if choice.node.is_none() {
         (job.spent.plus(job.saved), 1)
     } else {
-        let tasks = tasks_of(
-            job,
-            &with_subtasks(job, [nodes.clone(), nodes_where(job, is_owned)].concat()),
-        );
-        let costs = tasks
-            .iter()
-            .map(|task_id| &job.tasks[task_id])
-            .map(|task| task.reused.as_ref().map_or(task.spent, |reuse| reuse.saved));
+        let tasks = tasks_of(job, &with_parts(job, &nodes));
+        let costs = tasks.iter().map(|task_id| job.tasks[task_id].spent);
         (
             costs.reduce(Amount::plus).unwrap_or_default(),
             tasks_of(job, &nodes).len().max(1) as u64,

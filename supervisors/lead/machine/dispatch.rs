@@ -11,6 +11,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::{
     ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob, excessive_nesting,
+    normalized_digest,
 };
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
@@ -23,6 +24,7 @@ use anthill_contracts::ports::policy::{CallFacts, PolicyRuling};
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, ToolCall, ToolOutput};
 
 use super::ending::LeadState;
+use super::history::equal_to;
 use super::messages::{Cx, LeadStep};
 use super::{Bugs, Lead};
 
@@ -44,7 +46,7 @@ impl Pending<'_> {
             && LEAD_TOOLS.contains(&self.intent.call.tool.as_str())
     }
 
-    fn effect(&self) -> EffectClass {
+    pub(super) fn effect(&self) -> EffectClass {
         match self.intent.own_step {
             Some(StepEffect::Write | StepEffect::Ask) => EffectClass::Irreversible,
             _ => self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect),
@@ -85,11 +87,7 @@ impl<B: Bugs> Lead<B> {
             CallState::Prepared => self.recover(cx, &call),
             _ => {
                 // The agent may read the outcome's blob, so it must be durable.
-                let inherited = self.record.inheritance.call_behind(entry);
-                let order = inherited.map_or_else(
-                    || order_for(entry),
-                    |call| call.order().unwrap_or_else(|| order_for(&call.entry)),
-                );
+                let order = self.recorded_order(entry);
                 self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
             }
         }
@@ -112,6 +110,11 @@ impl<B: Bugs> Lead<B> {
                 ),
                 concerns_job: false,
             }))
+        } else if let Some(rival) = self.record.inheritance.rival {
+            let why = format!(
+                "{rival} shares this job's writes, and is open or has a write in doubt: let it end or cancel it, and resume this job"
+            );
+            Some(AfterStop::Hold(Box::new(Obstacle::Other(why))))
         } else {
             drafted.map(|spec| {
                 let why = format!(
@@ -148,27 +151,27 @@ impl<B: Bugs> Lead<B> {
         let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
         if let Some(refusal) = refusal {
             self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &refusal), None);
-            let output = Box::new(ToolOutput::failure(refusal));
-            return self.order(from, CallOrder::Return { output, stored: None });
+            return self.order(from, CallOrder::of(ToolOutput::failure(refusal)));
         }
-        let arguments = arguments_blob(args).digest();
+        let is_equal = equal_to(intent);
         if writes && let Some(of) = self.equal_write(from.task_id, intent) {
-            self.record.emit(JobEvent::EffectReplayed {
-                task_id: from.task_id,
-                call_id: intent.call_id,
-                seq: self.next_seq(from),
-                of,
-            });
-            return self.on_call(cx, from, intent);
+            return self.replay(cx, call, of);
         }
-        if self.inherits(call) {
-            return self.on_call(cx, from, intent);
+        let inherited = self
+            .record
+            .inheritance
+            .call(&self.record.job, from.task_id, intent, |own| {
+                own.replays.is_some() && self.is_of_run(own)
+            });
+        // The policy is evaluated again for a call of a fork.
+        if let Some(found) = inherited.filter(|_| self.ruling(call).decision != Decision::Deny) {
+            return self.replay(cx, call, found.entry.call_id);
         }
         // An agent cannot wear approvers down by asking again.
         let earlier = self.record.job.calls.of_task(from.task_id).find(|entry| {
             let was_asked = entry.state == CallState::Expired
                 || entry.settled_by.is_some() && entry.state == CallState::Denied;
-            was_asked && !entry.is_earlier && entry.tool == *name && entry.requested == arguments
+            was_asked && !entry.is_earlier && is_equal(entry)
         });
         match earlier.map(|entry| entry.rule.clone()) {
             Some(rule) => {
@@ -181,35 +184,12 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Answers a call of a fork from its parent's record, if that has the call and the policy does not deny it now.
-    fn inherits(&mut self, call: &Pending<'_>) -> bool {
-        let (task_id, call_id) = (call.from.task_id, call.intent.call_id);
-        let is_model = self.role_of(task_id).is_some_and(|role| role.is_model());
-        let found = self
-            .record
-            .inheritance
-            .call(&self.record.job, task_id, call.intent, is_model);
-        let found = found.filter(|_| self.ruling(call).decision != Decision::Deny);
-        let Some((of, state)) = found.map(|found| (found.entry.call_id, found.entry.state)) else {
-            return false;
-        };
-        let detail = format!("answered from the record of the parent, where it is {state}");
-        self.record_decision(call, PolicyRuling::without_rule(Decision::Allow, &detail), None);
-        self.record.emit(JobEvent::EffectReplayed {
-            task_id,
-            call_id,
-            seq: self.next_seq(call.from),
-            of,
-        });
-        if matches!(state, CallState::Denied | CallState::Expired | CallState::Failed) {
-            self.settle(call_id, CallState::Failed, &detail);
-        }
-        true
-    }
-
     /// Evaluates the policy for a call that is about to run, and acts on the result.
     pub(super) fn decide(&mut self, cx: Cx, call: &Pending<'_>) {
         let (from, call_id, writes) = (call.from, call.intent.call_id, call.effect().writes());
+        if writes && self.happened_once(cx, call) {
+            return;
+        }
         let mut ruling = self.ruling(call);
         let entry = self.record.job.calls.get(call_id);
         let is_draft = self.is_draft();
@@ -296,6 +276,10 @@ impl<B: Bugs> Lead<B> {
         if call.intent.own_step == Some(StepEffect::Ask) && ruling.decision == Decision::Allow {
             return PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
         }
+        if ruling.decision == Decision::Allow && self.insists(call) {
+            let message = "the agent was told that an earlier attempt or job has made this write, and asks for it again";
+            return PolicyRuling::without_rule(Decision::Ask, message);
+        }
         ruling
     }
 
@@ -328,7 +312,12 @@ impl<B: Bugs> Lead<B> {
             })
     }
 
-    fn record_decision(&mut self, call: &Pending<'_>, ruling: PolicyRuling, approval: Option<ApprovalTerms>) {
+    pub(super) fn record_decision(
+        &mut self,
+        call: &Pending<'_>,
+        ruling: PolicyRuling,
+        approval: Option<ApprovalTerms>,
+    ) {
         let (intent, task_id) = (call.intent, call.from.task_id);
         let entry = self.record.job.calls.get(intent.call_id);
         let edit = entry.and_then(|entry| entry.edit.as_deref());
@@ -339,6 +328,10 @@ impl<B: Bugs> Lead<B> {
             }
             arguments => arguments_blob(arguments),
         };
+        let normalized = call
+            .effect()
+            .writes()
+            .then(|| normalized_digest(edit.unwrap_or(&intent.call.args)));
         let reason: String = intent.reason.chars().take(NOTE_CHARS_MAX).collect();
         let reason = (entry.is_none() && !reason.is_empty()).then(|| Blob::new(reason.into_bytes()));
         let call = Box::new(CallDecision {
@@ -353,6 +346,8 @@ impl<B: Bugs> Lead<B> {
             message: ruling.message.chars().take(NOTE_CHARS_MAX).collect(),
             approval,
             undoes: self.undone_by(task_id).map(|entry| entry.call_id),
+            normalized: normalized.filter(|digest| *digest != arguments.digest()),
+            once: self.once_of(call),
         });
         self.record
             .outbox
@@ -361,7 +356,7 @@ impl<B: Bugs> Lead<B> {
         self.record.emit_buffered(JobEvent::CallDecided { task_id, call });
     }
 
-    fn next_seq(&self, from: AgentKey) -> u32 {
+    pub(super) fn next_seq(&self, from: AgentKey) -> u32 {
         let steps = self
             .record
             .job

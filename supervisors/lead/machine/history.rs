@@ -5,20 +5,22 @@ use std::sync::Arc;
 use anthill_actors::agent::AgentKey;
 use anthill_actors::dispatch::CallIntent;
 use anthill_actors::program_loop::Writes;
+use anthill_actors::step_loop::POST_ARTIFACT;
 use anthill_actors::worker::DoneWrite;
 use anthill_bundle::roles::ReadyRole;
-use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::id::TaskId;
 use anthill_contracts::job::bundle::{Run, role_of_tool};
-use anthill_contracts::job::call::{CallState, arguments_blob};
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::Shape;
 use anthill_contracts::job::state::{JobState, LedgerEntry};
-use anthill_contracts::job::step::{Phase, StepKind};
+use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::job::workspace::APPLY_TOOL;
 use anthill_contracts::ports::tool::EffectClass;
 
 use super::assignment::{author_of, receipt_state};
+use super::inheritance::digests_of;
 use super::parts::{calls_below, root_of};
 use super::{Bugs, Lead};
 
@@ -32,10 +34,9 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns the writes that a task's current run did not make itself: those of its earlier attempts, of a program's earlier
-    /// rounds, and of the tasks that it replaces.
-    fn earlier_writes(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
-        let start = self.run_start(task_id);
+    /// Returns the writes that a task did not make itself from step `start` on: those of its earlier attempts and rounds, and of
+    /// the tasks that it replaces.
+    pub(super) fn earlier_writes(&self, task_id: TaskId, start: u32) -> impl Iterator<Item = &LedgerEntry> {
         let own = self.record.job.calls.of_task(task_id);
         let own = own.filter(move |entry| entry.is_earlier || entry.seq < start);
         self.replaced_calls(task_id)
@@ -43,9 +44,13 @@ impl<B: Bugs> Lead<B> {
             .filter(|entry| has_outcome(entry))
     }
 
+    pub(super) fn is_model(&self, task_id: TaskId) -> bool {
+        self.role_of(task_id).is_some_and(|role| role.is_model())
+    }
+
     /// Returns the calls of the tasks that a task may replace: those of dropped nodes with the same item, after another round of a
     /// subplan or a repair of the plan, and those of its own map whose items are no longer listed.
-    fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+    pub(super) fn replaced_calls(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
         let job = &*self.record.job;
         let own = job.node_of(task_id).map(|(node, _)| node);
         let label = |task_id: TaskId| {
@@ -104,12 +109,18 @@ impl<B: Bugs> Lead<B> {
         ))
     }
 
-    /// Returns the step with which a task's program last started from the beginning; 0 for a model, which keeps its conversation.
-    fn run_start(&self, task_id: TaskId) -> u32 {
-        let is_program = self.role_of(task_id).is_some_and(|role| !role.is_model());
-        let Some(task) = self.record.job.tasks.get(&task_id).filter(|_| is_program) else {
+    /// Returns the first step of a task's current run, which is one round of one attempt.
+    pub(super) fn run_start(&self, task_id: TaskId) -> u32 {
+        let Some(task) = self.record.job.tasks.get(&task_id) else {
             return 0;
         };
+        if self.is_model(task_id) {
+            let mut pairs = task.own_steps().windows(2).rev();
+            let first = pairs
+                .find(|pair| is_answer(&pair[0], &pair[1]))
+                .map(|pair| &pair[1]);
+            return first.or(task.own_steps().first()).map_or(0, |step| step.seq);
+        }
         let (round, mut steps) = (task.round(), task.own_steps().iter());
         let first = steps.find(|step| step.phase == Phase::Work && step.round == round);
         first.map_or(u32::try_from(task.steps.len()).unwrap_or(u32::MAX), |step| {
@@ -119,7 +130,13 @@ impl<B: Bugs> Lead<B> {
 
     /// Returns the writes to show to a task's worker.
     pub(super) fn done_writes(&self, task_id: TaskId) -> Vec<DoneWrite> {
-        let done = self.earlier_writes(task_id).map(|entry| DoneWrite {
+        // A model keeps its conversation from round to round.
+        let start = if self.is_model(task_id) {
+            0
+        } else {
+            self.run_start(task_id)
+        };
+        let done = self.earlier_writes(task_id, start).map(|entry| DoneWrite {
             tool: entry.tool.clone(),
             arguments: entry.arguments,
             result: entry.result,
@@ -138,28 +155,6 @@ impl<B: Bugs> Lead<B> {
             .collect()
     }
 
-    /// Returns the recorded write that supplies the outcome of this one, if there is one.
-    ///
-    /// A model that repeats a write has lost track, so it never gets a second effect. A program repeats one on purpose, so each
-    /// earlier write answers only one call of its current run.
-    pub(super) fn equal_write(&self, task_id: TaskId, intent: &CallIntent) -> Option<ToolCallId> {
-        let beside = calls_beside(&self.record.job, task_id).filter(|entry| has_outcome(entry));
-        let (is_equal, earlier) = (equal_to(intent), self.earlier_writes(task_id).chain(beside));
-        let own = self
-            .record
-            .job
-            .calls
-            .of_task(task_id)
-            .filter(|entry| has_outcome(entry));
-        let found = if self.role_of(task_id).is_some_and(|role| role.is_model()) {
-            earlier.chain(own).find(|entry| is_equal(entry))
-        } else {
-            let mut recorded = earlier.chain(own.filter(|entry| self.is_orphan(entry, intent)));
-            recorded.find(|entry| is_equal(entry) && !self.is_replayed(task_id, entry, intent))
-        };
-        found.map(|entry| entry.call_id)
-    }
-
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         self.record.job.calls.of_task(task_id).any(|entry| {
@@ -169,7 +164,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Whether a call of its task's current run never got its step, because the program went another way after a restart.
-    fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
+    pub(super) fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
         let task = self.record.job.tasks.get(&entry.task_id);
         // Parallel requests may be recorded between the decision on a call and its step.
         let mut steps = task
@@ -181,13 +176,13 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Whether a write has already answered a call of a task's current run.
-    fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
+    pub(super) fn is_replayed(&self, task_id: TaskId, write: &LedgerEntry, intent: &CallIntent) -> bool {
         self.record.job.calls.of_task(task_id).any(|entry| {
             entry.replays == Some(write.call_id) && self.is_of_run(entry) && !self.is_orphan(entry, intent)
         })
     }
 
-    fn is_of_run(&self, entry: &LedgerEntry) -> bool {
+    pub(super) fn is_of_run(&self, entry: &LedgerEntry) -> bool {
         !entry.is_earlier && entry.seq >= self.run_start(entry.task_id)
     }
 
@@ -224,7 +219,10 @@ impl<B: Bugs> Lead<B> {
             || receipt.is_some_and(|receipt| receipt.exposures.iter().any(|exposure| exposure.kept))
             || matches!(role, Some(Run::Program(program)) if !program.may.network.is_off() || !program.may.read.is_empty())
             || matches!(role, Some(Run::Worker(_)))
-            || self.earlier_writes(task_id).next().is_some()
+            || self
+                .earlier_writes(task_id, self.run_start(task_id))
+                .next()
+                .is_some()
     }
 }
 
@@ -235,21 +233,36 @@ pub(super) fn forbids_retry(job: &JobState, task_id: TaskId) -> bool {
 }
 
 /// Returns the calls of the other tasks of a task's tree of subtasks. They all do one agent's work.
-fn calls_beside(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+pub(super) fn calls_beside(job: &JobState, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
     calls_below(job, root_of(job, task_id)).filter(move |entry| entry.task_id != task_id)
 }
 
 /// Returns a test for entries with the tool and the arguments of a call, as requested or as edited.
-fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
-    let arguments = arguments_blob(&intent.call.args).digest();
-    move |entry| entry.tool == intent.call.tool && [entry.requested, entry.arguments].contains(&arguments)
+pub(super) fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
+    let digests = digests_of(&intent.call.args);
+    move |entry| entry.tool == intent.call.tool && entry.digests().any(|digest| digests.contains(&digest))
+}
+
+/// Whether a model's step has ended a round, given that another follows: it is an answer, or a part of its review.
+fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
+    let details = step.details.as_deref();
+    match &step.kind {
+        _ if step.phase == Phase::Review => true,
+        StepKind::Tool { tool, .. } => tool == POST_ARTIFACT,
+        // A failed try counts as no step, and a reply with calls is followed by their steps.
+        StepKind::Model { .. } => {
+            (step.cost.steps > 0 || details.is_some_and(|details| details.cached))
+                && !details.is_some_and(|details| details.summary)
+                && matches!(next.kind, StepKind::Model { .. })
+        }
+    }
 }
 
 fn is_approved_write(entry: &LedgerEntry) -> bool {
     entry.state == CallState::Allowed && entry.approval.is_some() && entry.effect.writes()
 }
 
-fn has_outcome(entry: &LedgerEntry) -> bool {
+pub(super) fn has_outcome(entry: &LedgerEntry) -> bool {
     entry.is_in_effect() || entry.state == CallState::Drafted
 }
 

@@ -1,34 +1,48 @@
-//! A fork's inheritance from its parent: the outcomes of its writes, and people's answers.
+//! A job's inheritance: the writes of its parent and of the other live forks, and people's answers to its parent.
 //!
-//! Invariant: a write that took effect in the parent is not sent by the fork, whichever task asks for it.
+//! Invariant: a write that took effect in one of these jobs is not sent by another without a person's approval, whichever task asks
+//! for it. Only one of them writes at a time, so the others' ledgers do not change meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
-use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::call::{CallState, arguments_blob};
+use anthill_contracts::id::{JobId, TaskId, ToolCallId};
+use anthill_contracts::job::call::{CallState, arguments_blob, normalized_digest};
 use anthill_contracts::job::event::Wording;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::{JobState, LedgerEntry, Question};
 use anthill_contracts::job::step::StepKind;
+use serde_json::Value;
 
-/// Empty for a job that is no fork. Tasks have the ids that they have in the fork.
+/// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
 #[derive(Debug, Default)]
 pub struct Inheritance {
-    calls: BTreeMap<(String, Digest), Vec<InheritedCall>>,
+    /// In the order of their jobs and ledgers.
+    calls: Vec<InheritedCall>,
+    positions: BTreeMap<ToolCallId, usize>,
+    /// Positions by the digests of their arguments, and by their identities.
+    by_digest: BTreeMap<Digest, Vec<usize>>,
     questions: BTreeMap<TaskId, (Arc<PlanNode>, Question)>,
     reused: BTreeSet<TaskId>,
+    /// One of the jobs that may still write.
+    pub(super) rival: Option<JobId>,
 }
 
-/// A call of the parent that has an outcome.
+/// A call of another job that has an outcome.
 #[derive(Debug, Clone)]
 pub(super) struct InheritedCall {
     pub(super) entry: LedgerEntry,
+    pub(super) job_id: JobId,
     task_id: Option<TaskId>,
     /// The outcome as the parent's agent read it, if it did.
     output: Option<Digest>,
+}
+
+/// Returns the digests by which a call finds equal ones. Those of earlier versions have only the first.
+pub(super) fn digests_of(arguments: &Value) -> [Digest; 2] {
+    [arguments_blob(arguments).digest(), normalized_digest(arguments)]
 }
 
 impl Inheritance {
@@ -39,7 +53,8 @@ impl Inheritance {
         live: &BTreeSet<TaskId>,
         is_draft: bool,
     ) -> Self {
-        let (mut inheritance, mut outputs) = (Self::default(), BTreeMap::new());
+        let mut inheritance = Self::default();
+        let mut outputs = BTreeMap::new();
         for (task_id, task) in parent.tasks.iter() {
             outputs.extend(task.steps.iter().filter_map(|step| match step.kind {
                 StepKind::Tool { call_id, .. } => Some((call_id, step.answer)),
@@ -57,31 +72,55 @@ impl Inheritance {
             }
         }
         for entry in parent.calls.entries() {
-            let (output, original) = (
-                outputs.get(&entry.call_id).copied(),
-                entry.replays.and_then(|of| parent.calls.get(of)),
-            );
+            let output = outputs.get(&entry.call_id).copied();
+            let original = entry.replays.and_then(|of| parent.calls.get(of));
             let is_in_effect = original.unwrap_or(entry).is_in_effect();
             // A draft also replays calls without effect. The policy is evaluated again, and a live fork needs new approvals.
             let is_settled =
                 output.is_some() && (entry.state != CallState::Denied || entry.settled_by.is_some());
             if is_in_effect || is_draft && is_settled && (entry.effect.writes() || entry.approval.is_some()) {
-                let call = InheritedCall {
-                    entry: entry.clone(),
-                    task_id: tasks.get(&entry.task_id).copied(),
-                    output,
-                };
-                // An approver may have changed the arguments, and the fork may ask for either.
-                for arguments in BTreeSet::from([entry.requested, entry.arguments]) {
-                    inheritance
-                        .calls
-                        .entry((entry.tool.clone(), arguments))
-                        .or_default()
-                        .push(call.clone());
-                }
+                inheritance.add(parent, entry, tasks, output);
             }
         }
+        if !is_draft {
+            inheritance.note_rival(parent);
+        }
         inheritance
+    }
+
+    /// Adds the writes of a live fork. `tasks` maps its tasks to this job's.
+    pub fn add_fork(&mut self, fork: &JobState, tasks: &BTreeMap<TaskId, TaskId>) {
+        for entry in fork.calls.in_effect() {
+            self.add(fork, entry, tasks, None);
+        }
+        self.note_rival(fork);
+    }
+
+    fn note_rival(&mut self, job: &JobState) {
+        let is_live = job.spec.as_ref().is_some_and(|spec| !spec.draft);
+        if is_live && (!job.status.is_terminal() || job.calls.counts().in_doubt > 0) {
+            self.rival = Some(job.job_id);
+        }
+    }
+
+    fn add(
+        &mut self,
+        job: &JobState,
+        entry: &LedgerEntry,
+        tasks: &BTreeMap<TaskId, TaskId>,
+        output: Option<Digest>,
+    ) {
+        let position = self.calls.len();
+        self.positions.insert(entry.call_id, position);
+        for digest in entry.digests().chain(entry.once).collect::<BTreeSet<_>>() {
+            self.by_digest.entry(digest).or_default().push(position);
+        }
+        self.calls.push(InheritedCall {
+            entry: entry.clone(),
+            job_id: job.job_id,
+            task_id: tasks.get(&entry.task_id).copied(),
+            output,
+        });
     }
 
     /// Whether the parent reused earlier work for a task, so that it has no steps to serve.
@@ -89,41 +128,52 @@ impl Inheritance {
         self.reused.contains(&task_id)
     }
 
-    /// Returns the parent's call that answers this one, preferring those of the same task. A program repeats a write on purpose,
-    /// so each answers it once; a model that repeats one never gets a second effect.
+    /// Returns the call that answers this one, preferring those of the same task. Each answers one call of a run.
     pub(super) fn call(
         &self,
         job: &JobState,
         task_id: TaskId,
         intent: &CallIntent,
-        is_model: bool,
+        is_of_run: impl Fn(&LedgerEntry) -> bool,
     ) -> Option<&InheritedCall> {
         if self.calls.is_empty() {
             return None;
         }
-        let equal = self.calls.get(&(
-            intent.call.tool.clone(),
-            arguments_blob(&intent.call.args).digest(),
-        ))?;
-        let used: BTreeSet<ToolCallId> = job
-            .calls
-            .of_task(task_id)
-            .filter(|own| !own.is_earlier)
-            .filter_map(|own| own.replays)
-            .collect();
-        let open = equal
-            .iter()
-            .filter(|call| is_model || !used.contains(&call.entry.call_id));
-        open.min_by_key(|call| (used.contains(&call.entry.call_id), call.task_id != Some(task_id)))
+        let own = job.calls.of_task(task_id).filter(|own| is_of_run(own));
+        let used: BTreeSet<ToolCallId> = own.filter_map(|own| own.replays).collect();
+        let equal = digests_of(&intent.call.args)
+            .into_iter()
+            .flat_map(|digest| self.with_digest(digest));
+        let open =
+            equal.filter(|call| call.entry.tool == intent.call.tool && !used.contains(&call.entry.call_id));
+        open.min_by_key(|call| (call.task_id != Some(task_id), self.positions[&call.entry.call_id]))
     }
 
-    /// Returns the parent's call that has answered an entry of the fork.
-    pub(super) fn call_behind(&self, entry: &LedgerEntry) -> Option<&InheritedCall> {
-        let of = entry.replays?;
-        self.calls
-            .get(&(entry.tool.clone(), entry.requested))?
+    pub(super) fn get(&self, call_id: ToolCallId) -> Option<&InheritedCall> {
+        self.calls.get(*self.positions.get(&call_id)?)
+    }
+
+    /// Returns the calls with this identity.
+    pub(super) fn with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
+        self.with_digest(once).map(|call| &call.entry)
+    }
+
+    /// Returns the writes that the task of a call has made after it.
+    pub(super) fn writes_after(&self, call_id: ToolCallId) -> impl Iterator<Item = &LedgerEntry> {
+        let from = self
+            .positions
+            .get(&call_id)
+            .map_or(&[][..], |position| &self.calls[*position..]);
+        let later = from
             .iter()
-            .find(|call| call.entry.call_id == of)
+            .skip(1)
+            .filter(move |call| call.task_id == from[0].task_id);
+        later.map(|call| &call.entry).filter(|entry| entry.is_in_effect())
+    }
+
+    fn with_digest(&self, digest: Digest) -> impl Iterator<Item = &InheritedCall> {
+        let positions = self.by_digest.get(&digest).into_iter().flatten();
+        positions.map(|position| &self.calls[*position])
     }
 
     /// Returns the answer that the parent got to the same question.

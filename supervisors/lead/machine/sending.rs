@@ -4,6 +4,7 @@
 //! has found no trace of it. That probe must start a full settling time after this lead knew the sender to be gone.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_actors::agent::{AgentCommand, AgentKey};
 use anthill_actors::dispatch::CallOrder;
@@ -23,11 +24,17 @@ use super::{Bugs, Lead};
 /// Maximum sends and probes without an answer, per lead, before a write is in doubt.
 const TRIES_MAX: u32 = 10;
 
-/// The lower maximum that applies while a keyed write is not sent or its resends are rejected.
+/// The lower maximum that applies while a write is not sent or its resends are rejected.
 const UNSENT_TRIES_MAX: u32 = 5;
 
 /// Wait before the second try; it doubles with each further one.
 const BACKOFF_MS: u64 = 250;
+
+/// Longest wait between two tries whose receiver has named none.
+const BACKOFF_MS_MAX: u64 = 60_000;
+
+/// How long a receiver may postpone a write that has no key. A keyed write waits for its key's lifetime.
+const PATIENCE_MS: u64 = 3_600_000;
 
 /// Longest single wait of an agent. It asks again afterwards, so a job that pauses is not kept waiting.
 const WAIT_MS_MAX: u64 = 1000;
@@ -44,6 +51,8 @@ pub(super) struct Sending {
     not_before: u64,
     /// The time from which a probe that finds nothing is believed.
     settled_at: u64,
+    /// When its receiver first answered "not now", and how often it has.
+    postponed: Option<(u64, u32)>,
 }
 
 impl Sending {
@@ -55,6 +64,7 @@ impl Sending {
             tries: 0,
             not_before: 0,
             settled_at: 0,
+            postponed: None,
         }
     }
 
@@ -74,6 +84,20 @@ impl Sending {
         self.not_before = cx.run_ms + wait_ms / 2 + cx.random % (wait_ms / 2 + 1);
         self.tries += 1;
         self.tries < tries_max
+    }
+
+    /// Schedules the try that a receiver asks for; false if that would be too late.
+    fn postpone(&mut self, cx: Cx, asked: Option<Duration>, tool: Option<&OwnTool>) -> bool {
+        let (since, times) = self.postponed.get_or_insert((cx.run_ms, 0));
+        let backoff_ms = (BACKOFF_MS << (*times).min(TRIES_MAX)).min(BACKOFF_MS_MAX);
+        *times += 1;
+        let asked_ms = asked.map_or(0, |asked| u64::try_from(asked.as_millis()).unwrap_or(u64::MAX));
+        let wait_ms = asked_ms
+            .max(backoff_ms / 2)
+            .saturating_add(cx.random % (backoff_ms / 2 + 1));
+        self.not_before = cx.run_ms.saturating_add(wait_ms);
+        let lifetime = tool.and_then(|tool| tool.key.as_ref()?.lifetime);
+        self.not_before - *since <= lifetime.map_or(PATIENCE_MS, |lifetime| lifetime.0)
     }
 
     fn wait(&self, cx: Cx) -> CallOrder {
@@ -226,9 +250,16 @@ impl<B: Bugs> Lead<B> {
                 (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
             }
             (WriteStep::Send, WriteOutcome::NotSent(detail)) if !is_ambiguous => {
-                let is_keyed = effect == EffectClass::IdempotentWrite;
-                let goes_on = is_keyed && sending.back_off(cx, UNSENT_TRIES_MAX);
+                let goes_on = sending.back_off(cx, UNSENT_TRIES_MAX);
                 (either(goes_on, CallState::Allowed, CallState::Failed), detail)
+            }
+            (_, WriteOutcome::Later { detail, wait }) => {
+                let goes_on = sending.postpone(cx, wait, tool.map(|tool| &**tool));
+                if is_ambiguous {
+                    (either(goes_on, CallState::Prepared, CallState::InDoubt), detail)
+                } else {
+                    (either(goes_on, CallState::Allowed, CallState::Failed), detail)
+                }
             }
             (
                 step,
@@ -270,7 +301,7 @@ impl<B: Bugs> Lead<B> {
         if let Some(CallOrder::Return { mut output, .. }) = self.record.job.calls.get(call_id).map(order_for)
         {
             output.text = result;
-            self.order(from, CallOrder::Return { output, stored: None });
+            self.order(from, CallOrder::of(*output));
         }
     }
 

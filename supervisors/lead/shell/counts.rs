@@ -14,6 +14,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::{JobState, TaskState};
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::labels;
 use anthill_contracts::ports::tool::ToolSpec;
 
@@ -81,6 +82,10 @@ fn count_call(job: &JobState, event: &JobEvent) {
             by: None,
             ..
         } => settled(*call_id, *state),
+        JobEvent::TaskFailed {
+            reason: ReasonCode::Poison,
+            ..
+        } => metrics::quarantined(1),
         JobEvent::EffectReplayed { call_id, .. } => settled(*call_id, CallState::Replayed),
         _ => {}
     }

@@ -18,7 +18,8 @@ use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::program::Program;
 use anthill_contracts::ports::sources::{Listing, LocatedQuote, SourceError, Sources};
 use anthill_contracts::ports::tool::{
-    EffectClass, OwnTool, OwnTools, Setting, ToolCall, ToolContext, ToolOutput, ToolRun, ToolSpec, Toolbox,
+    EffectClass, OwnTool, OwnTools, Repeats, Setting, ToolCall, ToolContext, ToolOutput, ToolRun, ToolSpec,
+    Toolbox,
 };
 use anthill_contracts::ports::workspace::{Commands, Workspace};
 use anthill_knowledge::guards::{GuardDesk, chance};
@@ -233,6 +234,8 @@ impl Rig {
             probe: None,
             undo: None,
             run: ToolRun::Program(Program::new(vec!["true".to_owned()])),
+            repeats: Repeats::Equal,
+            success: None,
         };
         let own = OwnTools {
             tools: BTreeMap::from([("rates".to_owned(), Arc::new(tool))]),

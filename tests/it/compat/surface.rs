@@ -282,6 +282,14 @@ fn metrics_and_labels_of_releases_remain() {
     }
 }
 
+#[test]
+fn every_exempted_name_has_a_reason() {
+    let text = fs::read_to_string(compat_file("lost.txt")).expect("the list");
+    for group in text.split("\n\n") {
+        assert!(group.starts_with("# "), "no reason for {group}");
+    }
+}
+
 /// `lost.txt` exempts these names because the schemas do not list them. Job files may still use them.
 #[test]
 fn a_job_file_with_the_names_of_393d53f_runs() {

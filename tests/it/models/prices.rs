@@ -138,3 +138,32 @@ fn a_failed_import_names_the_file_and_keeps_the_table() {
         assert_eq!(rig.place.read(".anthill/prices.json"), stored);
     }
 }
+
+#[test]
+fn the_models_of_the_docs_have_a_price() {
+    let search = std::process::Command::new("grep")
+        .args([
+            "-rhoE",
+            "--include=*.md",
+            "--include=*.toml",
+            "--exclude-dir=node_modules",
+        ])
+        .args([
+            "(openai/gpt|anthropic/claude|gemini/gemini)-[a-z0-9.-]*[a-z0-9]",
+            "README.md",
+            "docs",
+            "examples",
+            "config",
+            "runtime/sdk",
+        ])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output();
+    let found = String::from_utf8(search.expect("grep runs").stdout).expect("text");
+    let models: std::collections::BTreeSet<&str> = found.lines().collect();
+    assert!(models.len() >= 3, "{models:?}");
+    let place = crate::cli::workplace();
+    for model in models {
+        let shown = place.run(["prices", "show", model]).ok();
+        assert!(shown.contains("the built-in table"), "{shown}");
+    }
+}

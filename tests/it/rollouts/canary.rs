@@ -341,3 +341,48 @@ fn calls_that_a_rule_or_an_approver_denies_count_against_the_candidate() {
     });
     assert_eq!((&tally["denials"], &tally["rejections"]), (&json!(1), &json!(1)));
 }
+
+#[test]
+fn a_candidate_whose_failures_are_slow_is_not_promoted() {
+    let notes = Notes::start("");
+    notes.push("Dawdle over odd notes.");
+    notes.rollout(&["start", "notes", "--steps", "50", "--jobs", "2", "--wait", "2s"]);
+    let submit = |goal: String| {
+        let job = json!({ "name": "note", "goal": goal, "bundle": "notes", "model": "fake/m" });
+        notes.served.submit(&notes.key, &job)
+    };
+    let mut hanging = 0;
+    while hanging < 4 {
+        let job_id = submit(format!("Odd {}.", fastrand::u64(..)));
+        hanging += usize::from(version(&notes.served.job(&job_id)) == "notes@2");
+    }
+    while notes.status()["stage_jobs"].as_u64() < Some(2) {
+        notes.run();
+    }
+    let status = wait_for("the deadline", || {
+        Some(notes.status()).filter(|status| status["of_candidate"]["failures"] == 4)
+    });
+    assert_eq!(status["stage"], 0, "{status}");
+    assert_ne!(status["state"], "completed");
+}
+
+#[test]
+fn a_workers_new_version_can_be_a_candidate() {
+    let notes = Notes::start("");
+    let declare = |version: &str, is_candidate: bool| {
+        let role = json!({ "name": "clerk", "version": version, "candidate": is_candidate });
+        notes
+            .served
+            .call(("POST", "/v1/worker/roles"), Some(&notes.key), Some(&role))
+            .json()["is_in_use"]
+            .take()
+    };
+    assert_eq!(
+        [declare("1", false), declare("2", true), declare("1", false)],
+        [true, false, true]
+    );
+    assert_eq!(notes.rollout(&["start", "clerk"])["candidate"], "clerk@2");
+    notes.rollout(&["advance", "clerk"]);
+    assert_eq!(notes.rollout(&["advance", "clerk"])["state"], "completed");
+    assert_eq!([declare("2", true), declare("1", false)], [true, false]);
+}

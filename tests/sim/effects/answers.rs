@@ -131,6 +131,8 @@ impl Case {
                 expires_at: Timestamp(self.expires_ms),
             }),
             undoes: None,
+            normalized: None,
+            once: None,
         });
         self.job.apply(&JobEvent::CallDecided { task_id, call });
         (self.rule, self.state) = (rule, CallState::Waiting);

@@ -9,7 +9,7 @@ use anthill_contracts::job::bundle::{Bundle, RoleSpec, Run, TEXT, role_of_tool};
 use anthill_contracts::job::plan::{NodeKind, OnFailure, Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::program::Program;
-use anthill_contracts::ports::tool::{EffectClass, OwnTool, Probe, ToolKey, ToolRun, Undo};
+use anthill_contracts::ports::tool::{EffectClass, OwnTool, Probe, Repeats, ToolKey, ToolRun, Undo};
 use serde_json::json;
 
 use crate::dice::Dice;
@@ -188,5 +188,7 @@ fn tool(effect: EffectClass, undo: Option<&str>) -> OwnTool {
             take: BTreeMap::new(),
         }),
         run,
+        repeats: Repeats::Equal,
+        success: None,
     }
 }

@@ -2,7 +2,7 @@
 
 use anthill_contracts::job::document::{Passage, Structure};
 use anthill_contracts::ports::program::Program;
-use anthill_contracts::ports::tool::{EffectClass, ToolRun};
+use anthill_contracts::ports::tool::{EffectClass, Repeats, ToolRun};
 use serde_json::{Value, json};
 
 use super::*;
@@ -68,6 +68,8 @@ fn a_result_with_a_contract_never_breaks_off() {
             key: None,
             probe: None,
             undo: None,
+            repeats: Repeats::Equal,
+            success: None,
         };
         let found = ToolOutput {
             ok: true,

@@ -66,9 +66,22 @@ pub struct LedgerEntry {
     pub is_earlier: bool,
     /// Whether a person has asked to redo work of the job since it took effect or was undone.
     pub is_acknowledged: bool,
+    /// Digests of the requested and edited arguments with their numbers normalized, where that changes them.
+    #[serde(default)]
+    pub normalized: Vec<Digest>,
+    /// Its identity, if it must happen only once.
+    #[serde(default)]
+    pub once: Option<Digest>,
 }
 
 impl LedgerEntry {
+    /// Returns the digests by which an equal call finds it. An approver may have changed the arguments, and an agent may ask for either.
+    pub fn digests(&self) -> impl Iterator<Item = Digest> {
+        [self.requested, self.arguments]
+            .into_iter()
+            .chain(self.normalized.iter().copied())
+    }
+
     /// Whether it is a write that took effect and was not undone.
     pub const fn is_in_effect(&self) -> bool {
         matches!(self.state, CallState::Done) && self.effect.writes()
@@ -105,6 +118,13 @@ impl LedgerEntry {
     fn decide(&mut self, decided: &CallDecision) {
         (self.decision, self.arguments, self.is_earlier) = (decided.decision, decided.arguments, false);
         self.rule.clone_from(&decided.rule);
+        self.once = decided.once;
+        if let Some(digest) = decided
+            .normalized
+            .filter(|digest| !self.normalized.contains(digest))
+        {
+            self.normalized.push(digest);
+        }
         self.detail.clone_from(&decided.message);
         self.state = match (decided.decision, &decided.approval) {
             (Decision::Deny, _) => {
@@ -189,6 +209,12 @@ pub struct EffectLedger {
     /// Entries that the last event changed.
     #[serde(skip)]
     changed: Vec<usize>,
+    /// Entries by every identity that they have had.
+    #[serde(default)]
+    by_once: BTreeSet<(Digest, usize)>,
+    /// By task, the number of entries when it last edited its workspace.
+    #[serde(default)]
+    edits: BTreeMap<TaskId, usize>,
 }
 
 impl EffectLedger {
@@ -205,6 +231,29 @@ impl EffectLedger {
     /// Returns the entries of a task, oldest first.
     pub fn of_task(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> + Clone {
         self.positions_of(task_id).map(|position| &self.entries[position])
+    }
+
+    /// Returns a call's position among the entries.
+    pub fn position(&self, call_id: ToolCallId) -> Option<usize> {
+        self.positions.get(&call_id).copied()
+    }
+
+    /// Returns the calls with this identity.
+    pub fn with_once(&self, once: Digest) -> impl Iterator<Item = &LedgerEntry> {
+        let positions = self.by_once.range((once, 0)..=(once, usize::MAX));
+        let entries = positions.map(|(_, position)| &self.entries[*position]);
+        entries.filter(move |entry| entry.once == Some(once))
+    }
+
+    /// Whether a call's task has edited its workspace since.
+    pub fn is_before_edit(&self, entry: &LedgerEntry) -> bool {
+        self.edits.get(&entry.task_id).copied() > self.position(entry.call_id)
+    }
+
+    pub(super) fn note_edit(&mut self, task_id: TaskId) {
+        if self.of_task(task_id).next().is_some() {
+            self.edits.insert(task_id, self.entries.len());
+        }
     }
 
     /// Whether a task cannot continue until a person acts.
@@ -413,6 +462,7 @@ impl EffectLedger {
         change(entry);
         self.prepared += u64::from(entry.state == CallState::Prepared);
         self.expiries.extend(entry.expiry().map(|at| (at, position)));
+        self.by_once.extend(entry.once.map(|once| (once, position)));
         if let Some(count) = entry.count(&mut self.counts) {
             *count += 1;
         }
@@ -444,5 +494,7 @@ fn new_entry(task_id: TaskId, call: &CallDecision) -> LedgerEntry {
         undoes: call.undoes,
         is_earlier: false,
         is_acknowledged: false,
+        normalized: Vec::new(),
+        once: None,
     }
 }

@@ -33,6 +33,8 @@ fn a_tool_is_pinned_by_all_that_it_is() {
         arguments: Arc::new(json!({"type": "object"})),
         result: None,
         run: ToolRun::Program(Program::new(vec!["add".to_owned()])),
+        repeats: Repeats::Equal,
+        success: None,
     };
     let files = ProgramFiles::default();
     let pinned = tool.address("add", &files);

@@ -61,7 +61,10 @@ pub(super) async fn declare(
     let row = bundles.push(archive(&role, &history)?).await?;
     // A later version that is stored already has been rolled back.
     let is_new = later.is_none() || !rows.contains(&row);
-    let row = match row.version.filter(|_| is_new && !row.is_in_use) {
+    let row = match row
+        .version
+        .filter(|_| is_new && !row.is_in_use && !role.candidate)
+    {
         Some(version) => bundles.promote(row.name, version.address).await?,
         None => row,
     };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Timestamp;
-use anthill_contracts::ports::control::{ControlRow, ControlSpace};
+use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::operations::{Degradation, Hold};
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
@@ -75,6 +75,15 @@ impl Shared {
         self.levels.open(known);
         Ok(versions)
     }
+}
+
+/// Returns the stored holds.
+pub(crate) async fn stored_holds(control: &dyn ControlStore) -> Result<Vec<Hold>, StoreError> {
+    let mut holds = Vec::new();
+    for row in rows::all(control, ControlSpace::Holds).await? {
+        holds.extend(read(&row)?.map(|(hold, _)| hold));
+    }
+    Ok(holds)
 }
 
 /// Returns the value of a hold's row.

@@ -137,20 +137,31 @@ impl Acting {
     async fn submit_once(
         &self,
         submissions: &Submissions,
-        mut spec: JobSpec,
+        spec: JobSpec,
         name: String,
     ) -> Result<(JobId, Begun), UserError> {
-        // A request that is sent again comes from another span, and asks for the same.
-        let trace = spec.trace.take();
         let asked = submissions::hash_of(&spec)?;
-        spec.trace = trace;
         let place = submissions.find(name).await?;
-        if let Some(Submitted { job_id, asked: known }) = place.submitted {
+        if let Some(Submitted {
+            job_id,
+            asked: known,
+            is_stable,
+        }) = place.submitted
+        {
             let owner = self.shared.remote_owner(job_id).await?;
             if self.shared.store.job(job_id).await?.is_some() {
                 let message = "a different job was submitted with this idempotency key";
                 let differs = || UserError::new(&codes::SUBMISSION_DIFFERS, message);
-                return (known == asked).then_some((job_id, None)).ok_or_else(differs);
+                let is_same = if is_stable {
+                    known == asked
+                } else {
+                    let first = self.shared.store.frames(job_id, 1, 1).await?;
+                    first
+                        .first()
+                        .and_then(Frame::spec)
+                        .is_some_and(|job| submissions::is_request_of(&spec, job))
+                };
+                return is_same.then_some((job_id, None)).ok_or_else(differs);
             }
             if let Some(owner) = owner {
                 return Err(StoreError::Owned { job_id, owner }.into());
@@ -164,7 +175,16 @@ impl Acting {
             if known.is_some() && !self.shared.cluster.is_shared() {
                 return Ok(());
             }
-            submissions.record(place, Submitted { asked, job_id }).await
+            submissions
+                .record(
+                    place,
+                    Submitted {
+                        asked,
+                        job_id,
+                        is_stable: true,
+                    },
+                )
+                .await
         };
         self.begin(spec, job_id, recording).await
     }

@@ -10,10 +10,11 @@ use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::provenance::{ForkPoint, ForkRequest, Provenance, name_of_copy};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::store::{ALL_ROWS, JobRow};
+use anthill_contracts::ports::store::{ALL_ROWS, JobFilter, JobRow};
 use tracing::warn;
 
 use super::acting::{Acting, Begun, to_the_end};
+use super::ownership::Held;
 use super::places::Pool;
 use super::tasks::Tasks;
 use crate::services::rollouts::Rollouts;
@@ -34,27 +35,51 @@ impl Acting {
         let acting = Arc::clone(self);
         tasks
             .carry_out(async move {
-                let fork = Some(ForkPoint {
-                    parent,
-                    at: request.at,
-                });
-                let (job_id, spec) = (
-                    acting.shared.node.new_job_id(),
-                    acting.forked(parent, request).await?,
-                );
-                let begun = acting
-                    .start(
-                        job_id,
-                        spec,
-                        Provenance {
-                            fork,
-                            ..Provenance::default()
-                        },
-                    )
-                    .await?;
+                let provenance = Provenance {
+                    fork: Some(ForkPoint {
+                        parent,
+                        at: request.at,
+                    }),
+                    ..Provenance::default()
+                };
+                let job_id = acting.shared.node.new_job_id();
+                let spec = acting.forked(parent, request).await?;
+                let begun = if spec.draft {
+                    acting.start(job_id, spec, provenance).await?
+                } else {
+                    Box::pin(acting.start_live(&row, job_id, spec, provenance)).await?
+                };
                 Ok((job_id, to_the_end(begun)))
             })
             .await
+    }
+
+    /// Starts a live fork unless another one may still write. Owning the parent meanwhile keeps other nodes from doing the same.
+    async fn start_live(
+        &self,
+        parent: &JobRow,
+        job_id: JobId,
+        spec: JobSpec,
+        provenance: Provenance,
+    ) -> Result<Begun, UserError> {
+        let shared = &self.shared;
+        let _turn = shared.turn_with(parent.job_id).await;
+        shared.acquire(parent.job_id, &parent.tenant).await?;
+        let starting = async {
+            let forks = shared
+                .store
+                .jobs(JobFilter::forks(parent.job_id, &parent.tenant))
+                .await?;
+            match forks.iter().find(|fork| !fork.draft && may_write(fork)) {
+                Some(fork) => Err(may_repeat(fork.job_id)),
+                None => self.start(job_id, spec, provenance).await,
+            }
+        };
+        let started = starting.await;
+        shared
+            .release(parent.job_id, &parent.tenant, Held::MayResume)
+            .await;
+        started
     }
 
     async fn check_fork(&self, parent: &JobRow, request: &ForkRequest) -> Result<(), UserError> {
@@ -82,10 +107,8 @@ impl Acting {
                 fork.parent
             ));
         }
-        if request.live && (!parent.status.is_terminal() || parent.effects.in_doubt > 0) {
-            return refused(format!(
-                "a live fork could repeat a write of {job_id}: let it end or cancel it, and resolve its writes in doubt"
-            ));
+        if request.live && may_write(parent) {
+            return Err(may_repeat(job_id));
         }
         if let Some(at) = request.at
             && self
@@ -196,6 +219,17 @@ impl Acting {
             Err(problem) => warn!(job_id = %live, %problem, "cannot shadow a job"),
         }
     }
+}
+
+const fn may_write(job: &JobRow) -> bool {
+    !job.status.is_terminal() || job.effects.in_doubt > 0
+}
+
+fn may_repeat(job_id: JobId) -> UserError {
+    let message = format!(
+        "a live fork could repeat a write of {job_id}: let it end or cancel it, and resolve its writes in doubt"
+    );
+    UserError::new(&codes::REQUEST_INVALID, message)
 }
 
 /// Whether a rejection may be due to a version of a bundle, and not to the state of the node.

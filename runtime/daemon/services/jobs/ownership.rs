@@ -170,8 +170,20 @@ impl Shared {
             }
         }
         let _turn = self.turn_with(job_id).await;
-        if self.node.is_leading(job_id) || self.acquire(job_id, tenant).await.is_err() {
+        if self.node.is_leading(job_id) {
             return;
+        }
+        // Nothing else would release a job that this node still owns.
+        while let Err(problem) = self.acquire(job_id, tenant).await {
+            if problem.code == &codes::OWNER_CHANGED
+                || !is_shared
+                || self.cluster.is_lost()
+                || self.places.is_closed()
+            {
+                return;
+            }
+            warn!(%job_id, %problem, "cannot release the job; retrying");
+            tokio::time::sleep(FAILURE_WAIT).await;
         }
         if is_shared && self.has_given_up(job_id) {
             let UserError { code, message } = problem.clone().for_callers();

@@ -8,14 +8,17 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::Store;
+use anthill_contracts::ports::tool::canonical_json;
 use anthill_contracts::{codes, stored};
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// Records that are looked through at once.
 const PAGE_ROWS: usize = 1000;
@@ -30,6 +33,9 @@ pub(super) struct Submitted {
     pub(super) asked: Digest,
     /// Its id.
     pub(super) job_id: JobId,
+    /// Whether the hash is that of [`hash_of`]. Older versions have hashed their own encoding of the job.
+    #[serde(default)]
+    pub(super) is_stable: bool,
 }
 
 /// The place of a key on record.
@@ -110,8 +116,75 @@ pub(super) fn name_of(caller: &Caller, key: &str) -> Result<String, UserError> {
 
 /// The hash of a job as it was asked for.
 pub(super) fn hash_of(spec: &JobSpec) -> Result<Digest, UserError> {
-    let bytes = rmp_serde::to_vec(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
-    Ok(Digest::of(&bytes))
+    let invalid = |error| UserError::new(&codes::SPEC_VALUE, error);
+    let defaults: JobSpec = serde_json::from_value(json!({ "name": "", "goal": "" })).map_err(invalid)?;
+    let mut asked = serde_json::to_value(JobSpec {
+        trace: None,
+        ..spec.clone()
+    })
+    .map_err(invalid)?;
+    drop_defaults(&mut asked, &serde_json::to_value(defaults).map_err(invalid)?);
+    Ok(Digest::of(canonical_json(&asked).as_bytes()))
+}
+
+/// Removes the fields that have their default, or are empty where no default is known, so that a new field changes no hash.
+fn drop_defaults(value: &mut Value, default: &Value) {
+    match value {
+        Value::Array(items) => items
+            .iter_mut()
+            .for_each(|item| drop_defaults(item, &Value::Null)),
+        Value::Object(fields) => fields.retain(|name, field| {
+            let is_empty = [
+                json!(null),
+                json!(false),
+                json!(0),
+                json!(""),
+                json!([]),
+                json!({}),
+            ]
+            .contains(field);
+            if default.get(name).map_or(is_empty, |default| default == field) {
+                return false;
+            }
+            if !["params", "output", "given", "items"].contains(&name.as_str()) {
+                drop_defaults(field, &default[name]);
+            }
+            true
+        }),
+        _ => {}
+    }
+}
+
+/// Whether a request asks for a job that an older version has recorded. Its hash depended on that version's fields, so the job
+/// itself is compared, as far as admission leaves it as it was asked for.
+pub(super) fn is_request_of(asked: &JobSpec, job: &JobSpec) -> bool {
+    let identity = |spec: &JobSpec| {
+        let inputs = spec
+            .inputs
+            .iter()
+            .map(|input| input.path.file_name().map(ToOwned::to_owned));
+        (
+            spec.name.clone(),
+            spec.goal.clone(),
+            spec.model.clone(),
+            inputs.collect::<Vec<_>>(),
+        )
+    };
+    let params = job.all_params();
+    let has_plan = |plan: &Plan| {
+        plan.iter().all(|node| {
+            let known = job.plan.as_ref().and_then(|plan| plan.node(&node.id));
+            known.is_some_and(|known| known == node || node.needs.is_some() || node.debate.is_some())
+        })
+    };
+    identity(asked) == identity(job)
+        && (job.draft || !asked.draft)
+        && asked.params == job.params
+        && asked
+            .output
+            .iter()
+            .all(|(name, value)| params.get(name) == Some(value))
+        && asked.plan.as_ref().is_none_or(has_plan)
 }
 
 #[cfg(test)]

@@ -74,6 +74,8 @@ impl Journal {
             message: String::new(),
             approval,
             undoes: None,
+            normalized: None,
+            once: None,
         });
         self.events.push(JobEvent::CallDecided { task_id, call });
         if state != CallState::Waiting {

@@ -222,6 +222,7 @@ impl RolloutControl for RolloutDesk {
             if request.shadow_percent.is_some() {
                 parts.node.check_draft(&shown)?;
             }
+            let own_name = self.bundles.show(stable.clone()).await?.name.clone();
             let course = Course::new(Rollout {
                 rollout_id: Digest::of(parts.node.new_job_id().as_bytes()),
                 bundle: bundle.clone(),
@@ -241,6 +242,9 @@ impl RolloutControl for RolloutDesk {
                 evidence: Vec::new(),
                 by: self.caller.name.clone(),
                 started_at: parts.clock.now(),
+                wait: request.wait,
+                awaited_jobs: 0,
+                of_earlier: self.rollouts.earlier_jobs(&request.tenants, &own_name).await?,
             });
             self.command(&subject, "bundle rollout start", |record| {
                 if let Some(other) = record.active() {

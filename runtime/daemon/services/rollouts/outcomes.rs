@@ -117,9 +117,6 @@ impl Rollouts {
         if taken.is_none() {
             lock(&self.ends).remove(&subject);
         }
-        if changed?.is_due() {
-            self.reconcile(&subject).await?;
-        }
-        Ok(())
+        changed.map(drop)
     }
 }

@@ -2,10 +2,10 @@
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{TenantId, ToolCallId};
-use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::calls::CallRow;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
@@ -46,13 +46,13 @@ pub(super) fn hash(text: &str) -> u64 {
 pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Notice> {
     let mut notices = Vec::new();
     for (index, event) in frame.events.iter().enumerate() {
-        for (part, (kind, mut data)) in described(event).into_iter().enumerate() {
+        for (part, (kind, data)) in described(event).into_iter().enumerate() {
             // Every call of the model endpoint is a job.
             if kind == EventType::JobEnded && job.bundle.as_deref() == Some(CALL_BUNDLE) {
                 continue;
             }
-            let (job_id, mut waiting) = (job.job_id, None);
-            let mut id = format!("msg_{job_id}_{}_{index}_{part}", frame.seq);
+            let mut waiting = None;
+            let mut id = format!("msg_{}_{}_{index}_{part}", job.job_id, frame.seq);
             if let JobEvent::CallDecided { call, .. } = event
                 && let Some(terms) = &call.approval
             {
@@ -63,28 +63,47 @@ pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Not
                 );
                 waiting = Some(call.call_id);
             }
-            let page = if kind == EventType::JobEnded {
-                format!("jobs/{job_id}")
-            } else {
-                format!("?job={job_id}")
-            };
-            data["url"] = json!(url.map(|url| format!("{url}/console/{page}")));
-            (data["job_id"], data["job_name"], data["tenant"]) =
-                (json!(job_id), json!(job.name), json!(job.tenant));
-            let body = json!({ "type": kind, "timestamp": frame.at.to_string(), "data": data }).to_string();
-            notices.push(Notice {
-                waiting,
-                message: Message {
-                    kind,
-                    tenant: job.tenant.clone(),
-                    id,
-                    at: frame.at,
-                    body,
-                },
-            });
+            let message = message(job, (kind, data), id, frame.at, url);
+            notices.push(Notice { waiting, message });
         }
     }
     notices
+}
+
+/// Returns the notice of a write in doubt. It comes from the ledger, because ending a task puts a write in doubt without an event.
+pub(super) fn of_doubt(job: &JobRow, call: &CallRow, url: Option<&str>) -> Notice {
+    let id = format!("msg_{}_{}", call.call_id, call.sends);
+    let data = json!({ "call_id": call.call_id });
+    Notice {
+        waiting: None,
+        message: message(job, (EventType::EffectInDoubt, data), id, call.updated_at, url),
+    }
+}
+
+fn message(
+    job: &JobRow,
+    (kind, mut data): (EventType, Value),
+    id: String,
+    at: Timestamp,
+    url: Option<&str>,
+) -> Message {
+    let job_id = job.job_id;
+    let page = if kind == EventType::JobEnded {
+        format!("jobs/{job_id}")
+    } else {
+        format!("?job={job_id}")
+    };
+    data["url"] = json!(url.map(|url| format!("{url}/console/{page}")));
+    data["job_id"] = json!(job_id);
+    data["job_name"] = json!(job.name);
+    data["tenant"] = json!(job.tenant);
+    Message {
+        kind,
+        tenant: job.tenant.clone(),
+        id,
+        at,
+        body: json!({ "type": kind, "timestamp": at.to_string(), "data": data }).to_string(),
+    }
 }
 
 /// Returns the types and fields for an event. No field holds text from a model, a tool or a document.
@@ -103,7 +122,6 @@ fn described(event: &JobEvent) -> Vec<(EventType, Value)> {
             let data = json!({ "call_id": call.call_id, "tool": call.tool, "rule": call.rule, "expires_at": terms.expires_at.to_string() });
             (EventType::ApprovalWanted, data)
         })),
-        JobEvent::CallSettled { call_id, state: CallState::InDoubt, .. } => vec![(EventType::EffectInDoubt, json!({ "call_id": call_id }))],
         JobEvent::QuestionAsked { task_id, .. } => vec![(EventType::QuestionAsked, json!({ "task_id": task_id }))],
         JobEvent::JobPaused { reason, obstacle, .. } => match (reason, obstacle.as_deref()) {
             (ReasonCode::BudgetExhausted(dimension), _) => vec![spent("job", *dimension)],

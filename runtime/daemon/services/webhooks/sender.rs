@@ -250,6 +250,18 @@ impl Sender<'_> {
                 break;
             }
         }
+        if job.effects.in_doubt > 0 && job.seq > known {
+            let filter = CallFilter {
+                job_id: Some(job_id),
+                state: Some(CallState::InDoubt),
+                rows_max: usize::MAX,
+                ..CallFilter::default()
+            };
+            let calls = store.calls(filter).await?;
+            let new = calls.iter().filter(|call| call.updated_at >= self.cursor.until);
+            notices.extend(new.map(|call| events::of_doubt(&job, call, url.as_deref())));
+            notices.sort_by_key(|notice| notice.message.at);
+        }
         for notice in notices {
             let is_repeat =
                 notice.waiting.is_some() && messages.iter().any(|known| known.id == notice.message.id);

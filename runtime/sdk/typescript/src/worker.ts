@@ -26,6 +26,8 @@ export interface WorkerOptions extends ConnectionOptions {
   slots?: number;
   /** The version of the handlers; the worker takes only tasks of roles with this version. */
   version?: string;
+  /** Set to true if a new version is to get jobs only from a rollout. */
+  candidate?: boolean;
   /** The time after which the tasks of a dead worker start elsewhere, from 1 to 300. Default: 30. */
   leaseSeconds?: number;
   /** Set to false if the roles are in a bundle of your own. */
@@ -88,7 +90,8 @@ export class Worker {
   async #declare(signal: AbortSignal): Promise<void> {
     for (const [name, { options }] of this.#roles) {
       const { description, output, model, secondsMax, card } = options;
-      await this.#post("/worker/roles", { name, version: this.#options.version, description, output, model, seconds_max: secondsMax, card }, signal);
+      const { version, candidate } = this.#options;
+      await this.#post("/worker/roles", { name, version, candidate, description, output, model, seconds_max: secondsMax, card }, signal);
     }
   }
 

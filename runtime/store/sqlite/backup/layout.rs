@@ -18,8 +18,9 @@ pub(super) const BUNDLES: &str = "bundles";
 pub(super) const FLEET: &str = "fleet";
 
 /// Small files that a database may refer to, or that are independent of all databases.
-pub(super) const SETTINGS: [&str; 5] = [
+pub(super) const SETTINGS: [&str; 6] = [
     "admin.key",
+    "has-limits",
     "has-policy",
     "job-policies",
     "prices.json",

@@ -10,15 +10,17 @@
 
 use std::error::Error;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::document::Encoding;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::tool::{HttpCall, ToolOutput};
 use anthill_contracts::secret::Vault;
 use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use anthill_text::redact::Redactor;
-use anthill_text::{encoding, page_url};
+use anthill_text::{encoding, page_url, retry_after};
 use reqwest::dns::Resolve;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
@@ -26,7 +28,7 @@ use reqwest::{Client, ClientBuilder, Response, StatusCode, Url};
 use serde_json::{Map, Value};
 
 use self::names::{PrivateName, PublicNames, SystemNames};
-use super::{RESULT_BYTES_MAX, beginning_of_failure, too_long};
+use super::{Patience, RESULT_BYTES_MAX, beginning_of_failure, too_long};
 
 mod names;
 mod sends;
@@ -136,9 +138,15 @@ impl Pages {
     ) -> Result<String, ToolOutput> {
         let url = page_url::filled(&page.url, args.as_object().unwrap_or(&Map::new()));
         let request = Request::new(page, url.map_err(|text| invalid(&text))?, span, vault).await?;
-        let followed = self.follow(&request).await;
-        let (response, _) = followed.map_err(|output| request.redacted(output))?;
-        request.text(response).await
+        let mut patience = Patience::new(page.seconds_max);
+        loop {
+            let followed = self.follow(&request).await;
+            let (response, _) = followed.map_err(|output| request.redacted(output))?;
+            match postponement(&response) {
+                Some(Postponement { wait }) if patience.waits(wait).await => {}
+                _ => return request.text(response).await,
+            }
+        }
     }
 
     /// Reads the page of a probe; `None` if its own URL responds with 404. A 404 after a redirect is a failure, because it
@@ -280,6 +288,34 @@ async fn text_of(response: Response, redactor: &Redactor) -> Result<String, Tool
     }
     encoding::decode(&bytes, encoding).ok_or_else(|| {
         ToolOutput::failure("invalid answer: expected text in UTF-8, or in the encoding that it names")
+    })
+}
+
+/// A receiver's "not now".
+struct Postponement {
+    wait: Option<Duration>,
+}
+
+/// Returns whether a response says that nothing was done, and that a later try may succeed.
+fn postponement(response: &Response) -> Option<Postponement> {
+    let header = |name: &str| response.headers().get(name)?.to_str().ok();
+    let now = SystemClock::new().now();
+    let asked = retry_after::asked(header, now);
+    let reset = retry_after::of_rate_limit(header, now);
+    let should_retry = ["x-should-retry", "stripe-should-retry"]
+        .into_iter()
+        .find_map(header);
+    let is_later = match response.status().as_u16() {
+        _ if should_retry == Some("false") => false,
+        425 | 429 => true,
+        403 => asked.or(reset).is_some(),
+        // A 503 without a wait may come from a proxy that has forwarded the request.
+        503 => asked.is_some(),
+        400..=407 | 409..=499 => asked.is_some() || should_retry == Some("true"),
+        _ => false,
+    };
+    is_later.then_some(Postponement {
+        wait: asked.or(reset),
     })
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Program, ProgramFiles, Told};
-use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod};
+use anthill_contracts::ports::tool::{EffectClass, HttpCall, HttpMethod, Repeats};
 use anthill_contracts::secret::SecretRef;
 use futures::future::BoxFuture;
 use serde_json::json;
@@ -111,6 +111,8 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
         key: None,
         probe: None,
         undo: None,
+        repeats: Repeats::Equal,
+        success: None,
     };
     let ports = OwnToolPorts {
         mcp: None,
@@ -180,6 +182,7 @@ async fn what_a_person_has_to_mend_is_no_failure_of_the_agent() {
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),
         seconds_max: 10,
         method: HttpMethod::Get,
+        form: false,
     };
     let lacks_secret = output_of((ToolRun::Http(page), &json!({})), None, false).await;
     let lacks_program = output(("lack", "`jq` is not installed"), None, true).await;

@@ -1,6 +1,6 @@
 //! Sends or probes one call of a write tool. Nothing here retries: the job's ledger decides what may be repeated.
 //!
-//! A write that took effect is done whatever its result looks like, so results are not checked against their contract.
+//! Only `success` can say that a result is a failure. A write stays done if its result does not fit its contract.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use anthill_text::page_url::{self, KEY_PLACEHOLDER};
 use serde_json::Value;
 
 use super::pages::{Request, invalid};
-use super::{OwnToolRunner, late, programs, shortened, told_of};
+use super::{OwnToolRunner, beginning_of_failure, late, programs, shortened, told_of};
 
 /// One call of a write tool.
 struct Write<'a> {
@@ -115,12 +115,26 @@ impl Write<'_> {
                 return Err(ToolOutput::failure("it does not write"));
             }
         };
-        Ok(match outcome {
-            WriteOutcome::Done(text) if self.tool.result.is_some() && text.trim().is_empty() => {
-                WriteOutcome::Done(Value::Null.to_string())
+        let text = match outcome {
+            WriteOutcome::Done(text) => text,
+            WriteOutcome::Later { ref detail, wait } => {
+                let wait = wait.map(|wait| format!("{} s", wait.as_secs()));
+                tracing::warn!(target: "anthill_notice", tool = self.call.tool, wait, problem = detail, "a receiver has postponed a write");
+                return Ok(outcome);
             }
-            outcome => outcome,
-        })
+            outcome => return Ok(outcome),
+        };
+        let told = |what: &str| beginning_of_failure(&format!("its result {what}: {text}"));
+        Ok(
+            match self.tool.success.as_ref().map(|success| success.holds(&text)) {
+                Some(Some(false)) => WriteOutcome::NoEffect(told("is no success")),
+                Some(None) => WriteOutcome::Unknown(told("does not say whether it succeeded")),
+                _ if self.tool.result.is_some() && text.trim().is_empty() => {
+                    WriteOutcome::Done(Value::Null.to_string())
+                }
+                _ => WriteOutcome::Done(text),
+            },
+        )
     }
 
     /// Runs the probe. An error means that it gave no answer.

@@ -57,6 +57,8 @@ fn decisions_outcomes_and_expiries_are_counted() {
         message: String::new(),
         approval: None,
         undoes: None,
+        normalized: None,
+        once: None,
     });
     let settled =
         [CallState::Expired, CallState::InDoubt, CallState::Allowed].map(|state| JobEvent::CallSettled {

@@ -37,6 +37,8 @@ pub(super) fn add(place: &Workplace) {
         message: String::new(),
         approval: None,
         undoes: None,
+        normalized: None,
+        once: None,
     };
     let asked = CallDecision {
         call_id: ToolCallId::from_bytes([2; 16]),

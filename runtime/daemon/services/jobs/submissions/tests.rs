@@ -22,3 +22,25 @@ fn tenants_do_not_meet_under_one_key() {
     assert_eq!(names, ["/2/k", "web/2/k", "web2/2/k"]);
     assert!(name_of(&caller(None), "a b").is_err());
 }
+
+#[test]
+fn the_hash_of_a_request_has_only_what_differs_from_the_defaults() {
+    let spec = |more: Value| -> JobSpec {
+        let mut job =
+            json!({ "name": "j", "goal": "Go.", "plan": { "nodes": [{ "id": "a", "kind": "list" }] } });
+        job.as_object_mut()
+            .expect("an object")
+            .extend(more.as_object().cloned().unwrap_or_default());
+        serde_json::from_value(job).expect("a job")
+    };
+    let asked = spec(json!({ "draft": false, "params": { "n": 0 }, "work": { "workers_max": 3 } }));
+    let hashed = r#"{"goal":"Go.","name":"j","params":{"n":0},"plan":{"nodes":[{"id":"a","kind":"list"}]},"work":{"workers_max":3}}"#;
+    assert_eq!(hash_of(&asked), Ok(Digest::of(hashed.as_bytes())));
+
+    let admitted = JobSpec {
+        submitter: Some("key ci".to_owned()),
+        ..asked.clone()
+    };
+    assert!(is_request_of(&asked, &admitted));
+    assert!(!is_request_of(&spec(json!({ "params": { "n": 1 } })), &admitted));
+}

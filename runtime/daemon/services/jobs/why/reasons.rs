@@ -165,6 +165,7 @@ impl Facts {
             job_id: self.job.job_id,
             moves,
             reasons,
+            trouble: self.job.trouble.clone(),
         }
     }
 

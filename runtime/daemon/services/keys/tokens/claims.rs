@@ -49,6 +49,10 @@ pub(super) fn check_audience(claims: &Value, config: &OidcConfig) -> Result<(), 
 /// Returns the caller that these claims describe.
 pub(super) fn caller(claims: &Value, provider: &str, config: &OidcConfig) -> Result<Caller, Rejection> {
     let subject = claims["sub"].as_str().ok_or(Refusal::Form)?;
+    if is_unverified(claims, &config.role_claim) {
+        let claim = describe(claims, &config.role_claim);
+        return Err(Refusal::Role.because(format!("{claim}; the provider has not verified this address")));
+    }
     let groups = values(claims, &config.role_claim);
     let role = groups
         .iter()
@@ -142,10 +146,16 @@ fn display_name(claims: &Value, subject: &str, config: &OidcConfig) -> Option<St
         .map(|name| printable(&name.replace(['(', ')'], "")))
 }
 
-/// Whether the claim is a mail address that the provider marks as unverified. Some send the flag as a string.
+/// Whether the provider marks a claim as unverified, or the mail address that it repeats. Entra's flag is `xms_edov`.
 fn is_unverified(claims: &Value, claim: &str) -> bool {
-    let flag = &claims["email_verified"];
-    claim.trim_start_matches('/') == "email" && (*flag == false || *flag == "false")
+    let is_denied = |flag: &str| {
+        let flag = find(claims, flag).map(|flag| flag.to_string().trim_matches('"').to_ascii_lowercase());
+        matches!(flag.as_deref(), Some("false" | "0"))
+    };
+    let is_address = find(claims, claim).is_some_and(|value| *value == claims["email"])
+        && claim.trim_start_matches('/') != "sub";
+    is_denied(&format!("{claim}_verified"))
+        || (is_address && (is_denied("email_verified") || is_denied("xms_edov")))
 }
 
 fn find<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {

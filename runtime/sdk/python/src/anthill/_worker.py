@@ -33,7 +33,7 @@ class Worker:
     """Runs up to `slots` tasks at once for a daemon. `server` and `key` default to ANTHILL_SERVER and ANTHILL_KEY.
 
     A task moves to another worker `lease_seconds` after this one's last sign of life. A job's tasks go only to
-    workers of the `version` that its bundle names.
+    workers of the `version` that its bundle names. A `candidate` version gets jobs only from a rollout.
     """
 
     def __init__(
@@ -45,12 +45,14 @@ class Worker:
         slots: int = 8,
         lease_seconds: int = 30,
         declare: bool = True,
+        candidate: bool = False,
     ) -> None:
         if slots < 1 or not 1 <= lease_seconds <= 300:
             raise ValueError("`slots` must be at least 1, and `lease_seconds` from 1 to 300")
         # Polls have their own transport, so that a drain can interrupt them alone.
         self._transport, self._polls = Transport(server, key), Transport(server, key)
         self._version, self._slots, self._lease_seconds, self._declares = version, slots, lease_seconds, declare
+        self._is_candidate = candidate
         self._roles: dict[str, Role] = {}
         self._leases: dict[str, Lease] = {}
         self._changed = threading.Condition()
@@ -77,6 +79,7 @@ class Worker:
             model=model,
             seconds_max=seconds_max,
             card=card,
+            candidate=self._is_candidate or None,
         )
 
         def register(handler: Handler) -> Handler:

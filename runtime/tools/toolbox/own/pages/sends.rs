@@ -10,15 +10,16 @@ use anthill_text::encoding;
 use reqwest::header::{CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Map, Value};
+use url::form_urlencoded::Serializer;
 
 use super::super::{OUTPUT_BYTES_MAX, RESULT_BYTES_MAX, shortened};
-use super::{Pages, Request, built, encoding_of, lost, read_body, refused};
+use super::{Pages, Postponement, Request, built, encoding_of, lost, postponement, read_body, refused};
 
 /// Timeout for connecting. Unlike the tool's own timeout, it proves that nothing was sent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Pages {
-    /// Sends a request with these fields as its JSON body, within the tool's timeout.
+    /// Sends a request with these fields as its body, within the tool's timeout.
     pub(in super::super) async fn send(
         &self,
         request: &Request<'_>,
@@ -62,9 +63,15 @@ impl Pages {
         let mut headers = request.headers.clone();
         let mut sending = client.as_ref()?.request(method, request.url.clone());
         if has_body {
-            let json = HeaderValue::from_static("application/json");
-            headers.entry(CONTENT_TYPE).or_insert(json);
-            sending = sending.body(Value::Object(body).to_string());
+            let (kind, body) = if request.call.form {
+                ("application/x-www-form-urlencoded", form(&body))
+            } else {
+                ("application/json", Value::Object(body).to_string())
+            };
+            headers
+                .entry(CONTENT_TYPE)
+                .or_insert(HeaderValue::from_static(kind));
+            sending = sending.body(body);
         }
         // The client's timeout also ends a stalled body, and leaves the status that has already arrived.
         let timeout = Duration::from_secs(u64::from(request.call.seconds_max));
@@ -72,16 +79,42 @@ impl Pages {
     }
 }
 
-/// Classifies a response by its status alone.
+/// Encodes fields as a form. Nested values are named as in `items[0][price]`.
+fn form(fields: &Map<String, Value>) -> String {
+    fn add(form: &mut Serializer<'_, String>, name: &str, value: &Value) {
+        match value {
+            Value::Object(fields) => fields
+                .iter()
+                .for_each(|(key, field)| add(form, &format!("{name}[{key}]"), field)),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .for_each(|(key, item)| add(form, &format!("{name}[{key}]"), item)),
+            Value::String(text) => _ = form.append_pair(name, text),
+            Value::Null => _ = form.append_pair(name, ""),
+            other => _ = form.append_pair(name, &other.to_string()),
+        }
+    }
+    let mut form = Serializer::new(String::new());
+    for (name, value) in fields {
+        add(&mut form, name, value);
+    }
+    form.finish()
+}
+
+/// Classifies a response by its status and headers.
 async fn outcome(request: &Request<'_>, response: Response) -> WriteOutcome {
     let status = response.status();
+    let later = postponement(&response);
     let body = best_text(request, response).await;
     if status.is_success() || status == StatusCode::SEE_OTHER {
         return WriteOutcome::Done(body);
     }
     let text = request.failure(&refused(status, &body).text);
+    if let Some(Postponement { wait }) = later {
+        return WriteOutcome::Later { detail: text, wait };
+    }
     match status.as_u16() {
-        429 => WriteOutcome::NotSent(text),
         307 | 308 | 400..=407 | 409..=499 => WriteOutcome::NoEffect(text),
         _ => WriteOutcome::Unknown(text),
     }

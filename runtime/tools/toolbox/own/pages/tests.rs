@@ -95,6 +95,7 @@ async fn read_with(pages: &Pages, url: &str, hosts: &[String]) -> Result<String,
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a place"))]),
         seconds_max: 10,
         method: HttpMethod::Get,
+        form: false,
     };
     let vault = Arc::new(Token) as Arc<dyn Vault>;
     pages.read(&page, (&json!({}), Some(SPAN)), &vault).await

@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use anthill_contracts::job::budget::Millis;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::program::{Exit, Heard, ProgramFiles, Programs, Told, Variables};
-use anthill_contracts::ports::tool::{EffectClass, HttpMethod, OwnTools, Probe, ToolKey, Toolbox as _};
+use anthill_contracts::ports::tool::{
+    EffectClass, HttpMethod, OwnTools, Probe, Repeats, ToolKey, Toolbox as _,
+};
 use anthill_contracts::secret::{SecretRef, Vault};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -90,6 +92,7 @@ fn http(host: &str, method: HttpMethod) -> HttpCall {
         headers: BTreeMap::from([("authorization".to_owned(), "env:TOKEN".parse().expect("a source"))]),
         seconds_max: 60,
         method,
+        form: false,
     }
 }
 
@@ -118,6 +121,8 @@ impl Rig {
                 settle: Millis(0),
             }),
             undo: None,
+            repeats: Repeats::Equal,
+            success: None,
         };
         let own = OwnTools {
             tools: BTreeMap::from([("tool".to_owned(), Arc::new(tool))]),
@@ -151,6 +156,7 @@ impl Rig {
             WriteOutcome::Done(text) => format!("done: {text}"),
             WriteOutcome::NoEffect(text) => format!("no effect: {text}"),
             WriteOutcome::NotSent(text) => format!("not sent: {text}"),
+            WriteOutcome::Later { detail, wait } => format!("later, {wait:?}: {detail}"),
             WriteOutcome::Unknown(text) => format!("unknown: {text}"),
             WriteOutcome::Asks(question) => format!("asks: {question}"),
             WriteOutcome::Blocked(failure) => format!("blocked: {:?}", failure.reason),

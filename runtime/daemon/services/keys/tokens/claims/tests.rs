@@ -184,3 +184,22 @@ fn a_subject_that_could_disturb_a_reader_is_told_by_its_hash() {
         );
     }
 }
+
+#[test]
+fn an_unverified_address_grants_no_role() {
+    for claim in ["email", "/email", "preferred_username"] {
+        let mut config = config("");
+        config.role_claim = claim.to_owned();
+        config.roles.insert("ops@example.com".to_owned(), Role::Admin);
+        for (flag, value, is_granted) in [
+            ("email_verified", json!(true), true),
+            ("email_verified", json!(false), false),
+            ("email_verified", json!("False"), false),
+            ("xms_edov", json!("0"), false),
+        ] {
+            let claims =
+                json!({ "email": "ops@example.com", "preferred_username": "ops@example.com", flag: value });
+            assert_eq!(read(&config, &claims).is_ok(), is_granted, "{claim}: {claims}");
+        }
+    }
+}

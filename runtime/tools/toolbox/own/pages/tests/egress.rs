@@ -478,6 +478,7 @@ async fn no_header_says_who_is_asked() {
             headers: BTreeMap::from([(name.to_owned(), "env:TOKEN".parse().expect("a place"))]),
             seconds_max: 10,
             method: HttpMethod::Get,
+            form: false,
         };
         let vault = Arc::new(Token) as Arc<dyn Vault>;
         canary.check(name, &pages.read(&page, (&json!({}), None), &vault).await);

@@ -1,0 +1,76 @@
+//! `anthill tool try`: one call of one tool. It is a job of its own, so policy, holds and the ledger apply as to any other call.
+
+use std::path::PathBuf;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::spec::JobSpec;
+use clap::Subcommand;
+use serde_json::{Map, Value, json};
+
+use super::Common;
+use crate::console::{Console, Failure};
+use crate::session::Session;
+use crate::view::Audience;
+use crate::{blocking, bundles};
+
+/// `anthill tool`.
+#[derive(Debug, Subcommand)]
+pub enum ToolCommand {
+    /// Call a tool once, under the policy, and print its result; a write is really sent
+    Try {
+        /// Bundle directory
+        bundle: PathBuf,
+        /// The tool's name
+        tool: String,
+        /// Its arguments, as a JSON object
+        #[arg(default_value = "{}")]
+        arguments: String,
+        /// Only record a write
+        #[arg(long)]
+        draft: bool,
+    },
+}
+
+pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Console) -> Result<u8, Failure> {
+    let ToolCommand::Try {
+        bundle,
+        tool,
+        arguments,
+        draft,
+    } = command;
+    let usage = |message: String| UserError::new(&codes::USAGE, message);
+    let given: Map<String, Value> = serde_json::from_str(&arguments).map_err(|error| {
+        usage(format!(
+            "invalid arguments: expected a JSON object such as '{{\"order\": 7}}' ({error})"
+        ))
+    })?;
+    let roles = bundles::open(&bundle)?;
+    let tools = &roles.bundle().tools;
+    if !tools.contains_key(&tool) {
+        let known: Vec<&str> = tools.keys().map(String::as_str).collect();
+        return Err(usage(format!(
+            "unknown tool `{tool}`; the bundle has: [{}]",
+            known.join(", ")
+        ))
+        .into());
+    }
+    let spec = json!({
+        "name": "tool-try",
+        "goal": format!("Call `{tool}`."),
+        "bundle": bundle,
+        "shape": "plan",
+        "plan": { "nodes": [{ "id": "try", "kind": "tool", "tool": tool, "given": given }] },
+        "work": { "attempts_max": 1 },
+        "knowledge": { "use": false },
+        "draft": draft,
+    });
+    let spec: JobSpec =
+        serde_json::from_value(spec).map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    let setting = common.begin(None)?;
+    let audience = Audience::of(console, true);
+    blocking::block_on_all_cores(async {
+        let session = Session::open(&setting, (audience, console), || Ok(setting.config.clone())).await?;
+        Box::pin(session.try_tool(spec)).await
+    })
+}

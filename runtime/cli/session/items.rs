@@ -1,0 +1,52 @@
+//! `NAME.items.json`: each item of a job's maps with its output or its failure. A result alone has no gaps for failed items.
+
+use anthill_brief::brief::Brief;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::job::task::TaskStatus;
+use anthill_contracts::ports::colony::JobReads;
+use anthill_contracts::ports::store::{JobRow, TaskRow};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::{Value, json};
+
+use crate::results::{self, ResultFile};
+
+/// Number of outputs that are read at once.
+const READS_MAX: usize = 8;
+
+/// Returns the file, unless the job has no items or its result is a brief, which cites its documents.
+pub(super) async fn file(
+    jobs: &dyn JobReads,
+    row: &JobRow,
+    result: &[u8],
+) -> Result<Option<ResultFile>, UserError> {
+    if serde_json::from_slice::<Brief>(result).is_ok() {
+        return Ok(None);
+    }
+    let mut tasks = jobs.tasks(row.job_id).await?;
+    let plan = jobs.plan(row.job_id).await?;
+    let is_of_map = |task: &TaskRow| plan.node(&task.node).is_some_and(|node| node.part.is_none());
+    tasks.retain(|task| task.label.is_some() && task.status != TaskStatus::Skipped && is_of_map(task));
+    if tasks.is_empty() {
+        return Ok(None);
+    }
+    let lines = stream::iter(tasks)
+        .map(|task| line(jobs, row, task))
+        .buffered(READS_MAX);
+    let lines: Vec<String> = lines.try_collect().await?;
+    let text = format!("[\n{}\n]\n", lines.join(",\n"));
+    Ok(Some((results::items_name(&row.name), text.into_bytes())))
+}
+
+async fn line(jobs: &dyn JobReads, row: &JobRow, task: TaskRow) -> Result<String, UserError> {
+    let output = match task.output {
+        Some(digest) => {
+            let body = jobs.body(row.job_id, digest).await?;
+            serde_json::from_slice(body.bytes())
+                .unwrap_or_else(|_| String::from_utf8_lossy(body.bytes()).into())
+        }
+        None => Value::Null,
+    };
+    let error = task.detail.filter(|_| task.status != TaskStatus::Succeeded);
+    let line = json!({ "node": task.node, "item": task.label, "status": task.status, "output": output, "error": error });
+    Ok(line.to_string())
+}

@@ -1,0 +1,106 @@
+//! The names by which a role is granted tools, and by which a policy matches them.
+
+use crate::job::bundle::EVERY_TOOL;
+
+/// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
+pub const DEFAULTS: [&str; 9] = [
+    "bash",
+    "edit_file",
+    "glob",
+    "grep",
+    "list_files",
+    "read_file",
+    "search",
+    "show_changes",
+    "write_file",
+];
+
+/// The name under which coding assistants list the tools of skills.
+pub const SKILL: &str = "skill";
+
+/// The tool names of coding assistants, in lower case, and the built-in tools that they mean.
+pub const ALIASES: [(&str, &[&str]); 11] = [
+    (
+        "read read/* read/readfile search/readfile readfile view notebookread",
+        &["read_file"],
+    ),
+    (
+        "grep grep_search search/textsearch textsearch codebase search/codebase semantic_search usages search/usages",
+        &["grep", "search"],
+    ),
+    (
+        "glob file_search search/filesearch filesearch findtestfiles",
+        &["glob", "list_files"],
+    ),
+    (
+        "ls list list_dir search/listdirectory listdirectory",
+        &["list_files"],
+    ),
+    ("search search/*", &["glob", "grep", "list_files", "search"]),
+    (
+        "write create createfile create_file edit/createfile edit/createdirectory",
+        &["write_file"],
+    ),
+    (
+        "multiedit patch str_replace replace_string_in_file",
+        &["edit_file"],
+    ),
+    (
+        "edit edit/* editfiles edit/editfiles",
+        &["edit_file", "write_file"],
+    ),
+    (
+        "bash shell terminal terminalcommand execute execute/* runcommands runinterminal run_in_terminal execute/runinterminal \
+         runcommands/runinterminal runtasks execute/createandruntask",
+        &["bash"],
+    ),
+    ("changes search/changes git_diff git_status", &["show_changes"]),
+    ("all", &DEFAULTS),
+];
+
+/// Returns the built-in tools that a coding assistant's name for a tool means.
+pub fn aliased(name: &str) -> &'static [&'static str] {
+    let is_alias = |names: &str| names.split(' ').any(|alias| alias.eq_ignore_ascii_case(name));
+    let found = ALIASES.iter().find(|(names, _)| is_alias(names));
+    found.map_or(&[], |(_, tools)| tools)
+}
+
+/// Returns the name under which roles list a server's tool.
+pub fn of_server(server: &str, tool: &str) -> String {
+    let is_replaced = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    format!("mcp__{server}__{tool}").replace(is_replaced, "_")
+}
+
+/// Returns whether a name stands for a tool: as itself, as an alias, or as a group such as all tools of a server.
+pub fn stands_for(name: &str, tool: &str) -> bool {
+    if name == tool || name == EVERY_TOOL {
+        return true;
+    }
+    if !tool.starts_with("mcp__") {
+        let is_of_skills =
+            name.eq_ignore_ascii_case(SKILL) && ["read_skill", "run_skill_script"].contains(&tool);
+        return is_of_skills || (!DEFAULTS.contains(&name) && aliased(name).contains(&tool));
+    }
+    match (name.split_once('/'), name.strip_prefix("mcp__")) {
+        (Some((server, "*")), _) => tool.starts_with(&of_server(server, "")),
+        (Some((server, own)), _) => tool == of_server(server, own),
+        (None, Some(server)) => tool.starts_with(&of_server(server.trim_end_matches("__*"), "")),
+        (None, None) => false,
+    }
+}
+
+/// Returns whether a name has a form that can stand for a tool.
+pub fn is_well_formed(name: &str) -> bool {
+    let is_plain = |part: &str| {
+        !part.is_empty() && !part.contains(|letter: char| "*(/".contains(letter) || letter.is_whitespace())
+    };
+    let is_of_server = match name.split_once('/') {
+        Some((server, tool)) => is_plain(server) && (tool == "*" || is_plain(tool)),
+        None => name.starts_with("mcp__") && crate::ports::tool::is_tool_name(name.trim_end_matches("__*")),
+    };
+    crate::id::is_name(name)
+        || is_of_server
+        || name == EVERY_TOOL
+        || name.eq_ignore_ascii_case(SKILL)
+        || !aliased(name).is_empty()
+}

@@ -1,0 +1,168 @@
+//! Ends the stages of rollouts: waits for their open jobs, and finds the earlier jobs that first tenants are compared with.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::provenance::Trial;
+use anthill_contracts::ports::rollouts::Tally;
+use anthill_contracts::ports::store::{JobFilter, JobRow, JobStatus, StoreError};
+use anthill_policy::rollout::{Closing, Course};
+use tracing::warn;
+
+use super::outcomes::has_outcome;
+use super::record::{Record, Subject};
+use super::{Rollouts, lock};
+
+/// The time between two looks at a full stage. A job that has just ended is counted meanwhile.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// Most jobs that a stage waits for: the oldest.
+const AWAITED_MAX: usize = 1000;
+
+/// Most earlier jobs of the first tenants that are counted, and most jobs of each that are searched for them.
+const EARLIER_MAX: usize = 200;
+const SEARCHED_MAX: usize = 2000;
+
+fn trial_of(job: &JobRow) -> Option<Trial> {
+    job.provenance.as_ref()?.trial
+}
+
+impl Rollouts {
+    /// Advances the rollouts whose stage is complete, for as long as it runs.
+    pub(super) async fn keep_advancing(&self) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let records = lock(&self.records).clone();
+            for (subject, (_, record)) in records {
+                let advancing = match record.active() {
+                    Some(Course {
+                        closing: Some(closing),
+                        ..
+                    }) => self.conclude(&subject, closing).await,
+                    Some(course) if course.is_full() => self.close(&subject, course).await,
+                    _ => Ok(()),
+                };
+                if let Err(problem) = advancing {
+                    warn!(rollout = subject.name, %problem, "cannot advance a rollout");
+                }
+            }
+        }
+    }
+
+    async fn close(&self, subject: &Subject, course: &Course) -> Result<(), UserError> {
+        let place = |course: &Course| (course.rollout.rollout_id, course.rollout.stage);
+        let mut open = Vec::new();
+        for state in [JobStatus::Running, JobStatus::Paused] {
+            let filter = JobFilter {
+                tenant: subject.tenant.clone(),
+                state: Some(state),
+                rows_max: usize::MAX,
+                ..JobFilter::default()
+            };
+            let is_awaited = |job: &&JobRow| {
+                !has_outcome(job)
+                    && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(course))
+            };
+            open.extend(
+                self.parts
+                    .store
+                    .jobs(filter)
+                    .await?
+                    .iter()
+                    .filter(is_awaited)
+                    .map(|job| job.job_id),
+            );
+        }
+        open.sort_unstable();
+        open.truncate(AWAITED_MAX);
+        let now = self.parts.clock.now();
+        let closing = self.change_course(subject, |stored| {
+            if place(stored) == place(course) {
+                stored.close(open.clone(), now);
+            }
+        });
+        closing.await
+    }
+
+    /// Counts the awaited jobs that are overdue, or that their node has not counted, and advances after the last.
+    async fn conclude(&self, subject: &Subject, closing: &Closing) -> Result<(), UserError> {
+        let is_overdue = self.parts.clock.now() >= closing.deadline;
+        let mut ends: Vec<(JobId, Option<(Trial, Tally)>)> = Vec::new();
+        for job_id in &closing.open {
+            let end = match self.parts.store.job(*job_id).await? {
+                Some(job) if !has_outcome(&job) && !is_overdue => break,
+                Some(job) => trial_of(&job).zip(Some(self.tally(&job).await?)),
+                None => None,
+            };
+            ends.push((*job_id, end));
+        }
+        if ends.is_empty() && !closing.open.is_empty() {
+            return Ok(());
+        }
+        let concluding = self.change_course(subject, |course| {
+            for (job_id, end) in &ends {
+                let is_awaited = course
+                    .closing
+                    .as_ref()
+                    .is_some_and(|closing| closing.open.contains(job_id));
+                match end {
+                    Some((trial, job)) if is_awaited => course.observe(*job_id, *trial, *job),
+                    _ => course.forget(*job_id),
+                }
+            }
+            course.conclude();
+        });
+        concluding.await
+    }
+
+    async fn change_course(
+        &self,
+        subject: &Subject,
+        mut change: impl FnMut(&mut Course) + Send,
+    ) -> Result<(), UserError> {
+        let changing = self.change(subject, None, |record: &mut Record| {
+            record
+                .course
+                .iter_mut()
+                .filter(|course| course.rollout.is_active())
+                .for_each(&mut change);
+            Ok(())
+        });
+        if changing.await?.is_due() {
+            self.reconcile(subject).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the sum of the latest jobs that these tenants ran on a bundle outside of any candidate.
+    pub(super) async fn earlier_jobs(
+        &self,
+        tenants: &BTreeSet<TenantId>,
+        bundle: &str,
+    ) -> Result<Tally, StoreError> {
+        let mut jobs = Vec::new();
+        for tenant in tenants {
+            let filter = JobFilter {
+                tenant: Some(tenant.clone()),
+                rows_max: SEARCHED_MAX,
+                ..JobFilter::default()
+            };
+            jobs.extend(self.parts.store.jobs(filter).await?.into_iter().filter(|job| {
+                let is_usual = job
+                    .provenance
+                    .as_ref()
+                    .is_none_or(|origin| origin.version.is_none() && origin.fork.is_none());
+                job.bundle.as_deref() == Some(bundle) && has_outcome(job) && is_usual && !job.draft
+            }));
+            jobs.sort_by_key(|job| std::cmp::Reverse(job.job_id));
+            jobs.truncate(EARLIER_MAX);
+        }
+        let mut sum = Tally::default();
+        for job in &jobs {
+            sum = sum.plus(self.tally(job).await?);
+        }
+        Ok(sum)
+    }
+}

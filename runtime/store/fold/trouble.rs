@@ -1,0 +1,102 @@
+//! The failed tasks and tool calls of a job, kept so that its row costs the same however many there are.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::state::JobState;
+use anthill_contracts::job::step::{StepKind, StepRecord};
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::trouble::{FailedTask, FailedTool, Trouble};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Failures {
+    /// Positions of failed tasks, by the position of their node.
+    tasks: BTreeMap<usize, BTreeSet<usize>>,
+    tools: BTreeMap<String, ToolFailures>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct ToolFailures {
+    calls: u64,
+    /// By the position of a task, its failed calls and the first message.
+    by_task: BTreeMap<usize, (u64, String)>,
+}
+
+impl Failures {
+    /// Notes an event that `job` has applied, and that has changed the tasks at these positions.
+    pub(super) fn note(&mut self, job: &JobState, event: &JobEvent, changed: &[usize]) {
+        for position in changed {
+            let task = &job.tasks[*position];
+            let Some(node) = task.node else { continue };
+            if task.status == TaskStatus::Failed && task.reason != Some(ReasonCode::DependencyFailed) {
+                self.tasks.entry(node).or_default().insert(*position);
+            } else if let Some(failed) = self.tasks.get_mut(&node) {
+                failed.remove(position);
+            }
+        }
+        match (event, changed.first()) {
+            (JobEvent::StepRecorded { step, .. }, Some(position)) => self.note_step(job, step, *position),
+            (JobEvent::TaskReopened { .. }, Some(position)) => self.tools.retain(|_, failures| {
+                failures.calls -= failures.by_task.remove(position).map_or(0, |(calls, _)| calls);
+                failures.calls > 0
+            }),
+            _ => {}
+        }
+    }
+
+    fn note_step(&mut self, job: &JobState, step: &StepRecord, position: usize) {
+        let message = step.details.as_ref().and_then(|details| details.failure.as_ref());
+        let (StepKind::Tool { call_id, tool, .. }, Some(message)) = (&step.kind, message) else {
+            return;
+        };
+        let is_decided = job.calls.get(*call_id).is_some_and(|call| {
+            call.state == CallState::Denied && (call.rule.is_some() || call.settled_by.is_some())
+        });
+        if !is_decided {
+            let failures = self.tools.entry(tool.clone()).or_default();
+            failures.calls += 1;
+            failures
+                .by_task
+                .entry(position)
+                .or_insert_with(|| (0, message.clone()))
+                .0 += 1;
+        }
+    }
+
+    pub(super) fn trouble(&self, job: &JobState) -> Option<Box<Trouble>> {
+        let plan = job.plan.as_ref()?;
+        let nodes = self
+            .tasks
+            .iter()
+            .filter(|(node, _)| !job.nodes[**node].is_dropped() && plan.nodes[**node].part.is_none());
+        let tasks = nodes
+            .clone()
+            .flat_map(|(node, failed)| failed.iter().map(move |position| (*node, *position)));
+        let tasks = tasks.take(Trouble::NAMED_MAX).map(|(node, position)| {
+            let task = &job.tasks[position];
+            let reason = task.reason.map(|reason| reason.to_string()).unwrap_or_default();
+            FailedTask {
+                task_id: job.tasks.id_at(position),
+                node: plan.nodes[node].id.clone(),
+                item: task.item.as_ref().map(|item| Trouble::message(&item.label)),
+                message: Trouble::message(task.detail.as_deref().unwrap_or(&reason)),
+            }
+        });
+        let tools = self.tools.iter().filter_map(|(tool, failures)| {
+            let (position, (_, message)) = failures.by_task.first_key_value()?;
+            Some(FailedTool {
+                tool: Trouble::message(tool),
+                failed_calls: failures.calls,
+                task_id: job.tasks.id_at(*position),
+                message: message.clone(),
+            })
+        });
+        let trouble = Trouble {
+            failed_tasks: nodes.map(|(_, failed)| failed.len() as u64).sum(),
+            tasks: tasks.collect(),
+            tools: tools.take(Trouble::NAMED_MAX).collect(),
+        };
+        (!trouble.is_empty()).then(|| Box::new(trouble))
+    }
+}

@@ -1,0 +1,54 @@
+//! The wait that the headers of an HTTP response ask for.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use anthill_contracts::ports::clock::Timestamp;
+
+/// A larger reset of a rate limit is a time since 1970, and not a wait.
+const RESET_SECONDS_MAX: f64 = 1e9;
+
+/// Returns the wait of `Retry-After`, in any of the forms in use. `header` returns the value of a header.
+pub fn asked<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
+    if let Some(ms) = header("retry-after-ms").and_then(number) {
+        return seconds(ms / 1000.0);
+    }
+    let value = header("retry-after")?.trim();
+    number(value).map_or_else(
+        || {
+            Some(until(
+                httpdate::parse_http_date(value)
+                    .ok()?
+                    .duration_since(UNIX_EPOCH)
+                    .ok()?,
+                now,
+            ))
+        },
+        seconds,
+    )
+}
+
+/// Returns the wait until a rate limit resets, if it is used up.
+pub fn of_rate_limit<'a>(header: impl Fn(&str) -> Option<&'a str>, now: Timestamp) -> Option<Duration> {
+    ["x-ratelimit", "ratelimit", "x-rate-limit"]
+        .iter()
+        .find_map(|prefix| {
+            header(&format!("{prefix}-remaining")).filter(|left| left.trim() == "0")?;
+            match number(header(&format!("{prefix}-reset"))?)? {
+                reset if reset < RESET_SECONDS_MAX => seconds(reset),
+                reset if reset < 1000.0 * RESET_SECONDS_MAX => Some(until(seconds(reset)?, now)),
+                reset_ms => Some(until(seconds(reset_ms / 1000.0)?, now)),
+            }
+        })
+}
+
+fn number(text: &str) -> Option<f64> {
+    text.trim().parse().ok()
+}
+
+fn seconds(count: f64) -> Option<Duration> {
+    Duration::try_from_secs_f64(count).ok()
+}
+
+fn until(since_epoch: Duration, now: Timestamp) -> Duration {
+    since_epoch.saturating_sub(Duration::from_millis(now.0))
+}

@@ -1,0 +1,225 @@
+//! The rule for "the same write": which calls are answered from the record, and which are new.
+//!
+//! A run is one round of one attempt. Each write from outside of it answers one equal call. Within it, a program repeats a write on
+//! purpose, and so does a model after another write or an edit.
+
+use anthill_actors::dispatch::{CallIntent, CallOrder};
+use anthill_contracts::digest::Digest;
+use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::job::call::{CallState, Decision, once_digest};
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::state::LedgerEntry;
+use anthill_contracts::job::step::StepKind;
+use anthill_contracts::ports::policy::PolicyRuling;
+use anthill_contracts::ports::tool::Repeats;
+
+use super::dispatch::{Pending, order_for};
+use super::history::{calls_beside, equal_to, has_outcome};
+use super::messages::Cx;
+use super::parts::{calls_below, root_of};
+use super::phases::TaskPhase;
+use super::{Bugs, Lead};
+
+/// How often a call looks whether another task's write with its identity has ended.
+const POLL_MS: u64 = 100;
+
+impl<B: Bugs> Lead<B> {
+    /// Returns the write of this job that supplies the outcome of a call, if there is one.
+    pub(super) fn equal_write(&self, task_id: TaskId, intent: &CallIntent) -> Option<ToolCallId> {
+        let job = &*self.record.job;
+        let is_equal = equal_to(intent);
+        if self.repeats_by_mistake(task_id, intent)
+            && let Some(last) = self
+                .of_run(task_id)
+                .filter(|entry| has_outcome(entry) && is_equal(entry))
+                .last()
+        {
+            let is_outdated =
+                job.calls.is_before_edit(last) || !self.writes_after(task_id, Some(last.call_id)).is_empty();
+            return (!is_outdated).then_some(last.call_id);
+        }
+        let beside = calls_beside(job, task_id).filter(|entry| has_outcome(entry));
+        let own = job.calls.of_task(task_id);
+        let orphans = own.filter(|entry| has_outcome(entry) && self.is_orphan(entry, intent));
+        let mut recorded = self
+            .earlier_writes(task_id, self.run_start(task_id))
+            .chain(beside)
+            .chain(orphans);
+        let found = recorded.find(|entry| is_equal(entry) && !self.is_replayed(task_id, entry, intent));
+        found.map(|entry| entry.call_id)
+    }
+
+    /// Whether a model asks for a write again after it was given the result of an earlier run's.
+    pub(super) fn insists(&self, call: &Pending<'_>) -> bool {
+        let task_id = call.from.task_id;
+        let mut own = self.record.job.calls.of_task(task_id);
+        if !call.effect().writes()
+            || own.all(|entry| entry.replays.is_none())
+            || !self.repeats_by_mistake(task_id, call.intent)
+        {
+            return false;
+        }
+        let is_equal = equal_to(call.intent);
+        let equal: Vec<_> = self.of_run(task_id).filter(|entry| is_equal(entry)).collect();
+        equal.iter().any(|entry| entry.state == CallState::Replayed)
+            && !equal.iter().any(|entry| has_outcome(entry))
+    }
+
+    /// Returns the identity of a write that must happen only once, by the arguments that would be sent.
+    pub(super) fn once_of(&self, call: &Pending<'_>) -> Option<Digest> {
+        let Repeats::Once(names) = &call.tool.as_ref()?.repeats else {
+            return None;
+        };
+        let entry = self.record.job.calls.get(call.intent.call_id);
+        let arguments = entry
+            .and_then(|entry| entry.edit.as_deref())
+            .unwrap_or(&call.intent.call.args);
+        Some(once_digest(&call.intent.call.tool, names, arguments))
+    }
+
+    /// Whether another call with this one's identity has taken effect, or may have. If so, the agent has been told.
+    pub(super) fn happened_once(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
+        let Pending { from, intent, .. } = *call;
+        let calls = &self.record.job.calls;
+        let own = calls.get(intent.call_id);
+        let Some(once) = self
+            .once_of(call)
+            .filter(|_| own.is_none_or(|own| own.state != CallState::Prepared))
+        else {
+            return false;
+        };
+        let other = calls
+            .with_once(once)
+            .chain(self.record.inheritance.with_once(once))
+            .find(|other| {
+                has_outcome(other) || matches!(other.state, CallState::Prepared | CallState::InDoubt)
+            });
+        let Some(other) = other else {
+            return false;
+        };
+        let is_in_flight = other.state == CallState::Prepared
+            && matches!(self.phases.of(other.task_id), Some(TaskPhase::Working(_)));
+        if is_in_flight {
+            self.order(from, CallOrder::Wait(POLL_MS));
+        } else if has_outcome(other) && equal_to(intent)(other) && own.is_none_or(|own| own.edit.is_none()) {
+            self.replay(cx, call, other.call_id);
+        } else {
+            let what = if has_outcome(other) {
+                "has made it with other arguments"
+            } else {
+                "may have made it"
+            };
+            let message = format!("this write may happen only once, and {} {what}", other.call_id);
+            self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &message), None);
+            self.order_by_state(from, intent.call_id);
+        }
+        true
+    }
+
+    /// Answers a call with the outcome of another one, of this job or inherited.
+    pub(super) fn replay(&mut self, cx: Cx, call: &Pending<'_>, of: ToolCallId) {
+        let Pending { from, intent, .. } = *call;
+        let inherited = self.record.inheritance.get(of).map(|found| {
+            let detail = format!(
+                "answered from the record of {}, where it is {}",
+                found.job_id, found.entry.state
+            );
+            (found.entry.state, detail)
+        });
+        if let Some((_, detail)) = &inherited {
+            self.record_decision(call, PolicyRuling::without_rule(Decision::Allow, detail), None);
+        }
+        self.record.emit(JobEvent::EffectReplayed {
+            task_id: from.task_id,
+            call_id: intent.call_id,
+            seq: self.next_seq(from),
+            of,
+        });
+        if let Some((CallState::Denied | CallState::Expired | CallState::Failed, detail)) = inherited {
+            self.settle(intent.call_id, CallState::Failed, &detail);
+        }
+        self.on_call(cx, from, intent);
+    }
+
+    /// Returns the order for a call that has its outcome.
+    pub(super) fn recorded_order(&self, entry: &LedgerEntry) -> CallOrder {
+        let task_id = entry.task_id;
+        let Some(of) = entry.replays else {
+            return order_for(entry);
+        };
+        let inheritance = &self.record.inheritance;
+        let inherited = inheritance.get(of);
+        // The parent's later responses fit only the very outcome that its agent read.
+        let is_served = !self.is_model(task_id) || self.follows_parent(task_id);
+        if let Some(order) = inherited
+            .filter(|call| is_served || !call.entry.is_in_effect())
+            .and_then(|call| call.order())
+        {
+            return order;
+        }
+        let original = self.record.job.calls.get(of);
+        let is_of_run =
+            original.is_some_and(|original| original.task_id == task_id && self.is_of_run(original));
+        match order_for(inherited.map_or(entry, |call| &call.entry)) {
+            CallOrder::Return { mut output, stored } if output.ok && !is_of_run => {
+                let note = "An earlier attempt or another task has already made the same call, so it was not sent again. This is the result recorded then.";
+                output.note = Some(note.to_owned());
+                let own = self.writes_after(task_id, original.map(|original| original.call_id));
+                let later = inheritance.writes_after(of).chain(own);
+                let later: Vec<_> = later.map(|write| (write.tool.clone(), write.arguments)).collect();
+                if later.is_empty() {
+                    CallOrder::Return { output, stored }
+                } else {
+                    CallOrder::Replay {
+                        output,
+                        stored,
+                        later,
+                    }
+                }
+            }
+            order => order,
+        }
+    }
+
+    /// Whether the latest response of a task's model came from the record.
+    fn follows_parent(&self, task_id: TaskId) -> bool {
+        let steps = self
+            .record
+            .job
+            .tasks
+            .get(&task_id)
+            .map_or(&[][..], |task| &task.steps);
+        let response = steps
+            .iter()
+            .rfind(|step| matches!(step.kind, StepKind::Model { .. }));
+        response
+            .and_then(|step| step.details.as_ref())
+            .is_some_and(|details| details.cached)
+    }
+
+    /// Whether an equal call may be a sign that its agent has lost track.
+    fn repeats_by_mistake(&self, task_id: TaskId, intent: &CallIntent) -> bool {
+        let tool = self.roles.own_tools().tools.get(&intent.call.tool);
+        self.is_model(task_id) && tool.is_none_or(|tool| tool.repeats != Repeats::Allowed)
+    }
+
+    fn of_run(&self, task_id: TaskId) -> impl Iterator<Item = &LedgerEntry> {
+        let start = self.run_start(task_id);
+        let own = self.record.job.calls.of_task(task_id);
+        own.filter(move |entry| !entry.is_earlier && entry.seq >= start)
+    }
+
+    /// Returns the writes of a task's tree of subtasks after a call, or all of them, oldest first.
+    fn writes_after(&self, task_id: TaskId, call_id: Option<ToolCallId>) -> Vec<&LedgerEntry> {
+        let job = &*self.record.job;
+        let position = |entry: &&LedgerEntry| job.calls.position(entry.call_id);
+        let after = call_id.and_then(|call_id| job.calls.position(call_id));
+        let tree = calls_below(job, root_of(job, task_id)).chain(self.replaced_calls(task_id));
+        let mut later: Vec<_> = tree
+            .filter(|entry| has_outcome(entry) && position(entry) > after)
+            .collect();
+        later.sort_by_key(position);
+        later.dedup_by_key(|entry| entry.call_id);
+        later
+    }
+}

@@ -1,0 +1,54 @@
+//! Random sequences of what people do to jobs, on the real program. Only the books of a shop and a provider judge them.
+//!
+//! `SIM_SEED=N` runs one sequence. The seed fixes the actions but not their timing.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anthill_kit::extent::extent;
+use anthill_kit::postgres::Postgres;
+
+use self::sequence::Sequence;
+
+mod books;
+mod sequence;
+
+/// Sequences that run at once. They mostly wait.
+const THREADS: usize = 4;
+
+fn run_sequences(seeds: u64, database: impl Fn() -> Option<String> + Sync) {
+    let only = anthill::config::environment().remove("SIM_SEED");
+    let only = only.and_then(|seed| seed.to_str()?.parse::<u64>().ok());
+    let next = AtomicU64::new(only.unwrap_or(0));
+    let end = only.map_or(seeds, |seed| seed + 1);
+    let failures = Mutex::new(Vec::new());
+    let work = || {
+        while let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < end
+        {
+            let outcome = Sequence::start(seed, database().as_deref()).run();
+            failures
+                .lock()
+                .expect("a lock")
+                .extend(outcome.err().map(|story| format!("SIM_SEED={seed}: {story}")));
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(work);
+        }
+    });
+    let failures = failures.into_inner().expect("a lock");
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn the_guarantees_hold_on_a_single_daemon() {
+    run_sequences(extent(8, 350), || None);
+}
+
+#[test]
+fn the_guarantees_hold_in_a_cluster() {
+    let Some(postgres) = Postgres::start() else { return };
+    run_sequences(extent(2, 150), || Some(postgres.database()));
+}
