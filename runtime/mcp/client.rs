@@ -63,6 +63,8 @@ struct Link {
     lost: LostSession,
     /// The time of its latest call.
     used_at: Duration,
+    /// The number of calls in a row that have found their session ended.
+    ended_sessions: u32,
 }
 
 type Slot = tokio::sync::Mutex<Link>;
@@ -196,8 +198,12 @@ impl Client {
         let change = match tools.get(&call.tool) {
             None => "is gone",
             Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
-                if let Some(store) = self.store.as_deref() {
-                    slot.lost.restore(store, context, &connection).await?;
+                // A session that ends as soon as it is restored can hold no state.
+                let can_restore = slot.ended_sessions < 2;
+                if let Some(store) = self.store.as_deref().filter(|_| can_restore || is_write) {
+                    slot.lost
+                        .restore(store, context, &connection, can_restore)
+                        .await?;
                 }
                 return Ok(connection);
             }
@@ -248,8 +254,16 @@ impl McpClient for Client {
             let called = timeout(limit, calls::call(&connection, locked, call, arguments)).await;
             match called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond"))) {
                 // The session has ended, and the next try starts a new one.
-                WriteOutcome::NotSent(detail) => WriteOutcome::Later { detail, wait: None },
-                outcome => outcome,
+                WriteOutcome::NotSent(detail) => {
+                    slot.lock().await.ended_sessions += 1;
+                    WriteOutcome::Later { detail, wait: None }
+                }
+                outcome => {
+                    if let Ok(mut slot) = slot.try_lock() {
+                        slot.ended_sessions = 0;
+                    }
+                    outcome
+                }
             }
         })
     }

@@ -85,6 +85,7 @@ impl LostSession {
         store: &dyn Store,
         context: &ToolContext,
         connection: &Connection,
+        can_restore: bool,
     ) -> Result<(), WriteOutcome> {
         let task_id = context.task_id;
         if self.steps.is_empty() || self.ready.contains(&task_id) {
@@ -96,7 +97,8 @@ impl LostSession {
             .rposition(|step| matches!(step, Earlier::Notice(told) if *told == task_id));
         let from = told.map_or(0, |told| told + 1);
         let is_restored = self.restored_from.is_some_and(|restored| restored <= from)
-            || self.repeat(from, store, context, connection).await?;
+            || ((can_restore || from == self.steps.len())
+                && self.repeat(from, store, context, connection).await?);
         self.ready.insert(task_id);
         self.is_in_use = true;
         if is_restored {

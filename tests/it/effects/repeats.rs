@@ -75,10 +75,10 @@ fn parallel_tasks_make_a_write_that_happens_once_only_once() {
     let node = |id: &str, order: &str| {
         format!("[[nodes]]\nid = \"{id}\"\nkind = \"tool\"\ntool = \"set\"\ngiven.order = {order}\n")
     };
-    let join = "[[nodes]]\nid = \"all\"\nkind = \"reduce\"\nrole = \"join\"\ndeps = [\"a\", \"b\", \"c\"]\n";
+    let last = "[[nodes]]\nid = \"all\"\nkind = \"agent\"\nrole = \"clerk\"\nafter = [\"a\", \"b\", \"c\"]\n";
     scripted.place.write(
         "b/plans/default.toml",
-        [node("a", "7"), node("b", "7.0"), node("c", "8")].concat() + join,
+        [node("a", "7"), node("b", "7.0"), node("c", "8")].concat() + last,
     );
     scripted.run("run job.toml", []).ok();
     assert_eq!(scripted.receiver.calls().len(), 2);

@@ -14,11 +14,14 @@ use super::books::{self, Books, TOKENS, TOOLS};
 
 const ACTIONS: usize = 16;
 
+/// Most commands that a failure lists.
+const STORY_LINES_MAX: usize = 60;
+
 /// Responses that a tenant's budget pays for, in the sequences that have one.
 const BUDGET_RESPONSES: u64 = 7;
 
 /// The longest wait for jobs to end, or for a notice.
-const PATIENCE: Duration = Duration::from_mins(1);
+const PATIENCE: Duration = Duration::from_secs(40);
 
 enum Nodes {
     Single(Box<[Served; 1]>),
@@ -147,6 +150,7 @@ impl Sequence {
         }
         self.finish();
         let breaches = self.books().breaches.join("; ");
+        self.story.truncate(STORY_LINES_MAX);
         breaches
             .is_empty()
             .then_some(())
@@ -227,8 +231,13 @@ impl Sequence {
     fn approve(&mut self) {
         if let Some(call) = self.pick("approvals", |_| true) {
             let (id, edit) = self.grant(&call);
-            let edit = edit.map(|amount| json!({ "order": call["arguments"]["order"], "amount": amount }));
-            self.post(&format!("approvals/{id}/approve"), &json!({ "arguments": edit }));
+            let edit = edit.map(
+                |amount| json!({ "arguments": { "order": call["arguments"]["order"], "amount": amount } }),
+            );
+            self.post(
+                &format!("approvals/{id}/approve"),
+                &edit.unwrap_or_else(|| json!({})),
+            );
         }
     }
 
