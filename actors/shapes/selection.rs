@@ -188,7 +188,12 @@ fn content(text: &str) -> Vec<&str> {
                 .all(|letter| letter.is_alphanumeric() || "+-".contains(letter))
     };
     let lines = text.lines().map(str::trim);
-    lines.filter(|line| !line.is_empty() && !is_fence(line)).collect()
+    let content: Vec<&str> = lines.filter(|line| !line.is_empty() && !is_fence(line)).collect();
+    if content.is_empty() {
+        // The answer is where the block's language would be.
+        return vec![text.trim().trim_matches(['`', '~']).trim()];
+    }
+    content
 }
 
 /// Returns the last line that is more than a rule, or the end of a block or of a tag.
@@ -201,7 +206,7 @@ fn last_line(text: &str) -> Option<&str> {
     })
 }
 
-/// Returns a text in lower case, without Markdown, quotes, a label or a final period. A number has its shortest form.
+/// Returns a text in lower case, without Markdown, quotes, a label or a final period. A number has no separators and no fraction of zero.
 fn plain(text: &str) -> String {
     const AROUND: [(&str, &str); 14] = [
         ("`", "`"),
@@ -249,8 +254,12 @@ fn plain(text: &str) -> String {
     if !is_number {
         return text.to_owned();
     }
-    let number = format!("{}.{}", whole.replace(',', ""), fraction.trim_end_matches('0'));
-    number.trim_end_matches('.').to_owned()
+    // 3.10 may be a version.
+    if fraction.bytes().all(|digit| digit == b'0') {
+        whole.replace(',', "")
+    } else {
+        text.replace(',', "")
+    }
 }
 
 fn normal(value: &Value) -> Value {

@@ -289,6 +289,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         warnings: reply.warnings.clone(),
         new_conversation: request.starts_new_conversation(),
         mismatch: None,
+        of_program: false,
         failure: None,
         summary: reply.is_summary,
         cached: reply.cache.as_deref() == Some(&CacheUse::Served),

@@ -442,6 +442,9 @@ impl AgentState {
                 (details.map(Box::new), output.edit.clone())
             }
         };
+        if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
+            details.of_program = matches!(self.stage, Stage::Running(_));
+        }
         if let Stage::Running(running) = &mut self.stage
             && let Some(mismatch) = running.mismatch.take()
         {

@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
@@ -63,10 +62,12 @@ impl EmbeddedNode {
         let clock = boot::clock();
         // A downloaded model is cached in the real data directory.
         let embedder = boot::embedder(config, boot::embeddings(config, Arc::clone(&clock))?).await?;
+        let real = config;
         let mut config = config.clone();
         config.data.dir = folder.path().join("data");
         let store = boot::open_store(&config, Arc::clone(&clock))?;
         let knowledge = boot::open_knowledge(&config)?;
+        let gate = crate::own_node::gate_of_trial(real, Arc::clone(&store) as _, Arc::clone(&clock)).await?;
         let ground = NodeDependencies {
             store: Arc::clone(&store) as _,
             knowledge: Arc::clone(&knowledge) as _,
@@ -75,7 +76,7 @@ impl EmbeddedNode {
             embedder,
             clock,
             bundles: bundles::ports(&config.data.dir),
-            gate: Gate::open(),
+            gate,
         };
         let node = Node::start(wrap(boot::node_arguments(&config, ground)?)).await?;
         Ok(Self {

@@ -391,13 +391,16 @@ impl<'a> Session<'a> {
         let spec = self.spec(row.job_id).await?;
         let mut files = results::files_of(&row.name, body.bytes())?;
         files.extend(patch::file(&*self.place.jobs, row, &spec).await?);
-        files.extend(items::file(&*self.place.jobs, row, body.bytes()).await?);
+        let skipped = self.skipped(row.job_id).await?;
+        files.extend(items::file(&*self.place.jobs, row, body.bytes(), &skipped).await?);
         let effects = Effects::read(&*self.place.jobs, row).await?;
         files.push(report::of(
             (row, &effects),
             spec.bundle.as_ref(),
             (target.asked, &files),
         )?);
+        // The other files keep their positions in the summary.
+        files.sort_by_key(|(name, _)| *name == results::items_name(&row.name));
         Ok(Some((body, files)))
     }
 
@@ -478,7 +481,10 @@ impl<'a> Session<'a> {
             // What cannot be told of an earlier result takes nothing from this one.
             summary.earlier = self.outputs.earlier(&target.folder).unwrap_or_default();
         }
-        let has_failures = self.is_strict && row.status == JobStatus::Succeeded && row.trouble.is_some();
+        let mut skipped = summary.result.iter().flat_map(|result| &result.skipped);
+        let has_failures = self.is_strict
+            && row.status == JobStatus::Succeeded
+            && (row.trouble.is_some() || skipped.any(items::is_unread));
         if has_failures {
             summary.exit = codes::JOB_HAS_FAILURES.exit;
         }

@@ -15,6 +15,7 @@ use anthill_contracts::ports::control::ControlStore;
 use anthill_contracts::ports::knowledge::{FactArchive, KnowledgeStore as _};
 use anthill_contracts::ports::operations::Hold;
 use anthill_contracts::ports::policy::Policy;
+use anthill_contracts::ports::store::Store;
 use anthill_models::{Embeddings, Registry};
 use anthill_programs::Host as ProgramHost;
 use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
@@ -28,8 +29,25 @@ use crate::services::holds;
 use crate::services::traces::Traces;
 use crate::shares::Shares;
 
-/// Returns the holds that a stopped daemon has left in its data directory.
-pub async fn stored_holds(config: &Config) -> Result<Vec<Hold>, UserError> {
+/// Returns the gate of a trial run on a temporary store. The holds of the real data directory bind it.
+pub async fn gate_of_trial(
+    config: &Config,
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+) -> Result<Gate, UserError> {
+    let holds = stored_holds(config).await?;
+    if holds.is_empty() {
+        return Ok(Gate::open());
+    }
+    let shares = Shares::of_command(config, store, clock);
+    for hold in holds {
+        shares.holds.set(hold);
+    }
+    Ok(shares.gate(Trust::default()))
+}
+
+/// Returns the holds that a daemon has stored in its data directory.
+async fn stored_holds(config: &Config) -> Result<Vec<Hold>, UserError> {
     match ControlDb::open_read_only(&config.data.dir)? {
         Some(control) => Ok(holds::stored_holds(&control).await?),
         None => Ok(Vec::new()),

@@ -108,14 +108,19 @@ pub fn check_bundle(bundle: &Bundle) -> Result<(), UserError> {
         })
 }
 
-/// Returns a warning for each name in a policy that stands for no tool of a bundle. Its rule never applies there.
-pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
+/// Returns the names in a policy that stand for no tool of a bundle. Their rules never apply there.
+pub fn unknown_names<'a>(file: &'a PolicyFile, roles: &Roles) -> Vec<&'a str> {
     let own = roles.bundle().tools.keys().map(String::as_str);
     let known: Vec<&str> = own.chain(tool_names::DEFAULTS).collect();
     let is_known = |name: &&str| {
         roles.tool(name).is_some() || known.iter().any(|tool| tool_names::stands_for(name, tool))
     };
-    let unknown = file.tools().into_iter().filter(|name| !is_known(name));
+    file.tools().into_iter().filter(|name| !is_known(name)).collect()
+}
+
+/// Returns a warning for each of [`unknown_names`].
+pub fn unknown_tools(file: &PolicyFile, roles: &Roles) -> Vec<folder::Flaw> {
+    let unknown = unknown_names(file, roles).into_iter();
     let warnings = unknown.map(|tool| folder::Flaw {
         file: folder::POLICY.to_owned(),
         line: 0,

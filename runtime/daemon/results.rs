@@ -26,8 +26,8 @@ pub(crate) const OLDER_NAMES: [&str; 4] = ["brief.md", "brief.json", REPORT, "re
 /// The names of a brief's files.
 pub const BRIEF_NAMES: [&str; 2] = ["brief.md", "brief.json"];
 
-/// Most files of one result: two that hold it, the outputs by item, the patch of a workspace, and the report.
-pub const FILES_MAX: usize = 5;
+/// Most files of one result: two that hold it or its items, the patch of a workspace, and the report.
+pub const FILES_MAX: usize = 4;
 
 /// A file of a result: its name and what it holds.
 pub type ResultFile = (String, Vec<u8>);

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::mcp::{ListedTool, McpCall, McpServer};
 use anthill_contracts::ports::program::{ProgramFiles, Programs};
-use anthill_contracts::ports::store::Store;
-use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolContext, WriteOutcome};
+use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::ports::tool::{McpClient, OwnTool, ToolCall, ToolContext, WriteOutcome};
 use anthill_contracts::secret::Vault;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -22,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use self::connection::{Connection, fingerprint};
-use self::sessions::LostSession;
+use self::sessions::{NextCall, Session, unsent};
 
 mod calls;
 mod connection;
@@ -60,7 +61,10 @@ pub struct Ports {
 #[derive(Default)]
 struct Link {
     connection: Option<Arc<Connection>>,
-    lost: LostSession,
+    /// `None` if the server remembers nothing.
+    session: Option<Session>,
+    /// The job's epoch at the latest call.
+    epoch: Option<u64>,
     /// The time of its latest call.
     used_at: Duration,
     /// The number of calls in a row that have found their session ended.
@@ -151,18 +155,41 @@ impl Client {
         Arc::clone(slot)
     }
 
+    /// Closes a connection whose job has meanwhile made calls on another node.
+    async fn drop_if_stale(
+        &self,
+        link: &mut Link,
+        context: &ToolContext,
+        server: &McpServer,
+    ) -> Result<(), StoreError> {
+        let Some(store) = self.store.as_deref().filter(|_| !server.stateless) else {
+            return Ok(());
+        };
+        let epoch = store.job(context.job_id).await?.map(|job| job.epoch);
+        if let Some(session) = link.session.as_ref().filter(|_| link.epoch != epoch)
+            && session.is_behind(&Session::open(store, context, server).await?)
+        {
+            link.connection = None;
+        }
+        link.epoch = epoch;
+        Ok(())
+    }
+
     /// Returns a connection whose server has the tool as it was locked. Nothing has been sent if this fails.
     async fn checked(
         &self,
         slot: &Slot,
         context: &ToolContext,
         locked: &OwnTool,
-        call: &McpCall,
+        (call, arguments): (&McpCall, &Value),
     ) -> Result<Arc<Connection>, WriteOutcome> {
         // Listing before a write also finds a dead connection, on which the write would be in doubt.
         let is_write = locked.effect.writes();
         let mut slot = slot.lock().await;
         slot.used_at = self.clock.mono();
+        self.drop_if_stale(&mut slot, context, &call.server)
+            .await
+            .map_err(unsent)?;
         let mut found = None;
         if let Some(known) = slot.connection.clone() {
             match known.tools(is_write).await {
@@ -181,16 +208,17 @@ impl Client {
             slot.connection = None;
             let opened = Arc::new(Connection::open(&self.ports, &call.server, &context.own.files).await?);
             let tools = opened.tools(true).await?;
-            slot.lost = match self
+            slot.session = match self
                 .store
                 .as_deref()
                 .filter(|_| opened.has_session() && !call.server.stateless)
             {
-                Some(store) => {
-                    let lost = LostSession::read(store, context, &call.server).await;
-                    lost.map_err(|error| WriteOutcome::NotSent(error.to_string()))?
-                }
-                None => LostSession::default(),
+                Some(store) => Some(
+                    Session::open(store, context, &call.server)
+                        .await
+                        .map_err(unsent)?,
+                ),
+                None => None,
             };
             slot.connection = Some(Arc::clone(&opened));
             (opened, tools)
@@ -200,10 +228,18 @@ impl Client {
             Some(found) if *found == fingerprint(&locked.description, &locked.arguments) => {
                 // A session that ends as soon as it is restored can hold no state.
                 let can_restore = slot.ended_sessions < 2;
-                if let Some(store) = self.store.as_deref().filter(|_| can_restore || is_write) {
-                    slot.lost
-                        .restore(store, context, &connection, can_restore)
-                        .await?;
+                if let Some((store, session)) = self.store.as_deref().zip(slot.session.as_mut())
+                    && (can_restore || is_write)
+                {
+                    let next = NextCall {
+                        store,
+                        context,
+                        connection: &connection,
+                        server: &call.server,
+                        arguments,
+                        is_write,
+                    };
+                    session.prepare(&next, can_restore).await?;
                 }
                 return Ok(connection);
             }
@@ -238,7 +274,7 @@ impl McpClient for Client {
                     "tool_timeout: the MCP server `{name}` {what} within {seconds_max} s, which is its `seconds_max`"
                 )
             };
-            let checked = timeout(limit, self.checked(&slot, context, locked, call)).await;
+            let checked = timeout(limit, self.checked(&slot, context, locked, (call, arguments))).await;
             let connection =
                 match checked.unwrap_or_else(|_| Err(WriteOutcome::NotSent(late("was not ready")))) {
                     Ok(connection) => connection,
@@ -252,18 +288,27 @@ impl McpClient for Client {
                     }
                 };
             let called = timeout(limit, calls::call(&connection, locked, call, arguments)).await;
+            drop(connection);
             match called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond"))) {
                 // The session has ended, and the next try starts a new one.
                 WriteOutcome::NotSent(detail) => {
                     slot.lock().await.ended_sessions += 1;
                     WriteOutcome::Later { detail, wait: None }
                 }
-                outcome => {
-                    if let Ok(mut slot) = slot.try_lock() {
-                        slot.ended_sessions = 0;
+                WriteOutcome::Done(text) => {
+                    let mut slot = slot.lock().await;
+                    slot.ended_sessions = 0;
+                    if let Some(session) = &mut slot.session {
+                        let read = (!locked.effect.writes()).then(|| ToolCall {
+                            call: String::new(),
+                            tool: tool_names::of_server(name, &call.tool),
+                            args: arguments.clone(),
+                        });
+                        session.note(context.task_id, read);
                     }
-                    outcome
+                    WriteOutcome::Done(text)
                 }
+                outcome => outcome,
             }
         })
     }

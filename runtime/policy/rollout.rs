@@ -19,9 +19,6 @@ const LISTED_MAX: usize = 100;
 /// Number of counted jobs that are remembered, so that one which is resumed and ends again counts once.
 const REMEMBERED: usize = 256;
 
-/// Fewest earlier jobs of the first tenants that the candidate is tested against.
-const EARLIER_MIN: u64 = 10;
-
 /// A rollout with the state of its tests.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Course {
@@ -29,9 +26,12 @@ pub struct Course {
     pub rollout: Rollout,
     tests: [Test; 4],
     counted: VecDeque<JobId>,
-    /// Set once the stage has its number of jobs.
+    /// Set once the stage's number of jobs has started.
     #[serde(default)]
     pub closing: Option<Closing>,
+    /// Jobs from before this time have been waited for already.
+    #[serde(default)]
+    pub awaited_until: Timestamp,
 }
 
 /// The end of a stage. The jobs that end first are no fair sample, since a failure may be slow.
@@ -79,6 +79,7 @@ impl Course {
             tests: Default::default(),
             counted: VecDeque::new(),
             closing: None,
+            awaited_until: Timestamp::default(),
         }
     }
 
@@ -141,8 +142,8 @@ impl Course {
         let mut earlier = None;
         let share = match rollout.stages.get(trial.stage) {
             Some(Stage::Share(percent)) => Some(f64::from(*percent) / 100.0),
-            // Each job of a first tenant is paired with the mean of its earlier ones.
-            _ if rollout.of_earlier.jobs >= EARLIER_MIN => {
+            // Each job of a first tenant is paired with an upper bound of the mean of its earlier ones.
+            _ if rollout.of_earlier.jobs >= Rollout::BASELINE_MIN => {
                 before = rollout.of_earlier;
                 earlier = Some(before);
                 trial.is_candidate.then_some(0.5)
@@ -164,7 +165,9 @@ impl Course {
                 .and_then(|earlier| harm(trigger, earlier, before, 1.0))
                 .zip(share)
             {
-                test.observe(harm, false, share);
+                let jobs = before.jobs as f64;
+                let bound = harm + 2.5 * (harm * (1.0 - harm) / jobs).sqrt() + 4.0 / jobs;
+                test.observe(bound.min(1.0), false, share);
             }
             rollout.evidence.push(Evidence {
                 trigger,
@@ -197,9 +200,13 @@ impl Course {
         rollout.stage_jobs >= rollout.stage_jobs_needed && !rollout.is_at_end() && !rollout.is_in_doubt()
     }
 
-    /// Starts to wait for the jobs of a full stage that are still open.
-    pub fn close(&mut self, mut open: Vec<JobId>, now: Timestamp) {
-        if self.is_full() && self.closing.is_none() {
+    /// Starts to wait for a stage's open jobs, if enough have started. `of_candidate` is how many of them run on the candidate.
+    pub fn close(&mut self, mut open: Vec<JobId>, of_candidate: usize, now: Timestamp) {
+        let started = self.rollout.stage_jobs as usize + of_candidate;
+        let is_due =
+            self.is_full() || (of_candidate > 0 && started >= self.rollout.stage_jobs_needed as usize);
+        if is_due && self.closing.is_none() {
+            self.awaited_until = now;
             open.retain(|job_id| !self.counted.contains(job_id));
             self.rollout.awaited_jobs = open.len();
             let deadline = Timestamp(now.0.saturating_add(self.rollout.wait.0));

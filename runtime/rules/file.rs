@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::call::Decision;
 use anthill_contracts::job::tool_names;
 use anthill_contracts::ports::policy::PolicyRuling;
@@ -48,9 +50,11 @@ pub struct Flaw {
 #[derive(Debug, Default)]
 pub struct PolicyFile {
     pub(crate) default: Option<Decision>,
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) rules: Arc<[Rule]>,
     tests: Vec<Case>,
     digest: Option<Digest>,
+    /// The tools of the bundle whose policy it is.
+    pub(crate) own_tools: BTreeSet<String>,
 }
 
 /// A compiled rule.
@@ -178,6 +182,17 @@ impl PolicyFile {
         self.rules.len()
     }
 
+    /// Returns its rules as the policy of a bundle. In no rule is the name of one of the bundle's own tools an alias then.
+    #[must_use]
+    pub fn of_bundle(&self, bundle: &Bundle) -> Self {
+        Self {
+            rules: Arc::clone(&self.rules),
+            tests: Vec::new(),
+            own_tools: bundle.tools.keys().cloned().collect(),
+            ..*self
+        }
+    }
+
     /// Returns the entries of `[[tests]]`.
     pub fn tests(&self) -> &[Case] {
         &self.tests
@@ -196,11 +211,13 @@ impl PolicyFile {
 }
 
 impl Rule {
-    /// Whether the rule's filter covers a tool.
-    pub(crate) fn covers(&self, tool: &str) -> bool {
-        self.tools
-            .as_ref()
-            .is_none_or(|tools| tools.iter().any(|name| tool_names::stands_for(name, tool)))
+    /// Whether the rule's filter covers a tool. A name among the bundle's `own` tools is no alias.
+    pub(crate) fn covers(&self, tool: &str, own: &BTreeSet<String>) -> bool {
+        self.tools.as_ref().is_none_or(|tools| {
+            tools
+                .iter()
+                .any(|name| name == tool || (!own.contains(name) && tool_names::stands_for(name, tool)))
+        })
     }
 }
 
@@ -232,6 +249,7 @@ impl Reader {
             rules: form.rules.into_iter().map(|rule| self.rule(rule)).collect(),
             tests: form.tests.into_iter().map(|test| self.test(test)).collect(),
             digest: Some(digest),
+            own_tools: BTreeSet::new(),
         }
     }
 

@@ -52,7 +52,7 @@ impl std::fmt::Debug for Current {
 struct BundleRules {
     current: Arc<Current>,
     bundle: String,
-    file: Arc<PolicyFile>,
+    file: PolicyFile,
 }
 
 impl Current {
@@ -118,7 +118,7 @@ impl Policy for LivePolicy {
         Ok(Arc::new(BundleRules {
             current: Arc::clone(&self.current),
             bundle: bundle.name.clone(),
-            file: file.transpose()?.unwrap_or_default(),
+            file: file.transpose()?.unwrap_or_default().of_bundle(bundle),
         }))
     }
 
@@ -134,8 +134,8 @@ impl Rules for BundleRules {
 
     fn may_apply(&self, tool: &str) -> bool {
         let settings = self.current.get();
-        let mut rules = settings.file.rules.iter().chain(&self.file.rules);
-        rules.any(|rule| rule.covers(tool))
+        let mut rules = settings.file.rules.iter().chain(self.file.rules.iter());
+        rules.any(|rule| rule.covers(tool, &self.file.own_tools))
     }
 
     fn forbids(&self, facts: &CallFacts<'_>) -> bool {

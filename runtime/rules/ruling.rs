@@ -94,9 +94,9 @@ pub(crate) fn decide<'a>(
     for (file, owner, fallback) in [(operator, "policy", Some(built_in)), (bundle, "bundle", None)] {
         let mut fuel = Fuel::full();
         let mut has_match = false;
-        for rule in &file.rules {
+        for rule in file.rules.iter() {
             let result = match &rule.when {
-                _ if !rule.covers(facts.tool) => RuleResult::OtherTool,
+                _ if !rule.covers(facts.tool, &bundle.own_tools) => RuleResult::OtherTool,
                 None => RuleResult::Match,
                 Some(when) => match when.holds(variables.get_or_init(|| Variables::of(facts)), &mut fuel) {
                     Ok(true) => RuleResult::Match,

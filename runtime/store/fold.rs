@@ -16,7 +16,7 @@ use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::{APPLYING, JobState, PLANNING, TaskState, UNDOING};
-use anthill_contracts::job::step::{POST_ARTIFACT, Phase, StepKind, StepRecord};
+use anthill_contracts::job::step::StepRecord;
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::store::{
@@ -25,9 +25,11 @@ use anthill_contracts::ports::store::{
 
 use calls::CallFacts;
 use trouble::Failures;
+use unjudged::Unjudged;
 
 mod calls;
 mod trouble;
+mod unjudged;
 
 /// A job's rows that may still change.
 #[derive(Debug, Clone)]
@@ -48,8 +50,7 @@ pub struct JobFold {
     versions: HashMap<(ArtifactId, u32), VersionEntry>,
     /// One element for each ledger entry.
     calls: Vec<CallFacts>,
-    /// The latest reply of each agent. The answer cache gets it once it is known not to be a rejected answer.
-    unjudged: HashMap<(TaskId, Phase), MemoEntry>,
+    unjudged: Unjudged,
     failures: Failures,
 }
 
@@ -127,7 +128,7 @@ impl JobFold {
             held: BTreeMap::new(),
             versions: HashMap::new(),
             calls: Vec::new(),
-            unjudged: HashMap::new(),
+            unjudged: Unjudged::default(),
             failures: Failures::default(),
         }
     }
@@ -327,20 +328,8 @@ impl JobFold {
                 self.held.remove(&step_id);
             }
             JobEvent::StepRecorded { task_id, step } => {
-                let earlier = self.unjudged.remove(&(task_id, step.phase));
-                // A reply is followed by its calls. An answer is followed by another request only if it was rejected.
-                if let StepKind::Tool { tool, .. } = &step.kind {
-                    match earlier {
-                        Some(answer) if tool == POST_ARTIFACT => {
-                            _ = self.unjudged.insert((task_id, step.phase), answer)
-                        }
-                        reply => delta.memos.extend(reply),
-                    }
-                }
-                self.unjudged.extend(
-                    self.cached_answer(&step, at)
-                        .map(|answer| ((task_id, step.phase), answer)),
-                );
+                let answer = self.cached_answer(&step, at);
+                delta.memos.extend(self.unjudged.follow(task_id, &step, answer));
                 self.record(task_id, step, at, delta);
             }
             JobEvent::ArtifactPosted { version, .. }
@@ -349,10 +338,14 @@ impl JobFold {
                 self.post(version, at, delta);
             }
             JobEvent::ArtifactReviewed { review, .. } => self.review(review, delta),
+            JobEvent::TaskFailed { task_id, .. }
+            | JobEvent::TaskRetried {
+                task_id,
+                reason: Some(_),
+                ..
+            } => drop(self.unjudged.take(task_id)),
             JobEvent::TaskSucceeded { task_id, memo, .. } => {
-                let answers =
-                    [Phase::Work, Phase::Review].map(|phase| self.unjudged.remove(&(task_id, phase)));
-                delta.memos.extend(answers.into_iter().flatten());
+                delta.memos.extend(self.unjudged.take(task_id));
                 delta.memos.extend(
                     changed
                         .zip(memo)

@@ -100,6 +100,24 @@ impl Parent {
         Ok(())
     }
 
+    /// Reads the arguments of inherited calls, so that a job finds them by its own tools.
+    pub(crate) async fn identify_calls(
+        store: &dyn Store,
+        roles: &Roles,
+        inheritance: &mut Inheritance,
+    ) -> Result<(), StoreError> {
+        for (position, (tool, digest)) in inheritance.arguments().into_iter().enumerate() {
+            if let Ok(arguments) = serde_json::from_slice(store.blob(digest).await?.bytes()) {
+                inheritance.identify(
+                    position,
+                    &arguments,
+                    roles.bundle().tools.get(&tool).map(|tool| &**tool),
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// `roles` are the parent's and the fork's.
     pub(crate) fn recording(&self, store: Arc<dyn Store>, fork: &JobState, roles: [&Roles; 2]) -> Recording {
         let address =

@@ -297,26 +297,14 @@ impl LeadShell {
         let roles = services.ports.bundles.of_known(spec, &*services.store).await?;
         let mut ports = agent_ports(&arguments, spec, &roles)?;
         let point = fork_point(&job, &arguments.opening);
-        let mut inheritance = match point {
-            Some(point) => {
-                Box::pin(inherit((point, &job), spec, &mut ports, &mut arguments.services)).await?
-            }
-            None => Inheritance::default(),
-        };
+        let inheritance = Box::pin(inheritance_of(
+            (point, &job),
+            spec,
+            &mut ports,
+            &mut arguments.services,
+        ))
+        .await?;
         let services = &arguments.services;
-        let may_have_forks = job.has_ended || job.status.is_terminal();
-        let parent = point
-            .map(|point| point.parent)
-            .or(may_have_forks.then_some(job.job_id));
-        if let Some(family) = parent.zip(spec.filter(|spec| !spec.draft).map(|spec| &spec.tenant)) {
-            Box::pin(Parent::add_live_forks(
-                &*services.store,
-                family,
-                job.job_id,
-                &mut inheritance,
-            ))
-            .await?;
-        }
         let (tools, policy) = (Arc::clone(&ports.tools), Arc::clone(&ports.rules));
         let reports = reports_to(myself.clone());
         arguments.job_progress.durable(lease.last_seq);
@@ -699,6 +687,28 @@ fn fork_point(job: &JobState, opening: &[JobEvent]) -> Option<ForkPoint> {
             _ => None,
         })
     })
+}
+
+/// Returns what a job inherits from its parent, if it is a fork, and from the live forks of that parent or of its own.
+async fn inheritance_of(
+    (point, job): (Option<ForkPoint>, &JobState),
+    spec: Option<&JobSpec>,
+    ports: &mut AgentPorts,
+    services: &mut LeadServices,
+) -> Result<Inheritance, ActorProcessingErr> {
+    let mut inheritance = match point {
+        Some(point) => inherit((point, job), spec, ports, services).await?,
+        None => Inheritance::default(),
+    };
+    let may_have_forks = job.has_ended || job.status.is_terminal();
+    let parent = point
+        .map(|point| point.parent)
+        .or(may_have_forks.then_some(job.job_id));
+    if let Some(family) = parent.zip(spec.filter(|spec| !spec.draft).map(|spec| &spec.tenant)) {
+        Parent::add_live_forks(&*services.store, family, job.job_id, &mut inheritance).await?;
+    }
+    Parent::identify_calls(&*services.store, &ports.roles, &mut inheritance).await?;
+    Ok(inheritance)
 }
 
 /// Has a fork's agents and recalls served from its parent's record, and returns what its lead is served.

@@ -17,6 +17,8 @@ fn what_is_rare_is_counted_under_its_name() {
     recorded.check("anthill_supervisors_failed_collections_total 1");
     role_known(&TenantId::default(), ("digger", 2));
     recorded.check("anthill_supervisors_tier_runs_total{role=\"digger\",tier=\"2\",outcome=\"refused\"} 0");
+    quarantined(1);
+    recorded.check("anthill_supervisors_quarantines_total{strategy=\"one_for_one\",kind=\"worker\"} 1");
     recall_timed_out("worker");
     recorded.check("anthill_supervisors_recall_timeouts_total{agent=\"worker\"} 1");
 }

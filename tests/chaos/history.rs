@@ -288,7 +288,12 @@ fn task_of(event: &JobEvent) -> Option<TaskId> {
 /// A line of the command's output as the event that it tells.
 fn event(line: &Value) -> (u64, JobEvent) {
     let kind = line["event"].as_str().expect("an event has a kind");
-    let event = serde_json::from_value(json!({ kind: line["fields"] }));
+    let mut fields = line["fields"].clone();
+    if let Some(review) = fields.get_mut("review").and_then(Value::as_object_mut) {
+        // The command prints the violations under their older name too.
+        review.remove("findings");
+    }
+    let event = serde_json::from_value(json!({ kind: fields }));
     let event = event.unwrap_or_else(|error| panic!("{error}: {line}"));
     (line["seq"].as_u64().expect("an event has a frame"), event)
 }

@@ -102,6 +102,7 @@ fn votes_compare_answers_and_not_their_formatting() {
         "So:\n```text\n4200\n```\n\n---",
         "**Answer:** 4,200.",
         "#### `4200.00`",
+        "```4200\n```",
         "$$\n\\boxed{4200}\n$$",
         "<answer>\n4200\n</answer>",
     ] {
@@ -113,6 +114,7 @@ fn votes_compare_answers_and_not_their_formatting() {
         ("2**3", "23"),
         ("4,2", "42"),
         ("40", "4"),
+        ("3.1", "3.10"),
         ("a\n<", "a\n>"),
     ] {
         assert_ne!(key(one), key(other), "{one}");

@@ -175,6 +175,11 @@ impl Sources {
         case
     }
 
+    /// Returns a file as the policy of the bundle, if there is one.
+    fn with_tools(&self, file: &PolicyFile) -> Option<PolicyFile> {
+        Some(file.of_bundle(self.roles.as_ref()?.bundle()))
+    }
+
     /// Lists the tools that rules name and the bundle lacks. Such a rule never applies to it.
     fn warnings(&self) -> Vec<Remark> {
         let mut warnings = Vec::new();
@@ -249,7 +254,12 @@ fn test(sources: &Sources, console: &mut Console) -> Result<(), Failure> {
         let path = source.path.as_deref().unwrap_or_default();
         for case in source.file.tests() {
             let case = sources.complete(case.clone());
-            let ruling = policy::explain(&sources.operator.file, of_bundle, &case.facts()).ruling;
+            let ruling = policy::explain(
+                &sources.operator.file,
+                sources.with_tools(of_bundle).as_ref().unwrap_or(of_bundle),
+                &case.facts(),
+            )
+            .ruling;
             let has_passed = case.is_met_by(&ruling);
             failed += usize::from(!has_passed);
             results.push(json!({
@@ -319,7 +329,12 @@ fn explain(sources: &Sources, arguments: &ExplainArguments, console: &mut Consol
         .into());
     }
     let facts = case.facts();
-    let Explanation { rules, ruling } = policy::explain(&sources.operator.file, &sources.bundle.file, &facts);
+    let of_bundle = sources.with_tools(&sources.bundle.file);
+    let Explanation { rules, ruling } = policy::explain(
+        &sources.operator.file,
+        of_bundle.as_ref().unwrap_or(&sources.bundle.file),
+        &facts,
+    );
     if console.is_json() {
         let mut document = document(&ruling);
         document["effect"] = json!(facts.effect);

@@ -79,7 +79,7 @@ pub struct StartArguments {
     /// Jobs of the candidate that must end in each stage
     #[arg(long, value_name = "N", default_value_t = RolloutRequest::default().jobs)]
     jobs: u32,
-    /// How long a stage then waits for its open jobs; those that take longer count as failures
+    /// How long a stage waits for its open jobs once that number has started; those that take longer count as failures
     #[arg(long, value_name = "DURATION", default_value_t = RolloutRequest::default().wait, value_parser = super::key::time)]
     wait: Millis,
     /// Percentage by which the cost per success may rise

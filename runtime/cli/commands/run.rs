@@ -56,16 +56,7 @@ pub(super) fn run(common: &Common, arguments: RunArguments, console: &mut Consol
     if !common.quiet {
         warn_about_agents(&spec);
     }
-    if setting.has_typed_policy
-        && let (Ok(roles), Ok(policy)) = (bundles::of_job(&spec), boot::policy(&setting.config))
-    {
-        for warning in anthill_daemon::policy::unknown_tools(&policy.settings().file, &roles) {
-            notices::notice(&format!(
-                "warning: a rule of the policy cannot apply, because {}",
-                warning.message
-            ));
-        }
-    }
+    warn_about_policy(&setting, &spec);
     let audience = Audience::of(console, common.quiet);
     blocking::block_on_all_cores(async {
         let check = || check_models(&setting.config, &spec).map(|()| setting.config.clone());
@@ -106,6 +97,24 @@ fn warn_about_agents(spec: &JobSpec) {
 }
 
 /// Refuses a job whose models are not there or have no key.
+/// Warns of rules that match no tool. The configuration's policy also serves other bundles, so there only a likely typo counts.
+fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
+    if setting.config.policy.file.is_none() {
+        return;
+    }
+    let (Ok(roles), Ok(policy)) = (bundles::of_job(spec), boot::policy(&setting.config)) else {
+        return;
+    };
+    for name in anthill_daemon::policy::unknown_names(&policy.settings().file, &roles) {
+        let meant = anthill_bundle::written::nearest(name, roles.bundle().tools.keys().map(String::as_str));
+        if setting.has_typed_policy || meant.is_some() {
+            notices::notice(&format!(
+                "warning: the policy names the tool `{name}`, which this bundle does not have"
+            ));
+        }
+    }
+}
+
 fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     let models = boot::models(config, boot::clock())?;
     let roles = bundles::of_job(spec)?;

@@ -55,6 +55,9 @@ pub(super) fn perform(common: &Common, command: ToolCommand, console: &mut Conso
         ))
         .into());
     }
+    if let Some(problem) = roles.misfit(&tool, &Value::Object(given.clone())) {
+        return Err(usage(problem).into());
+    }
     let spec = json!({
         "name": "tool-try",
         "goal": format!("Call `{tool}`."),

@@ -50,6 +50,6 @@ fn a_folder_below_a_file_is_refused() {
 #[test]
 fn a_result_has_no_more_files_than_are_remembered() {
     let files = files_of_brief(&Brief::default()).expect("a brief is files");
-    // The report comes with them.
+    // The report and a patch come with them. A brief has no list of items.
     assert_eq!(files.len() + 2, FILES_MAX);
 }

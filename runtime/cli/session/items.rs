@@ -2,6 +2,7 @@
 
 use anthill_brief::brief::Brief;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::document::{SkipReason, Skipped};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::store::{JobRow, TaskRow};
@@ -13,11 +14,20 @@ use crate::results::{self, ResultFile};
 /// Number of outputs that are read at once.
 const READS_MAX: usize = 8;
 
+/// Whether a skipped file has content that the job has missed.
+pub(super) const fn is_unread(file: &Skipped) -> bool {
+    !matches!(
+        file.reason,
+        SkipReason::Empty | SkipReason::SymbolicLink | SkipReason::NotAFile | SkipReason::OwnOutput
+    )
+}
+
 /// Returns the file, unless the job has no items or its result is a brief, which cites its documents.
 pub(super) async fn file(
     jobs: &dyn JobReads,
     row: &JobRow,
     result: &[u8],
+    skipped: &[Skipped],
 ) -> Result<Option<ResultFile>, UserError> {
     if serde_json::from_slice::<Brief>(result).is_ok() {
         return Ok(None);
@@ -32,7 +42,10 @@ pub(super) async fn file(
     let lines = stream::iter(tasks)
         .map(|task| line(jobs, row, task))
         .buffered(READS_MAX);
-    let lines: Vec<String> = lines.try_collect().await?;
+    let mut lines: Vec<String> = lines.try_collect().await?;
+    lines.extend(skipped.iter().filter(|file| is_unread(file)).map(|file| {
+        json!({ "node": null, "item": file.path, "status": "skipped", "output": null, "error": file.reason.words() }).to_string()
+    }));
     let text = format!("[\n{}\n]\n", lines.join(",\n"));
     Ok(Some((results::items_name(&row.name), text.into_bytes())))
 }

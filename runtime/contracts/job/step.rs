@@ -68,6 +68,10 @@ impl StepRecord {
 
 /// Details of a step.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, in a stored format"
+)]
 pub struct CallDetails {
     /// Breakdown of the step's cost.
     pub billing: Billing,
@@ -87,6 +91,9 @@ pub struct CallDetails {
     /// The key under which the answer cache holds this step's answer.
     #[serde(default)]
     pub cache_key: Option<Digest>,
+    /// Whether that answer went to a program, whose next request does not mean that it was rejected.
+    #[serde(default)]
+    pub of_program: bool,
     /// The message with which a call of one of the bundle's tools has failed, shortened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,

@@ -1,7 +1,5 @@
 //! The names by which a role is granted tools, and by which a policy matches them.
 
-use crate::job::bundle::EVERY_TOOL;
-
 /// The tools of an agent file without `tools`. Those that change files are offered only in a job with a workspace.
 pub const DEFAULTS: [&str; 9] = [
     "bash",
@@ -73,7 +71,7 @@ pub fn of_server(server: &str, tool: &str) -> String {
 
 /// Returns whether a name stands for a tool: as itself, as an alias, or as a group such as all tools of a server.
 pub fn stands_for(name: &str, tool: &str) -> bool {
-    if name == tool || name == EVERY_TOOL {
+    if name == tool {
         return true;
     }
     if !tool.starts_with("mcp__") {
@@ -98,9 +96,5 @@ pub fn is_well_formed(name: &str) -> bool {
         Some((server, tool)) => is_plain(server) && (tool == "*" || is_plain(tool)),
         None => name.starts_with("mcp__") && crate::ports::tool::is_tool_name(name.trim_end_matches("__*")),
     };
-    crate::id::is_name(name)
-        || is_of_server
-        || name == EVERY_TOOL
-        || name.eq_ignore_ascii_case(SKILL)
-        || !aliased(name).is_empty()
+    crate::id::is_name(name) || is_of_server || name.eq_ignore_ascii_case(SKILL) || !aliased(name).is_empty()
 }

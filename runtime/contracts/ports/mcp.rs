@@ -11,6 +11,9 @@ use crate::ports::program::Program;
 /// The prefix of the arguments that hold a person's answers to a server's questions. An agent cannot set them.
 pub const ANSWER_PREFIX: &str = "_answer_";
 
+/// The first words of the failure that tells a model that a server no longer has the state of its earlier calls.
+pub const SESSION_LOST: &str = "session lost";
+
 /// The commands that download a package and run it. `anthill bundle install` does the download.
 pub const PACKAGE_RUNNERS: [&str; 2] = ["npx", "uvx"];
 

@@ -33,7 +33,7 @@ pub struct RolloutRequest {
     pub jobs: u32,
     /// Percentage by which the candidate's cost per success may exceed the stable version's.
     pub cost_tolerance_percent: u32,
-    /// How long a stage then waits for its jobs that are still open. Those that take longer count as failures.
+    /// How long a stage waits for its open jobs once that number has started. Those that take longer count as failures.
     pub wait: Millis,
 }
 
@@ -283,6 +283,9 @@ pub struct Rollout {
 }
 
 impl Rollout {
+    /// Fewest jobs of the stable version that the candidate is compared with.
+    pub const BASELINE_MIN: u64 = 10;
+
     /// Whether its candidate is being tried.
     pub fn is_active(&self) -> bool {
         self.state == RolloutState::Active
@@ -301,11 +304,17 @@ impl Rollout {
     /// Whether the jobs so far fail to show that the candidate is about as good as the stable version.
     pub fn is_in_doubt(&self) -> bool {
         let baseline = match self.stages.get(self.stage) {
-            Some(Stage::Tenants(_)) if self.of_earlier.jobs > 0 => self.of_earlier,
+            Some(Stage::Tenants(_)) if self.of_earlier.jobs >= Self::BASELINE_MIN => self.of_earlier,
             _ => self.of_stable.plus(self.of_earlier),
         };
         let failed = |jobs: Tally| jobs.failures as f64 / jobs.jobs.max(1) as f64;
-        let is_worse = failed(self.of_candidate) > failed(baseline) + FAILURES_TOLERANCE;
+        let usual = if baseline.jobs < Self::BASELINE_MIN {
+            0.0
+        } else {
+            failed(baseline)
+        };
+        let has_success = self.of_candidate.failures < self.of_candidate.jobs;
+        let is_worse = !has_success || failed(self.of_candidate) > usual + FAILURES_TOLERANCE;
         is_worse
             || self
                 .evidence

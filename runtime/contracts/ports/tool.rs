@@ -166,9 +166,12 @@ impl Repeats {
 pub struct Success {
     /// JSON pointer to a value of the result, such as `/ok`.
     pub at: String,
-    /// The value of a success. `false` also matches `null`, an empty list and no value. If omitted, any other value matches.
+    /// The value of a success. By default any value but `false`, `"false"`, `null`, 0 or an empty one; with `false`, only these or none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is: Option<Value>,
+    /// With `is`, the values that mean that nothing was changed. Any other, such as `pending`, leaves the outcome unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<Value>,
 }
 
 impl Success {
@@ -176,12 +179,13 @@ impl Success {
     pub fn holds(&self, text: &str) -> Option<bool> {
         let result: Value = serde_json::from_str(text).ok()?;
         let is_no = |value: &Value| {
-            matches!(value, Value::Null | Value::Bool(false)) || value.as_array().is_some_and(Vec::is_empty)
+            ["false", r#""false""#, "null", "0", r#""""#, "[]", "{}"].contains(&value.to_string().as_str())
         };
         match (&self.is, result.pointer(&self.at)) {
             (Some(Value::Bool(false)), found) => Some(found.is_none_or(is_no)),
-            (Some(wanted), found) => found.map(|found| found == wanted),
-            (None, found) => found.map(|found| !is_no(found)),
+            (None | Some(Value::Bool(true)), found) => found.map(|found| !is_no(found)),
+            (Some(wanted), Some(found)) if found == wanted => Some(true),
+            (Some(_), found) => self.refused.contains(found?).then_some(false),
         }
     }
 }

@@ -1,18 +1,20 @@
-//! What a job's earlier calls have left in a session that no longer exists.
+//! Keeps a call from running in another state of its server than the one in which it was asked for.
 //!
-//! A server may remember a selected project or a page, and a new connection has none of that. Reads can be repeated to restore it.
-//! After a write they cannot, so each task is told once, instead of making its next call.
+//! A server may remember a selected project or a page. A new connection has none of that, and another task of the job may have
+//! changed it. Reads can be repeated to restore it. Writes cannot, so then a model is told, and for a program a person is asked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::call::DRAFT_RESULT;
 use anthill_contracts::job::step::StepKind;
-use anthill_contracts::ports::mcp::McpServer;
-use anthill_contracts::ports::store::{Store, StoreError};
-use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
+use anthill_contracts::ports::calls::CallFilter;
+use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpServer, SESSION_LOST};
+use anthill_contracts::ports::store::{StepRow, Store, StoreError};
+use anthill_contracts::ports::tool::{OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::calls;
 use super::connection::Connection;
@@ -20,140 +22,253 @@ use super::connection::Connection;
 /// Most reads that are repeated.
 const READS_MAX: usize = 64;
 
-/// The words by which a recorded failure is known to be the notice of a lost session.
-const LOST: &str = "has lost this job's session";
-
-/// A recorded step with the server.
-enum Earlier {
-    /// A read, with the digest of its call.
-    Read(Digest),
-    Write,
-    /// A task was told that a session was lost.
-    Notice(TaskId),
+/// A call that is about to be sent.
+pub(super) struct NextCall<'a> {
+    pub(super) store: &'a dyn Store,
+    pub(super) context: &'a ToolContext,
+    pub(super) connection: &'a Connection,
+    pub(super) server: &'a McpServer,
+    pub(super) arguments: &'a Value,
+    pub(super) is_write: bool,
 }
 
-/// The calls of a job before its connection was opened.
+/// What a job has done on one connection, and before it.
 #[derive(Default)]
-pub(super) struct LostSession {
-    steps: Vec<Earlier>,
-    /// The tasks that can use the new connection.
-    ready: BTreeSet<TaskId>,
-    /// Whether the new connection has had any call. Repeating reads after that would undo it.
-    is_in_use: bool,
-    /// The first of the steps that were repeated on it.
+pub(super) struct Session {
+    /// The successful calls on earlier connections, with their positions among the job's steps.
+    lost: Vec<(usize, StepRow)>,
+    /// The number of the job's successful calls, on this connection too.
+    calls: usize,
+    /// The position from which the lost calls were repeated.
     restored_from: Option<usize>,
+    /// The tasks that have been told of a loss, until they have read that.
+    notified: BTreeSet<TaskId>,
+    /// The tasks that the earlier connections no longer concern.
+    ready: BTreeSet<TaskId>,
+    /// The reads of each task, or `None` if its calls cannot be repeated.
+    reads: BTreeMap<TaskId, Option<Vec<ToolCall>>>,
+    last_caller: Option<TaskId>,
 }
 
-impl LostSession {
-    /// Reads a job's steps with a server.
-    pub(super) async fn read(
+impl Session {
+    /// Starts the session of a new connection.
+    pub(super) async fn open(
         store: &dyn Store,
         context: &ToolContext,
         server: &McpServer,
     ) -> Result<Self, StoreError> {
-        let mut steps = Vec::new();
-        for step in store.steps(context.job_id).await? {
-            let StepKind::Tool { tool, ok, .. } = &step.kind else {
+        let mut lost = Vec::new();
+        for (position, step) in store.steps(context.job_id).await?.into_iter().enumerate() {
+            let Some((tool, true)) = tool_of(&step, context, server) else {
                 continue;
             };
-            let tool = context.own.tools.get(tool);
-            let Some(tool) = tool
-                .filter(|tool| matches!(&tool.run, ToolRun::Mcp(call) if call.server.name == server.name))
-            else {
-                continue;
-            };
-            if *ok && !tool.effect.writes() {
-                steps.push(Earlier::Read(step.request));
-                continue;
-            }
-            let text = body::<ToolOutput>(store, step.answer).await?.text;
-            if *ok && text != DRAFT_RESULT {
-                steps.push(Earlier::Write);
-            } else if !ok && text.contains(LOST) {
-                steps.push(Earlier::Notice(step.task_id));
+            if !tool.effect.writes() || decoded::<ToolOutput>(store, step.answer).await?.text != DRAFT_RESULT
+            {
+                lost.push((position, step));
             }
         }
         Ok(Self {
-            steps,
+            calls: lost.len(),
+            lost,
             ..Self::default()
         })
     }
 
-    /// Makes the new connection ready for a task's call, or returns the outcome of that call instead.
-    pub(super) async fn restore(
-        &mut self,
-        store: &dyn Store,
-        context: &ToolContext,
-        connection: &Connection,
-        can_restore: bool,
-    ) -> Result<(), WriteOutcome> {
-        let task_id = context.task_id;
-        if self.steps.is_empty() || self.ready.contains(&task_id) {
-            return Ok(());
-        }
-        let told = self
-            .steps
-            .iter()
-            .rposition(|step| matches!(step, Earlier::Notice(told) if *told == task_id));
-        let from = told.map_or(0, |told| told + 1);
-        let is_restored = self.restored_from.is_some_and(|restored| restored <= from)
-            || ((can_restore || from == self.steps.len())
-                && self.repeat(from, store, context, connection).await?);
-        self.ready.insert(task_id);
-        self.is_in_use = true;
-        if is_restored {
-            return Ok(());
-        }
-        Err(WriteOutcome::NoEffect(connection.reporter.failure(&format!(
-            "{LOST}, so this call was not sent. What earlier calls have changed elsewhere stays, but the server has forgotten what \
-             they selected or opened. Restore that if this call depends on it, and call again. (For a server that remembers \
-             nothing, the bundle can set `anthill.stateless`.)"
-        ))))
+    /// Whether the job has made calls that this session has not seen, as on another node.
+    pub(super) const fn is_behind(&self, current: &Self) -> bool {
+        self.calls < current.calls
     }
 
-    /// Repeats the steps from a position on. Returns false if they are not all reads, or one fails now.
-    async fn repeat(
+    /// Notes a call that has succeeded; `read` is the call unless it is a write.
+    pub(super) fn note(&mut self, task_id: TaskId, read: Option<ToolCall>) {
+        self.calls += 1;
+        self.remember(task_id, read);
+    }
+
+    fn remember(&mut self, task_id: TaskId, read: Option<ToolCall>) {
+        self.last_caller = Some(task_id);
+        let reads = self.reads.entry(task_id).or_insert_with(|| Some(Vec::new()));
+        match reads.as_mut().filter(|reads| reads.len() < READS_MAX).zip(read) {
+            Some((reads, read)) => reads.push(read),
+            None => *reads = None,
+        }
+    }
+
+    /// Brings the server into the state that a call expects, or returns the outcome of that call instead.
+    pub(super) async fn prepare(
         &mut self,
-        from: usize,
-        store: &dyn Store,
-        context: &ToolContext,
-        connection: &Connection,
-    ) -> Result<bool, WriteOutcome> {
-        let mut reads = Vec::new();
-        for step in &self.steps[from..] {
-            match step {
-                Earlier::Read(request) => reads.push(*request),
-                Earlier::Write => return Ok(false),
-                Earlier::Notice(_) => {}
+        call: &NextCall<'_>,
+        can_restore: bool,
+    ) -> Result<(), WriteOutcome> {
+        let task_id = call.context.task_id;
+        let answer = format!("{ANSWER_PREFIX}session");
+        let is_accepted = call.arguments.get(&answer) == Some(&Value::Bool(true));
+        if is_accepted || self.is_restored(call, can_restore).await? {
+            self.ready.insert(task_id);
+            self.notified.remove(&task_id);
+            self.last_caller = Some(task_id);
+            return Ok(());
+        }
+        let problem = format!(
+            "{SESSION_LOST}: the MCP server `{}` may no longer have what earlier calls selected or opened, so this call was not sent",
+            call.server.name
+        );
+        let remedy = "If the server remembers nothing, set `anthill.stateless` in `.mcp.json`";
+        if call.context.needs_whole {
+            let question =
+                format!("{problem}. To send it anyway, approve with `--set {answer}=true`. {remedy}.");
+            return Err(WriteOutcome::Asks(question));
+        }
+        self.notified.insert(task_id);
+        self.reads.remove(&task_id);
+        Err(WriteOutcome::NoEffect(format!(
+            "{problem}. What they changed elsewhere stays. Select or open again what this call depends on, then repeat it. ({remedy}.)"
+        )))
+    }
+
+    async fn is_restored(&mut self, call: &NextCall<'_>, can_restore: bool) -> Result<bool, WriteOutcome> {
+        let task_id = call.context.task_id;
+        if self.notified.contains(&task_id) {
+            return Ok(matches!(notice(call).await.map_err(unsent)?, Some((_, true))));
+        }
+        if !self.ready.contains(&task_id) && !self.lost.is_empty() {
+            let from = match notice(call).await.map_err(unsent)? {
+                Some((_, false)) => return Ok(false),
+                Some((position, true)) => position,
+                None => 0,
+            };
+            if self.restored_from.is_none_or(|restored| restored > from)
+                && !self.repeat_lost(call, from, can_restore).await?
+            {
+                return Ok(false);
             }
         }
-        if reads.len() > READS_MAX || (self.is_in_use && !reads.is_empty()) {
+        match self
+            .reads
+            .get(&task_id)
+            .filter(|_| call.is_write && self.last_caller != Some(task_id))
+        {
+            None => Ok(true),
+            Some(Some(reads)) => repeat(call, reads).await,
+            // Parallel tasks on one server take turns all the time, so only a call that has waited for a person is held back.
+            Some(None) => Ok(!was_approved(call).await.map_err(unsent)?),
+        }
+    }
+
+    /// Repeats the lost calls from a position on. Returns false if they are not all reads, or one fails now.
+    async fn repeat_lost(
+        &mut self,
+        call: &NextCall<'_>,
+        from: usize,
+        can_restore: bool,
+    ) -> Result<bool, WriteOutcome> {
+        let lost = &self.lost[self.lost.partition_point(|(position, _)| *position < from)..];
+        // On a connection that is in use, old reads would undo newer calls.
+        if !lost.is_empty() && (lost.len() > READS_MAX || self.last_caller.is_some() || !can_restore) {
             return Ok(false);
         }
-        for request in reads {
-            let read: ToolCall = body(store, request)
-                .await
-                .map_err(|error| WriteOutcome::NotSent(error.to_string()))?;
-            let Some(tool) = context.own.tools.get(&read.tool) else {
+        let mut tasks = Vec::new();
+        let mut reads = Vec::new();
+        for (_, step) in lost {
+            let is_write =
+                tool_of(step, call.context, call.server).is_none_or(|(tool, _)| tool.effect.writes());
+            // A note says that the call ran with an approver's arguments.
+            if is_write
+                || decoded::<ToolOutput>(call.store, step.answer)
+                    .await
+                    .map_err(unsent)?
+                    .note
+                    .is_some()
+            {
                 return Ok(false);
-            };
-            let ToolRun::Mcp(call) = &tool.run else {
-                return Ok(false);
-            };
-            match calls::call(connection, tool, call, &read.args).await {
-                WriteOutcome::Done(_) => {}
-                outcome @ (WriteOutcome::Later { .. } | WriteOutcome::Blocked(_)) => return Err(outcome),
-                _ => return Ok(false),
             }
+            tasks.push(step.task_id);
+            reads.push(decoded(call.store, step.request).await.map_err(unsent)?);
+        }
+        if !repeat(call, &reads).await? {
+            return Ok(false);
+        }
+        for (task_id, read) in tasks.into_iter().zip(reads) {
+            self.remember(task_id, Some(read));
         }
         self.restored_from = Some(from);
         Ok(true)
     }
 }
 
-async fn body<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<T, StoreError> {
+/// Sends reads again. Returns whether they all succeed.
+async fn repeat(call: &NextCall<'_>, reads: &[ToolCall]) -> Result<bool, WriteOutcome> {
+    for read in reads {
+        let tool = call.context.own.tools.get(&read.tool);
+        let Some((tool, ToolRun::Mcp(run))) = tool.map(|tool| (tool, &tool.run)) else {
+            return Ok(false);
+        };
+        match calls::call(call.connection, tool, run, &read.args).await {
+            WriteOutcome::Done(_) => {}
+            outcome @ (WriteOutcome::Later { .. } | WriteOutcome::Blocked(_)) => return Err(outcome),
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the position of the last notice of a loss in a task's current attempt, and whether its model has responded since.
+async fn notice(call: &NextCall<'_>) -> Result<Option<(usize, bool)>, StoreError> {
+    let ToolContext { job_id, task_id, .. } = *call.context;
+    let steps = call.store.steps(job_id).await?;
+    let mut has_responded = false;
+    for (position, step) in steps
+        .iter()
+        .enumerate()
+        .rev()
+        .filter(|(_, step)| step.task_id == task_id)
+    {
+        has_responded |= matches!(step.kind, StepKind::Model { .. }) && step.cost.steps > 0;
+        let failure = step.details.as_ref().and_then(|details| details.failure.as_ref());
+        if tool_of(step, call.context, call.server).is_some()
+            && failure.is_some_and(|text| text.contains(SESSION_LOST))
+        {
+            let tasks = call.store.tasks(job_id).await?;
+            let is_current = tasks
+                .iter()
+                .any(|task| task.task_id == task_id && task.attempt_at <= Some(step.at));
+            return Ok(is_current.then_some((position, has_responded)));
+        }
+    }
+    Ok(None)
+}
+
+async fn was_approved(call: &NextCall<'_>) -> Result<bool, StoreError> {
+    let filter = CallFilter {
+        job_id: Some(call.context.job_id),
+        id_prefix: Some(call.context.call_id.to_string()),
+        ..CallFilter::default()
+    };
+    Ok(call
+        .store
+        .calls(filter)
+        .await?
+        .iter()
+        .any(|row| row.approval.is_some()))
+}
+
+/// Returns the tool that a step has called on a server, and whether it succeeded.
+fn tool_of<'a>(step: &StepRow, context: &'a ToolContext, server: &McpServer) -> Option<(&'a OwnTool, bool)> {
+    let StepKind::Tool { tool, ok, .. } = &step.kind else {
+        return None;
+    };
+    let tool = context.own.tools.get(tool)?;
+    matches!(&tool.run, ToolRun::Mcp(call) if call.server.name == server.name).then_some((tool, *ok))
+}
+
+async fn decoded<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<T, StoreError> {
     let blob = store.blob(digest).await?;
     serde_json::from_slice(blob.bytes()).map_err(|error| StoreError::Corrupt {
         detail: error.to_string(),
     })
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+pub(super) fn unsent(error: StoreError) -> WriteOutcome {
+    WriteOutcome::NotSent(error.to_string())
 }

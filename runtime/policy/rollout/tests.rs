@@ -207,7 +207,7 @@ fn stages_advance_by_themselves_except_the_shadow_and_a_job_counts_once() {
     course.observe(id(1), trial, job);
     assert_eq!((course.rollout.stage, course.rollout.stage_jobs), (1, 1));
     course.observe(id(2), trial, job);
-    course.close(vec![id(2), id(4)], Timestamp(0));
+    course.close(vec![id(2), id(4)], 1, Timestamp(0));
     course.conclude();
     assert_eq!((course.rollout.stage, course.rollout.awaited_jobs), (1, 1));
     course.observe(id(4), trial, job);
@@ -231,6 +231,8 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
     for (jobs, failures, failing, expected) in [
         (0, 0, 10, (RolloutState::Active, 0)),
         (0, 0, 0, (RolloutState::Active, 1)),
+        (1, 1, 10, (RolloutState::Active, 0)),
+        (10, 0, 2, (RolloutState::Active, 0)),
         (50, 5, 10, (RolloutState::RolledBack, 0)),
         (50, 20, 4, (RolloutState::Active, 1)),
     ] {
@@ -255,7 +257,7 @@ fn the_first_tenants_are_compared_with_their_earlier_jobs() {
                 );
             }
         }
-        course.close(Vec::new(), Timestamp(0));
+        course.close(Vec::new(), 0, Timestamp(0));
         course.conclude();
         assert_eq!(
             (course.rollout.state, course.rollout.stage),

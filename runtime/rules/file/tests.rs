@@ -110,8 +110,12 @@ fn a_rule_covers_a_tool_by_every_name_that_grants_it() {
         let text = format!("[[rules]]\nname = \"r\"\ntools = [\"{name}\"]\ndecision = \"deny\"\n");
         let file = PolicyFile::parse(&text, Author::Operator).expect("a valid policy");
         assert!(
-            file.rules[0].covers(covered) && !file.rules[0].covers(other),
+            file.rules[0].covers(covered, &BTreeSet::new()) && !file.rules[0].covers(other, &BTreeSet::new()),
             "{name}"
+        );
+        assert_eq!(
+            file.rules[0].covers(covered, &[name.to_owned()].into()),
+            name == covered
         );
     }
 }

@@ -3,6 +3,7 @@
 //! Statistics cannot do that: a name or a footer that one stored task has looks like the rarest of subjects.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// The marks around a signature. They have no letters, so that they match nothing.
@@ -109,26 +110,22 @@ fn is_folded(line: &str) -> bool {
     line.starts_with([' ', '\t']) && !line.trim().is_empty()
 }
 
-/// Returns a block's subject, and the lines that an application has added to it, such as `Body: ...`.
+/// Returns a block's subject, its recipient's name, and the lines that an application has added to it, such as `Body: ...`.
 fn content_lines<'a>(block: &[&'a str]) -> impl Iterator<Item = &'a str> {
-    const ENVELOPE: [&str; 9] = [
-        "From",
-        "To",
-        "Cc",
-        "Bcc",
-        "Date",
-        "Sent",
-        "Sender",
-        "Received",
-        "References",
-    ];
+    /// The names of headers, up to their first hyphen.
+    const ENVELOPE: &str = "from to cc bcc date sent sender received references x content mime message in reply return delivered \
+                            dkim arc authentication list thread accept user auto resent";
     let mut is_content = false;
     block.iter().filter_map(move |line| {
         if let Some(name) = name_of(line) {
-            // Nearly all other registered headers have a hyphen.
-            is_content = !ENVELOPE.contains(&name) && !name.contains('-');
+            let start = name.split('-').next().unwrap_or_default();
+            let is_field = ["Message", "Content", "User", "List", "Return", "Reply"].contains(&name);
+            is_content = is_field || !ENVELOPE.split(' ').any(|known| known.eq_ignore_ascii_case(start));
         }
-        is_content.then(|| line.strip_prefix("Subject: ").unwrap_or(line))
+        let recipient = line
+            .strip_prefix("To: ")
+            .and_then(|to| Some(to.split_once('<')?.0));
+        recipient.or(is_content.then(|| line.strip_prefix("Subject: ").unwrap_or(line)))
     })
 }
 
@@ -140,7 +137,7 @@ fn push_body(kept: &mut String, lines: &[&str], from: &str) {
         .unwrap_or_default()
         .trim()
         .trim_matches('"');
-    let sender = words(from.split('@').next().unwrap_or_default());
+    let sender = BTreeSet::from_iter(words(from.split('@').next().unwrap_or_default()));
     let lines: Vec<&str> = lines.iter().flat_map(|line| split_name(line, name)).collect();
     let quoted = lines.iter().position(|line| line.starts_with('>'));
     let (own, quoted) = lines.split_at(quoted.unwrap_or(lines.len()));
@@ -178,6 +175,8 @@ fn words(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    //! E-mails in the forms in which tasks have them.
+
     use super::*;
 
     #[test]
@@ -192,8 +191,8 @@ mod tests {
                 "Flat\nIt is flat.\n[-- Best,  Acme --]\n",
             ),
             (
-                "From: ann.lee@b.example\r\nSubject: Flat\r\nBody: Ann Lee has a flat tyre.",
-                "Flat\r\nBody: Ann Lee has a flat tyre.",
+                "From: ann.lee@b.example\r\nTo: Sales <s@b.example>\r\nOrder-Status: paid\r\nSubject: Flat\r\nBody: Ann Lee has a flat tyre.",
+                "Sales Order-Status: paid\r\nFlat\r\nBody: Ann Lee has a flat tyre.",
             ),
             (
                 "From: Acme <a@b.example>\nTo: c\n\nAcme\nYour invoice is due.\nFrom: Bo\nSubject: Due\nPay.\n-- \nBo\nCEO",

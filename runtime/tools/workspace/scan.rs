@@ -121,10 +121,14 @@ pub(super) fn keep_moved(root: &Path, before: &Seen, after: &mut Seen) -> io::Re
             let is_source = |old: &&Arc<str>| {
                 let known = before.stamps[*old];
                 let is_renamed = known.inode == stamp.inode;
-                let may_be_equal = known.length == stamp.length
-                    && (is_renamed || stamp.length > 0 && stamp.changed >= latest);
-                (is_renamed && old.rsplit('/').next() == Some(name))
-                    || (may_be_equal && directory.read(name).ok().as_ref() == before.tree.0.get(*old))
+                let is_rewritten = stamp.changed >= latest && !is_ignored(&[], &path, kind);
+                let has_content = || {
+                    let new = directory.read(name).ok();
+                    new.zip(before.tree.0.get(*old))
+                        .is_some_and(|(new, old)| new.bytes.starts_with(&old.bytes))
+                };
+                (old.rsplit('/').next() == Some(name) && (is_renamed || is_rewritten))
+                    || (known.length > 0 && (is_renamed || known.length == stamp.length) && has_content())
             };
             if let Some(source) = gone.iter().position(is_source) {
                 gone.swap_remove(source);

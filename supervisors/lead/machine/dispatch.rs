@@ -149,6 +149,7 @@ impl<B: Bugs> Lead<B> {
         let refusal = refusal.or_else(|| self.roles.misfit(name, args).filter(|_| has_schema));
         let writes = call.effect().writes();
         let refusal = refusal.or_else(|| writes.then(|| self.inherited_doubt(from.task_id, intent))?);
+        let refusal = refusal.or_else(|| (writes && has_schema).then(|| self.ambiguity(call))?);
         if let Some(refusal) = refusal {
             self.record_decision(call, PolicyRuling::without_rule(Decision::Deny, &refusal), None);
             return self.order(from, CallOrder::of(ToolOutput::failure(refusal)));
@@ -157,12 +158,13 @@ impl<B: Bugs> Lead<B> {
         if writes && let Some(of) = self.equal_write(from.task_id, intent) {
             return self.replay(cx, call, of);
         }
-        let inherited = self
-            .record
-            .inheritance
-            .call(&self.record.job, from.task_id, intent, |own| {
-                own.replays.is_some() && self.is_of_run(own)
-            });
+        let inherited = self.record.inheritance.call(
+            &self.record.job,
+            from.task_id,
+            intent,
+            || self.is_served(from.task_id),
+            |own| own.replays.is_some() && self.is_of_run(own),
+        );
         // The policy is evaluated again for a call of a fork.
         if let Some(found) = inherited.filter(|_| self.ruling(call).decision != Decision::Deny) {
             return self.replay(cx, call, found.entry.call_id);

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{JobId, TaskId, ToolCallId};
-use anthill_contracts::job::call::{CallState, arguments_blob, normalized_digest};
+use anthill_contracts::job::call::{CallState, arguments_blob, normalized_digest, once_digest};
 use anthill_contracts::job::event::Wording;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::state::{JobState, LedgerEntry, Question};
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::ports::tool::{OwnTool, Repeats};
 use serde_json::Value;
 
 /// Empty for a job that neither is nor has a fork. Tasks have the ids that they have in this job.
@@ -96,6 +97,29 @@ impl Inheritance {
         self.note_rival(fork);
     }
 
+    /// Returns the tool and the arguments of each call.
+    pub fn arguments(&self) -> Vec<(String, Digest)> {
+        self.calls
+            .iter()
+            .map(|call| (call.entry.tool.clone(), call.entry.arguments))
+            .collect()
+    }
+
+    /// Lets the call at a position of [`Self::arguments`] be found as this job's tool identifies it. An earlier version or bundle may not have.
+    pub fn identify(&mut self, position: usize, arguments: &Value, tool: Option<&OwnTool>) {
+        let entry = &mut self.calls[position].entry;
+        entry.normalized.push(normalized_digest(arguments));
+        if let Some(Repeats::Once(names)) = tool.map(|tool| &tool.repeats) {
+            entry.once = Some(once_digest(&entry.tool, names, arguments));
+        }
+        for digest in entry.normalized.iter().copied().chain(entry.once) {
+            let positions = self.by_digest.entry(digest).or_default();
+            if !positions.contains(&position) {
+                positions.push(position);
+            }
+        }
+    }
+
     fn note_rival(&mut self, job: &JobState) {
         let is_live = job.spec.as_ref().is_some_and(|spec| !spec.draft);
         if is_live && (!job.status.is_terminal() || job.calls.counts().in_doubt > 0) {
@@ -134,6 +158,7 @@ impl Inheritance {
         job: &JobState,
         task_id: TaskId,
         intent: &CallIntent,
+        is_served: impl Fn() -> bool,
         is_of_run: impl Fn(&LedgerEntry) -> bool,
     ) -> Option<&InheritedCall> {
         if self.calls.is_empty() {
@@ -146,6 +171,9 @@ impl Inheritance {
             .flat_map(|digest| self.with_digest(digest));
         let open =
             equal.filter(|call| call.entry.tool == intent.call.tool && !used.contains(&call.entry.call_id));
+        // A call that the parent had answered from its own record is no second write.
+        let open =
+            open.filter(|call| call.entry.replays.is_none_or(|of| self.get(of).is_none()) || is_served());
         open.min_by_key(|call| (call.task_id != Some(task_id), self.positions[&call.entry.call_id]))
     }
 

@@ -10,11 +10,14 @@ use anthill_contracts::job::call::{CallState, Decision, once_digest};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::job::step::StepKind;
+use anthill_contracts::ports::mcp::SESSION_LOST;
 use anthill_contracts::ports::policy::PolicyRuling;
-use anthill_contracts::ports::tool::Repeats;
+use anthill_contracts::ports::tool::{Repeats, ToolRun};
+use serde_json::Value;
 
 use super::dispatch::{Pending, order_for};
 use super::history::{calls_beside, equal_to, has_outcome};
+use super::inheritance::InheritedCall;
 use super::messages::Cx;
 use super::parts::{calls_below, root_of};
 use super::phases::TaskPhase;
@@ -34,8 +37,9 @@ impl<B: Bugs> Lead<B> {
                 .filter(|entry| has_outcome(entry) && is_equal(entry))
                 .last()
         {
-            let is_outdated =
-                job.calls.is_before_edit(last) || !self.writes_after(task_id, Some(last.call_id)).is_empty();
+            let is_outdated = job.calls.is_before_edit(last)
+                || self.is_before_lost_session(last)
+                || !self.writes_after(task_id, Some(last.call_id)).is_empty();
             return (!is_outdated).then_some(last.call_id);
         }
         let beside = calls_beside(job, task_id).filter(|entry| has_outcome(entry));
@@ -150,10 +154,10 @@ impl<B: Bugs> Lead<B> {
         let inheritance = &self.record.inheritance;
         let inherited = inheritance.get(of);
         // The parent's later responses fit only the very outcome that its agent read.
-        let is_served = !self.is_model(task_id) || self.follows_parent(task_id);
+        let is_served = self.is_served(task_id);
         if let Some(order) = inherited
             .filter(|call| is_served || !call.entry.is_in_effect())
-            .and_then(|call| call.order())
+            .and_then(InheritedCall::order)
         {
             return order;
         }
@@ -179,6 +183,42 @@ impl<B: Bugs> Lead<B> {
             }
             order => order,
         }
+    }
+
+    /// Whether a task has been told since a call to an MCP server that the server has forgotten it.
+    fn is_before_lost_session(&self, entry: &LedgerEntry) -> bool {
+        let server = |tool: &str| match &self.roles.own_tools().tools.get(tool)?.run {
+            ToolRun::Mcp(call) => Some(&call.server.name),
+            _ => None,
+        };
+        let task = self.record.job.tasks.get(&entry.task_id);
+        let mut later = task
+            .into_iter()
+            .flat_map(|task| task.steps.iter().skip(entry.seq as usize));
+        later.any(|step| {
+            let failure = step.details.as_ref().and_then(|details| details.failure.as_ref());
+            failure.is_some_and(|text| text.contains(SESSION_LOST))
+                && matches!(&step.kind, StepKind::Tool { tool, .. } if server(tool).is_some() && server(tool) == server(&entry.tool))
+        })
+    }
+
+    /// Returns why a write cannot be told apart from others: it lacks a part of its identity, or a number has lost digits.
+    pub(super) fn ambiguity(&self, call: &Pending<'_>) -> Option<String> {
+        let arguments = &call.intent.call.args;
+        if let Some(Repeats::Once(names)) = call.tool.as_ref().map(|tool| &tool.repeats)
+            && let Some(name) = names.iter().find(|name| arguments[*name].is_null())
+        {
+            return Some(format!(
+                "the argument `{name}` is required, because it identifies this write"
+            ));
+        }
+        (self.is_model(call.from.task_id) && has_huge_number(arguments))
+            .then(|| "a number has too many digits to be sent exactly: pass it as a string".to_owned())
+    }
+
+    /// Whether a task gets the very outcomes that the parent's task got.
+    pub(super) fn is_served(&self, task_id: TaskId) -> bool {
+        !self.is_model(task_id) || self.follows_parent(task_id)
     }
 
     /// Whether the latest response of a task's model came from the record.
@@ -221,5 +261,20 @@ impl<B: Bugs> Lead<B> {
         later.sort_by_key(position);
         later.dedup_by_key(|entry| entry.call_id);
         later
+    }
+}
+
+/// Whether a value has a number beyond 64 bits, which parsing has rounded.
+fn has_huge_number(value: &Value) -> bool {
+    match value {
+        Value::Number(number) => {
+            number.is_f64()
+                && number
+                    .as_f64()
+                    .is_some_and(|number| number.abs() >= 2_f64.powi(63))
+        }
+        Value::Array(items) => items.iter().any(has_huge_number),
+        Value::Object(fields) => fields.values().any(has_huge_number),
+        _ => false,
     }
 }

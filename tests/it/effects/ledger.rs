@@ -179,6 +179,7 @@ fn nothing_retries_by_itself_after_an_irreversible_write() {
 #[test]
 fn a_model_never_repeats_a_write_and_its_task_is_never_reused() {
     let model = ModelServer::start(|call| match call.tool_outcomes().len() {
+        1 if call.user().contains("returned:") => call.says("Reserved."),
         count @ 0..2 => call.asks(&[ToolAsk {
             id: ["a", "b"][count],
             name: "reserve",

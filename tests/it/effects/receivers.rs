@@ -44,10 +44,16 @@ fn a_refusal_fails_and_only_an_unclear_response_is_in_doubt() {
         (ok, body(json!({ "ok": true })), "done"),
         (ok, body(json!({ "ok": false })), "failed"),
         (ok, Response::status(200, "text/html", "Sign in"), "in_doubt"),
+        (
+            "success = { at = \"/status\", is = \"paid\" }",
+            body(json!({ "status": "pending" })),
+            "in_doubt",
+        ),
+        (ok, body(json!({ "ok": 0 })), "failed"),
         (no_errors, body(json!({ "data": 1 })), "done"),
         (no_errors, body(json!({ "errors": ["no"] })), "failed"),
         (
-            "success = { at = \"/status\", is = \"paid\" }",
+            "success = { at = \"/status\", is = \"paid\", refused = [\"declined\"] }",
             body(json!({ "status": "declined" })),
             "failed",
         ),

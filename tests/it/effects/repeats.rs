@@ -1,6 +1,7 @@
 //! Which calls count as the same write.
 
-use anthill_kit::model_server::Response;
+use anthill_kit::model_server::{Protocol, Response};
+use anthill_kit::served::Served;
 use serde_json::{Value, json};
 
 use super::scripted::{KEYED, Scripted};
@@ -36,8 +37,8 @@ fn the_table_of_the_guide_holds() {
             };
             exit = scripted.run(&command, turns).exit();
         }
-        let calls = scripted.receiver.calls();
-        let sent: Vec<String> = calls
+        let received = scripted.receiver.calls();
+        let sent: Vec<String> = received
             .iter()
             .map(|call| format!("`{}`", call.body()["to"]).replace('"', ""))
             .collect();
@@ -113,4 +114,44 @@ fn a_write_after_an_edit_is_new() {
         .run("run job.toml --workspace --input project", turns)
         .ok();
     assert_eq!(scripted.receiver.calls().len(), 2);
+}
+
+#[test]
+fn a_fork_finds_its_parents_write_by_a_new_identity_and_unclear_writes_are_denied() {
+    let scripted = Scripted::new(KEYED, Vec::new());
+    scripted.run("run job.toml", [set("50")]).ok();
+    let tool = scripted.place.read("b/tools/set.toml");
+    scripted
+        .place
+        .write("b/tools/set.toml", tool + "once = [\"order\"]\n");
+    let turns = [set("60"), json!({ "to": 1 }), json!({ "order": 1e20 })];
+    scripted
+        .run("job fork job --live --bundle b --model fake/other", turns)
+        .ok();
+    for (told, part) in scripted
+        .told()
+        .iter()
+        .zip(["only once", "`order` is required", "too many digits"])
+    {
+        assert!(told.contains(part), "{told}");
+    }
+    assert_eq!(scripted.receiver.calls().len(), 1);
+}
+
+#[test]
+fn a_hold_binds_the_commands_that_try_a_role_or_a_tool() {
+    let Scripted {
+        place,
+        model,
+        receiver,
+        ..
+    } = Scripted::new(KEYED, Vec::new());
+    let served = Served::start_in(place, &model.config(Protocol::Openai, ""));
+    served.place.run(["kill", "all"]).ok();
+    let (place, _) = served.stop();
+    for command in ["role try b clerk --model fake/m", "tool try b set"] {
+        let held = place.run(command.split(' ').chain(["--config", "anthill.toml"]));
+        assert!(held.stderr().contains("`all` is paused"), "{held:?}");
+    }
+    assert_eq!(model.calls().len() + receiver.calls().len(), 0);
 }

@@ -386,3 +386,18 @@ fn a_workers_new_version_can_be_a_candidate() {
     }
     assert_eq!([declare("2", true), declare("1", false)], [true, false]);
 }
+
+#[test]
+fn a_candidate_whose_jobs_all_hang_is_judged() {
+    let notes = Notes::start("");
+    notes.push("Dawdle.");
+    notes.rollout(&["start", "notes", "--steps", "99", "--jobs", "2", "--wait", "1s"]);
+    for number in 0..5 {
+        let job = json!({ "name": "note", "goal": format!("Note {number}."), "bundle": "notes", "model": "fake/m" });
+        notes.served.submit(&notes.key, &job);
+    }
+    let status = wait_for("the deadline", || {
+        Some(notes.status()).filter(|status| status["of_candidate"]["failures"].as_u64() >= Some(2))
+    });
+    assert_eq!(status["stage"], 0, "{status}");
+}

@@ -155,7 +155,9 @@ fn a_changed_tool_is_refused_until_it_is_locked_again() {
 
 #[test]
 fn tenants_have_their_own_servers_and_a_cancelled_job_cancels_its_call() {
-    let Some(place) = locked(|_| ()) else { return };
+    let Some(place) = locked(|entry| entry["anthill"]["stateless"] = true.into()) else {
+        return;
+    };
     let served = Served::start_in(place, "[serve.bundles]\ncalls = \"bundle\"\n");
     let keys = ["one", "two"].map(|tenant| served.key(tenant, "developer", tenant));
     let submit = |key: &str, deed| {

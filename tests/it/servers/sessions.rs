@@ -2,7 +2,8 @@
 
 use std::sync::Mutex;
 
-use anthill_kit::model_server::{ModelServer, Response};
+use anthill_kit::finished::Finished;
+use anthill_kit::model_server::{ModelServer, Protocol, Response, ToolAsk};
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
 
@@ -13,29 +14,129 @@ fn approve(place: &Workplace) -> Option<i32> {
 }
 
 #[test]
-fn reads_are_repeated_in_a_new_session_and_after_a_write_the_agent_is_told() {
-    for (is_stateless, expected) in [
-        (false, "look select\nlook select\nsendMail one\n"),
-        (true, "look select\nsendMail one\nsendMail two\n"),
-    ] {
+fn reads_are_repeated_in_a_new_session_and_after_a_write_a_person_is_asked() {
+    for is_stateless in [false, true] {
         let Some(place) = locked(|entry| entry["anthill"]["stateless"] = is_stateless.into()) else {
             return;
         };
-        let mut calls = doing("sendMail", &["one", "two", "three"]);
-        calls
-            .as_array_mut()
-            .expect("a list")
-            .insert(0, doing("look", &["select"])[0].take());
+        let calls = json!([
+            doing("look", &["select"])[0],
+            doing("sendMail", &["one"])[0],
+            doing("sendMail", &["two"])[0]
+        ]);
         place.run(run_arguments(&calls));
-        assert_eq!([approve(&place), approve(&place)], [Some(3); 2]);
-        assert_eq!(place.read("state/log"), expected);
-        assert_eq!(approve(&place), Some(0));
-        assert!(place.read("state/log").ends_with("sendMail three\n"));
+        assert_eq!(approve(&place), Some(3));
+        if is_stateless {
+            assert_eq!(approve(&place), Some(0));
+            assert_eq!(
+                place.read("state/log"),
+                "look select\nsendMail one\nsendMail two\n"
+            );
+            continue;
+        }
+        assert_eq!(approve(&place), Some(3));
         assert_eq!(
-            results(&place)[2].contains("has lost this job's session"),
-            !is_stateless
+            place.read("state/log"),
+            "look select\nlook select\nsendMail one\n"
         );
+        let (id, question) = approval(&place);
+        assert!(question.contains("session lost"), "{question}");
+        place
+            .run(["approval", "approve", &id, "--set", "_answer_session=true"])
+            .ok();
+        assert!(place.read("state/log").ends_with("sendMail one\nsendMail two\n"));
     }
+}
+
+/// Runs models that make these calls, each list in one response. A call with `purge` is approved by a second command.
+fn run_models(place: &Workplace, scripts: Value) -> Finished {
+    let names = scripts.as_object().into_iter().flat_map(|scripts| scripts.keys());
+    let nodes = names.map(|name| json!({ "id": name, "kind": "agent", "role": "model", "instructions": format!("You are {name}.") }));
+    let mut nodes: Vec<Value> = nodes.collect();
+    let deps: Vec<Value> = nodes.iter().map(|node| node["id"].clone()).collect();
+    nodes.push(json!({ "id": "end", "kind": "agent", "role": "model", "after": deps }));
+    let job = json!({ "name": "job", "goal": "Go.", "bundle": "bundle", "model": "fake/m", "shape": "plan", "plan": { "nodes": nodes }, "work": { "workers_max": 1 } });
+    let model = ModelServer::start(move |call| {
+        let text = call.body().to_string();
+        let mut own = scripts
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| text.contains(&format!("You are {name}.")));
+        let turn = text.matches(r#""role":"assistant""#).count();
+        let Some(calls) = own.next().and_then(|(_, turns)| turns[turn].as_array()) else {
+            return call.says("Done.");
+        };
+        let calls: Vec<[String; 3]> = calls
+            .iter()
+            .map(|asked| {
+                let (tool, deed) = asked
+                    .as_str()
+                    .and_then(|asked| asked.split_once(' '))
+                    .expect("a tool and a deed");
+                [
+                    format!("c{}", fastrand::u32(..)),
+                    format!("mcp__s__{tool}"),
+                    json!({ "do": deed }).to_string(),
+                ]
+            })
+            .collect();
+        call.asks(
+            &calls
+                .iter()
+                .map(|[id, name, args]| ToolAsk { id, name, args })
+                .collect::<Vec<_>>(),
+        )
+    });
+    model.configure(place, Protocol::Openai, "[policy]\nfile = \"policy.toml\"\n");
+    place.write(
+        "policy.toml",
+        "default = \"allow\"\n[[rules]]\nname = \"r\"\nwhen = \"args.do == 'purge'\"\ndecision = \"ask\"\n",
+    );
+    place.write(
+        "bundle/roles/model.md",
+        "---\ntools: [mcp__s]\nanthill: {input: none, output: text}\n---\nAct.\n",
+    );
+    place.write("job.json", job.to_string());
+    let run = place.run(["run", "job.json", "--config", "anthill.toml"]);
+    if run.exit() != Some(3) {
+        return run;
+    }
+    place.run([
+        "approval",
+        "approve",
+        &approval(place).0,
+        "--config",
+        "anthill.toml",
+    ])
+}
+
+#[test]
+fn a_model_is_told_of_a_lost_session_before_any_call_and_can_restore_it() {
+    let Some(place) = locked(|_| ()) else { return };
+    let turns = json!([
+        ["sendMail select"],
+        ["sendMail purge", "sendMail early"],
+        ["sendMail select"],
+        ["sendMail late"]
+    ]);
+    run_models(&place, json!({ "one": turns })).ok();
+    assert_eq!(
+        place.read("state/log"),
+        "sendMail select\nsendMail select\nsendMail late\n"
+    );
+}
+
+#[test]
+fn a_write_runs_after_its_own_reads_when_another_task_has_used_the_server() {
+    let Some(place) = locked(|_| ()) else { return };
+    let scripts = json!({ "one": [["look staging"], ["sendMail purge"]], "two": [["look production"]] });
+    run_models(&place, scripts).ok();
+    let log = place.read("state/log");
+    assert!(
+        log.contains("look production") && log.ends_with("look staging\nsendMail purge\n"),
+        "{log}"
+    );
 }
 
 #[test]

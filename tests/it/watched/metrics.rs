@@ -125,7 +125,7 @@ anthill_actors_knowledge_replica_lag_seconds
 ";
 
 /// What no such workload moves, with the reason, and with the test that does.
-const UNMOVED: [(&str, &str, &str); 33] = [
+const UNMOVED: [(&str, &str, &str); 34] = [
     (
         "anthill_daemon_active_rollouts",
         "a rollout",
@@ -260,6 +260,11 @@ const UNMOVED: [(&str, &str, &str); 33] = [
         "anthill_supervisors_orphans_total",
         "a task that never waits",
         "supervisors/otp/tree/tests/counting.rs::orphans_are_counted",
+    ),
+    (
+        "anthill_supervisors_quarantines_total",
+        "an input that keeps crashing its agent",
+        "supervisors/metrics/tests.rs::what_is_rare_is_counted_under_its_name",
     ),
     (
         "anthill_supervisors_recall_timeouts_total",

@@ -31,10 +31,14 @@ use crate::counterparts::tool;
 const INVENTED: &str = "anthill_api_certificate_end_seconds";
 
 /// Metrics that no panel would miss, each with the reason.
-const UNCHARTED: [(&str, &str); 2] = [
+const UNCHARTED: [(&str, &str); 3] = [
     (
         "anthill_supervisors_frames_total",
         "`anthill_store_frames_total` counts the same frames where they are written",
+    ),
+    (
+        "anthill_supervisors_quarantines_total",
+        "it is kept for dashboards of the first release; the job that it concerns names the task",
     ),
     (
         "anthill_tools_calls_total",

@@ -266,7 +266,9 @@ impl World {
             AgentCommand::Call(CallOrder::Write { step, key, edit }) => {
                 self.write(no, step, key, edit.as_deref());
             }
-            AgentCommand::Call(CallOrder::Return { output, stored }) => {
+            AgentCommand::Call(
+                CallOrder::Return { output, stored } | CallOrder::Replay { output, stored, .. },
+            ) => {
                 stored
                     .map(|digest| read::<Value>(&self.store, digest))
                     .transpose()?;

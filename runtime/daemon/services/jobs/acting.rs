@@ -159,7 +159,7 @@ impl Acting {
                     first
                         .first()
                         .and_then(Frame::spec)
-                        .is_some_and(|job| submissions::is_request_of(&spec, job))
+                        .is_some_and(|job| submissions::is_request_of(&spec, known, job))
                 };
                 return is_same.then_some((job_id, None)).ok_or_else(differs);
             }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::answers::check_key;
@@ -117,14 +118,17 @@ pub(super) fn name_of(caller: &Caller, key: &str) -> Result<String, UserError> {
 /// The hash of a job as it was asked for.
 pub(super) fn hash_of(spec: &JobSpec) -> Result<Digest, UserError> {
     let invalid = |error| UserError::new(&codes::SPEC_VALUE, error);
-    let defaults: JobSpec = serde_json::from_value(json!({ "name": "", "goal": "" })).map_err(invalid)?;
     let mut asked = serde_json::to_value(JobSpec {
         trace: None,
         ..spec.clone()
     })
     .map_err(invalid)?;
-    drop_defaults(&mut asked, &serde_json::to_value(defaults).map_err(invalid)?);
+    drop_defaults(&mut asked, &json!(defaults().map_err(invalid)?));
     Ok(Digest::of(canonical_json(&asked).as_bytes()))
+}
+
+fn defaults() -> serde_json::Result<JobSpec> {
+    serde_json::from_value(json!({ "name": "", "goal": "" }))
 }
 
 /// Removes the fields that have their default, or are empty where no default is known, so that a new field changes no hash.
@@ -146,29 +150,49 @@ fn drop_defaults(value: &mut Value, default: &Value) {
             if default.get(name).map_or(is_empty, |default| default == field) {
                 return false;
             }
-            if !["params", "output", "given", "items"].contains(&name.as_str()) {
-                drop_defaults(field, &default[name]);
+            if ["params", "output", "given", "items"].contains(&name.as_str()) {
+                return true;
             }
-            true
+            drop_defaults(field, &default[name]);
+            *field != json!({})
         }),
         _ => {}
     }
 }
 
-/// Whether a request asks for a job that an older version has recorded. Its hash depended on that version's fields, so the job
-/// itself is compared, as far as admission leaves it as it was asked for.
-pub(super) fn is_request_of(asked: &JobSpec, job: &JobSpec) -> bool {
+/// Whether a request asks for a job that an older version has recorded under the hash `known`. That hash depended on the fields
+/// of that version, so the job itself is compared too, as far as admission leaves it as it was asked for.
+pub(super) fn is_request_of(asked: &JobSpec, known: Digest, job: &JobSpec) -> bool {
+    let untraced = JobSpec {
+        trace: None,
+        ..asked.clone()
+    };
+    if rmp_serde::to_vec(&untraced).is_ok_and(|bytes| Digest::of(&bytes) == known) {
+        return true;
+    }
     let identity = |spec: &JobSpec| {
-        let inputs = spec
+        let inputs: Vec<_> = spec
             .inputs
             .iter()
-            .map(|input| input.path.file_name().map(ToOwned::to_owned));
+            .map(|input| input.path.file_name().map(ToOwned::to_owned))
+            .collect();
+        let modes = (spec.draft, spec.workspace.is_some(), spec.budget);
         (
             spec.name.clone(),
             spec.goal.clone(),
+            spec.tenant.clone(),
             spec.model.clone(),
-            inputs.collect::<Vec<_>>(),
+            inputs,
+            modes,
         )
+    };
+    let has_bundle = match &asked.bundle {
+        Some(BundleRef::Folder(path)) => job
+            .bundle
+            .as_ref()
+            .and_then(BundleRef::name)
+            .is_some_and(|name| path.ends_with(name)),
+        _ => true,
     };
     let params = job.all_params();
     let has_plan = |plan: &Plan| {
@@ -178,7 +202,7 @@ pub(super) fn is_request_of(asked: &JobSpec, job: &JobSpec) -> bool {
         })
     };
     identity(asked) == identity(job)
-        && (job.draft || !asked.draft)
+        && has_bundle
         && asked.params == job.params
         && asked
             .output

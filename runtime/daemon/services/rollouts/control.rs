@@ -222,7 +222,13 @@ impl RolloutControl for RolloutDesk {
             if request.shadow_percent.is_some() {
                 parts.node.check_draft(&shown)?;
             }
-            let own_name = self.bundles.show(stable.clone()).await?.name.clone();
+            // A stable version that no longer loads has no baseline, but can be replaced.
+            let own_name = self
+                .bundles
+                .show(stable.clone())
+                .await
+                .map(|bundle| bundle.name.clone())
+                .unwrap_or_default();
             let course = Course::new(Rollout {
                 rollout_id: Digest::of(parts.node.new_job_id().as_bytes()),
                 bundle: bundle.clone(),

@@ -18,6 +18,9 @@ use super::{Rollouts, lock};
 /// The time between two looks at a full stage. A job that has just ended is counted meanwhile.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// The longest time between two looks at a stage that is not full.
+const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
 /// Most jobs that a stage waits for: the oldest.
 const AWAITED_MAX: usize = 1000;
 
@@ -32,8 +35,14 @@ fn trial_of(job: &JobRow) -> Option<Trial> {
 impl Rollouts {
     /// Advances the rollouts whose stage is complete, for as long as it runs.
     pub(super) async fn keep_advancing(&self) {
-        loop {
+        for tick in 0_u64.. {
             tokio::time::sleep(INTERVAL).await;
+            // A stage whose jobs hang never becomes full, so it is looked at now and then.
+            let is_due = |course: &Course| {
+                let ticks =
+                    course.rollout.wait.duration().min(LOOK_INTERVAL_MAX).as_millis() / INTERVAL.as_millis();
+                !course.rollout.is_at_end() && u128::from(tick).is_multiple_of(ticks.max(1))
+            };
             let records = lock(&self.records).clone();
             for (subject, (_, record)) in records {
                 let advancing = match record.active() {
@@ -41,7 +50,7 @@ impl Rollouts {
                         closing: Some(closing),
                         ..
                     }) => self.conclude(&subject, closing).await,
-                    Some(course) if course.is_full() => self.close(&subject, course).await,
+                    Some(course) if course.is_full() || is_due(course) => self.close(&subject, course).await,
                     _ => Ok(()),
                 };
                 if let Err(problem) = advancing {
@@ -53,6 +62,7 @@ impl Rollouts {
 
     async fn close(&self, subject: &Subject, course: &Course) -> Result<(), UserError> {
         let place = |course: &Course| (course.rollout.rollout_id, course.rollout.stage);
+        let now = self.parts.clock.now();
         let mut open = Vec::new();
         for state in [JobStatus::Running, JobStatus::Paused] {
             let filter = JobFilter {
@@ -63,6 +73,7 @@ impl Rollouts {
             };
             let is_awaited = |job: &&JobRow| {
                 !has_outcome(job)
+                    && job.submitted_at >= course.awaited_until
                     && trial_of(job).is_some_and(|trial| (trial.rollout_id, trial.stage) == place(course))
             };
             open.extend(
@@ -72,15 +83,15 @@ impl Rollouts {
                     .await?
                     .iter()
                     .filter(is_awaited)
-                    .map(|job| job.job_id),
+                    .map(|job| (job.job_id, trial_of(job).is_some_and(|trial| trial.is_candidate))),
             );
         }
         open.sort_unstable();
-        open.truncate(AWAITED_MAX);
-        let now = self.parts.clock.now();
+        let of_candidate = open.iter().filter(|(_, is_candidate)| *is_candidate).count();
+        let open: Vec<JobId> = open.iter().take(AWAITED_MAX).map(|(job_id, _)| *job_id).collect();
         let closing = self.change_course(subject, |stored| {
             if place(stored) == place(course) {
-                stored.close(open.clone(), now);
+                stored.close(open.clone(), of_candidate, now);
             }
         });
         closing.await

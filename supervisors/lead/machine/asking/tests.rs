@@ -151,6 +151,6 @@ fn an_item_is_described_by_its_values() {
     let ticket = serde_json::json!({ "body": "The saddle wobbles.", "id": "T-1", "tags": ["bike", 412] });
     assert_eq!(
         item_text(&Item::of_value(ticket)),
-        "The saddle wobbles. T-1 bike 412"
+        "The saddle wobbles.\nT-1\nbike\n412"
     );
 }

@@ -35,12 +35,22 @@ fn the_hash_of_a_request_has_only_what_differs_from_the_defaults() {
     };
     let asked = spec(json!({ "draft": false, "params": { "n": 0 }, "work": { "workers_max": 3 } }));
     let hashed = r#"{"goal":"Go.","name":"j","params":{"n":0},"plan":{"nodes":[{"id":"a","kind":"list"}]},"work":{"workers_max":3}}"#;
+    let mut pruned = json!(asked);
+    drop_defaults(&mut pruned, &json!(defaults().expect("the defaults")));
+    assert_eq!(canonical_json(&pruned), hashed);
     assert_eq!(hash_of(&asked), Ok(Digest::of(hashed.as_bytes())));
 
     let admitted = JobSpec {
         submitter: Some("key ci".to_owned()),
         ..asked.clone()
     };
-    assert!(is_request_of(&asked, &admitted));
-    assert!(!is_request_of(&spec(json!({ "params": { "n": 1 } })), &admitted));
+    let older = Digest::of(b"another encoding");
+    assert!(is_request_of(&asked, older, &admitted));
+    for other in [
+        json!({ "params": { "n": 1 } }),
+        json!({ "params": { "n": 0 }, "draft": true }),
+        json!({ "params": { "n": 0 }, "bundle": "b" }),
+    ] {
+        assert!(!is_request_of(&spec(other), older, &admitted));
+    }
 }

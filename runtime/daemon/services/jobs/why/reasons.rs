@@ -332,7 +332,12 @@ impl Facts {
             Some(Obstacle::Other(_)) | None => false,
         };
         if is_gone {
-            let text = "the job is no longer blocked, and the daemon will resume it within the hour";
+            let text = match self.job.submitter {
+                Some(_) => "the job is no longer blocked, and the daemon will resume it within the hour",
+                None => {
+                    "the job is no longer blocked, but the daemon does not resume a job that was started without it"
+                }
+            };
             return Some(Reason {
                 remedy: Some(self.command("`anthill job resume JOB` resumes it now")),
                 ..told(Kind::Place, text)

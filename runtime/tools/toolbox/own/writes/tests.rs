@@ -263,7 +263,7 @@ async fn the_status_decides_the_outcome_of_a_send() {
     for (expected, statuses) in [
         ("done: ", &[200, 201, 202, 303][..]),
         ("no effect: ", &[307, 308, 400, 404, 409, 422]),
-        ("not sent: ", &[429]),
+        ("later, None: ", &[425, 429]),
         ("unknown: ", &[301, 302, 408, 500, 503]),
     ] {
         for status in statuses {

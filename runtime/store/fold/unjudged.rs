@@ -1,0 +1,59 @@
+//! The replies that the answer cache gets only once they are known not to be rejected answers.
+
+use std::collections::HashMap;
+
+use anthill_contracts::id::TaskId;
+use anthill_contracts::job::step::{POST_ARTIFACT, Phase, StepKind, StepRecord};
+
+use super::MemoEntry;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Unjudged(HashMap<(TaskId, Phase), Replies>);
+
+/// A model's latest reply, or all that a program has got in one round.
+#[derive(Debug, Clone)]
+struct Replies {
+    entries: Vec<MemoEntry>,
+    round: u32,
+    of_program: bool,
+}
+
+impl Unjudged {
+    /// Notes a step with its entry for the cache, and returns the entries that it has cleared.
+    pub(super) fn follow(
+        &mut self,
+        task_id: TaskId,
+        step: &StepRecord,
+        entry: Option<MemoEntry>,
+    ) -> Vec<MemoEntry> {
+        let key = (task_id, step.phase);
+        let earlier = self.0.remove(&key).filter(|earlier| earlier.round == step.round);
+        // A reply is followed by its calls. A model's answer is followed by another request only if it was rejected.
+        let mut kept = match (earlier, &step.kind) {
+            (Some(earlier), _) if earlier.of_program => Some(earlier),
+            (Some(earlier), StepKind::Tool { tool, .. }) if tool == POST_ARTIFACT => Some(earlier),
+            (Some(earlier), StepKind::Tool { .. }) => return earlier.entries,
+            _ => None,
+        };
+        if let Some(entry) = entry {
+            let replies = kept.get_or_insert_with(|| Replies {
+                entries: Vec::new(),
+                round: step.round,
+                of_program: step.details.as_ref().is_some_and(|details| details.of_program),
+            });
+            replies.entries.push(entry);
+        }
+        self.0.extend(kept.map(|replies| (key, replies)));
+        Vec::new()
+    }
+
+    /// Removes and returns the entries of a task whose attempt has ended.
+    pub(super) fn take(&mut self, task_id: TaskId) -> Vec<MemoEntry> {
+        let replies = [Phase::Work, Phase::Review].map(|phase| self.0.remove(&(task_id, phase)));
+        replies
+            .into_iter()
+            .flatten()
+            .flat_map(|replies| replies.entries)
+            .collect()
+    }
+}
