@@ -102,7 +102,7 @@ impl Session {
     ) -> Result<(), WriteOutcome> {
         let task_id = call.context.task_id;
         let answer = format!("{ANSWER_PREFIX}session");
-        let is_accepted = call.arguments.get(&answer) == Some(&Value::Bool(true));
+        let is_accepted = call.arguments.get(&answer).is_some();
         if is_accepted || self.is_restored(call, can_restore).await? {
             self.ready.insert(task_id);
             self.notified.remove(&task_id);
@@ -116,7 +116,7 @@ impl Session {
         let remedy = "If the server remembers nothing, set `anthill.stateless` in `.mcp.json`";
         if call.context.needs_whole {
             let question =
-                format!("{problem}. To send it anyway, approve with `--set {answer}=true`. {remedy}.");
+                format!("{problem}. To send it anyway, approve with `--set {answer}={{}}`. {remedy}.");
             return Err(WriteOutcome::Asks(question));
         }
         self.notified.insert(task_id);

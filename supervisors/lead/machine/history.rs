@@ -247,7 +247,7 @@ pub(super) fn equal_to(intent: &CallIntent) -> impl Fn(&LedgerEntry) -> bool {
 fn is_answer(step: &StepRecord, next: &StepRecord) -> bool {
     let details = step.details.as_deref();
     match &step.kind {
-        _ if step.phase == Phase::Review => true,
+        _ if step.phase == Phase::Review || step.round != next.round => true,
         StepKind::Tool { tool, .. } => tool == POST_ARTIFACT,
         // A failed try counts as no step, and a reply with calls is followed by their steps.
         StepKind::Model { .. } => {

@@ -42,7 +42,7 @@ fn reads_are_repeated_in_a_new_session_and_after_a_write_a_person_is_asked() {
         let (id, question) = approval(&place);
         assert!(question.contains("session lost"), "{question}");
         place
-            .run(["approval", "approve", &id, "--set", "_answer_session=true"])
+            .run(["approval", "approve", &id, "--set", "_answer_session={}"])
             .ok();
         assert!(place.read("state/log").ends_with("sendMail one\nsendMail two\n"));
     }

@@ -320,6 +320,7 @@ impl World {
             call_id: agent.call_id(call),
             call: call.clone(),
             times_intended: agent.times_intended(call),
+            model_round: (agent.mind == Mind::Model).then_some(agent.round),
         };
         agent.last_write = Some(request.call_id);
         match step {

@@ -365,9 +365,30 @@ impl World {
                 && effect.request.call == request.call
         };
         let equal = effects.iter().filter(is_equal).count();
-        let is_first = self.receivers.effect_of(request.call_id).is_none() && equal < request.times_intended;
+        // A model may repeat a write after another one of its round, or with a person's approval after a replay.
+        let own = effects
+            .iter()
+            .filter(|effect| effect.request.task_id == request.task_id);
+        let is_outdated = own
+            .clone()
+            .rfind(is_equal)
+            .zip(own.clone().next_back())
+            .is_some_and(|(same, last)| {
+                (same.request.run, same.request.model_round) == (request.run, request.model_round)
+                    && !is_equal(&last)
+            });
+        let mut entries = self.oracle.job.calls.of_task(request.task_id);
+        let history = self.oracle.calls.get(&request.call_id);
+        let is_approved = entries.any(|entry| entry.replays.is_some())
+            && history.is_some_and(|call| !call.approvals.is_empty());
+        let is_intended =
+            equal < request.times_intended || (request.model_round.is_some() && (is_outdated || is_approved));
+        let is_first = self.receivers.effect_of(request.call_id).is_none() && is_intended;
         ensure(is_first, AT_MOST_ONCE, || format!("{request:?}"))?;
-        self.occasions.note_if(equal > 0, "program repeated a write");
+        self.occasions.note_if(
+            equal > 0 && request.model_round.is_none(),
+            "program repeated a write",
+        );
         let Some(number) = undone_by(&request.args) else {
             return Ok(());
         };

@@ -34,6 +34,8 @@ pub(super) struct WriteRequest {
     pub(super) call: ToolCall,
     /// How many effects of that call the task intends.
     pub(super) times_intended: usize,
+    /// The round, if a model has asked for it.
+    pub(super) model_round: Option<u32>,
 }
 
 impl WriteRequest {
