@@ -600,7 +600,7 @@ pub struct RunOptions {
     /// Serve Prometheus metrics on this address; `:9464` binds to loopback, and port 0 picks a free port
     #[arg(long, value_name = "ADDR")]
     pub metrics_addr: Option<String>,
-    /// Exit with an error if an item or a call of one of the bundle's tools has failed, although the job has succeeded
+    /// Exit with an error if a job succeeds although an item or a call of the bundle's tools failed, or a document could not be read
     #[arg(long)]
     pub strict: bool,
 }

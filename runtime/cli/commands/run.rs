@@ -96,7 +96,6 @@ fn warn_about_agents(spec: &JobSpec) {
     }
 }
 
-/// Refuses a job whose models are not there or have no key.
 /// Warns of rules that match no tool. The configuration's policy also serves other bundles, so there only a likely typo counts.
 fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
     if setting.config.policy.file.is_none() {
@@ -115,6 +114,7 @@ fn warn_about_policy(setting: &Setting, spec: &JobSpec) {
     }
 }
 
+/// Rejects a job whose models are unknown or have no key.
 fn check_models(config: &Config, spec: &JobSpec) -> Result<(), UserError> {
     let models = boot::models(config, boot::clock())?;
     let roles = bundles::of_job(spec)?;
