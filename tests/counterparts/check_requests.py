@@ -1,7 +1,7 @@
 """Checks captured model requests against the request types of the vendors' Python SDKs.
 
 Usage: check_requests.py DIRECTORY, the directory that ANTHILL_CAPTURE named during the
-tests (tests/kit/captured.rs). The SDKs are pinned in sdk-requirements.txt.
+tests (tests/kit/src/captured.rs). The SDKs are pinned in sdk-requirements.txt.
 
 Unknown keys, missing required keys, wrong literals and wrong types all fail. The type
 hints are walked directly, because pydantic checks `Iterable` lazily and ignores extras.
@@ -42,7 +42,7 @@ TYPES: dict[str, Any] = {
 
 # Documented fields outside the SDKs' types, by the type that they extend.
 EXTENSIONS: dict[str, dict[str, Any]] = {
-    # Reasoning that compatible servers send and want back (runtime/models/remote/state.rs).
+    # Reasoning that compatible servers send and want back (runtime/models/src/remote/state.rs).
     "ChatCompletionAssistantMessageParam": {
         "reasoning": object,  # Ollama, vLLM
         "reasoning_content": object,  # DeepSeek, Kimi, llama.cpp

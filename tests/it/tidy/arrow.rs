@@ -2,13 +2,14 @@
 //! {actors, knowledge} <- supervisors <- daemon <- anthill.
 //!
 //! The runtime crates do not see each other; what one needs of another is a port in `contracts`, wired by the daemon.
-//! The tests' kit and the lab stand outside: they may use everything left of the daemon, and only tests may use the kit.
+//! The kit, the conformance suite and the lab may use everything left of the daemon. Only tests may use the first two.
 
 use super::workspace::{Dependency, Package, packages};
 use super::{Flaw, demand_none, told};
 
 const KIT: &str = "anthill-kit";
-const LAB: &str = "anthill-lab";
+const CONFORMANCE: &str = "anthill-conformance";
+const OF_TESTS: [&str; 3] = [KIT, CONFORMANCE, "anthill-lab"];
 
 /// How far right a package stands; two of the same rank do not see each other.
 fn rank(package: &str) -> Option<u8> {
@@ -30,8 +31,8 @@ fn rank(package: &str) -> Option<u8> {
 /// What is wrong with one edge, if anything.
 fn breach(from: &str, to: &Dependency) -> Option<String> {
     let is_dev = to.kind.as_deref() == Some("dev");
-    if to.name == KIT {
-        return (!is_dev).then(|| format!("`{KIT}` is for tests: make it a dev-dependency"));
+    if [KIT, CONFORMANCE].contains(&to.name.as_str()) {
+        return (!is_dev).then(|| format!("`{}` is for tests: make it a dev-dependency", to.name));
     }
     let Some(target) = rank(&to.name) else {
         return Some(format!("`{}` has no place on the arrow", to.name));
@@ -53,13 +54,13 @@ fn breach(from: &str, to: &Dependency) -> Option<String> {
     }
     let allowed = match rank(from) {
         Some(source) => target < source,
-        None => [KIT, LAB].contains(&from) && target < 6,
+        None => OF_TESTS.contains(&from) && target < 6,
     };
     (!allowed).then(|| format!("must not depend on `{}`", to.name))
 }
 
 fn flaws(package: &Package) -> Vec<Flaw> {
-    let stray = (![KIT, LAB].contains(&package.name.as_str()) && rank(&package.name).is_none())
+    let stray = (!OF_TESTS.contains(&package.name.as_str()) && rank(&package.name).is_none())
         .then(|| Flaw::in_file(&package.name, "has no place on the arrow"));
     let edges = package
         .dependencies

@@ -57,8 +57,11 @@ pub(super) fn metrics(source: &Source) -> Vec<Metric> {
         .collect()
 }
 
-/// The crate's word in its metrics: its folder.
+/// The crate's word in its metrics: its folder. The metrics of `otp` were released under the name of `supervisors`.
 fn crate_word(path: &str) -> &str {
+    if path.starts_with("runtime/otp/") {
+        return "supervisors";
+    }
     path.strip_prefix("runtime/")
         .unwrap_or(path)
         .split('/')

@@ -1,0 +1,238 @@
+//! Templates of prompts, and the engine that fills them.
+//!
+//! A role brings its own; what every role may include is compiled in. A name that a template uses and nothing gives is an
+//! error when the bundle is read, and not when a model is about to be asked.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::LazyLock;
+
+use anthill_contracts::job::bundle::RoleSpec;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, Template, UndefinedBehavior, Value, context};
+
+/// Name and text of what every template may include.
+pub(crate) const PARTS: &[(&str, &str)] = &[
+    ("rules", include_str!("../prompts/rules.j2")),
+    ("rejected", include_str!("../prompts/rejected.j2")),
+    ("signals", include_str!("../prompts/signals.j2")),
+    ("failures", include_str!("../prompts/failures.j2")),
+    ("lessons", include_str!("../prompts/lessons.j2")),
+    ("user", include_str!("../prompts/user.j2")),
+];
+
+/// What the standing instructions of every role may name.
+const SYSTEM_WORDS: &[&str] = &["can_post", "lessons", "params"];
+
+/// What the first turn of every role may name, beside what its composer gives.
+const USER_WORDS: &[&str] = &[
+    "about",
+    "body",
+    "fence",
+    "goal",
+    "instructions",
+    "left_out",
+    "lessons",
+    "params",
+    "schema",
+    "signals",
+    "signals_fence",
+];
+
+/// What the kind of task of every role may name.
+const SCOPE_WORDS: &[&str] = &["document_kind", "documents", "model_family", "role", "tools"];
+
+/// One of a role's templates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Slot {
+    /// The standing instructions.
+    System,
+    /// The first turn.
+    User,
+    /// The kind of task.
+    Scope,
+}
+
+impl Slot {
+    pub(crate) const ALL: [Self; 3] = [Self::System, Self::User, Self::Scope];
+
+    /// The name of the template of a role.
+    pub(crate) fn of(self, role: &str) -> String {
+        let slot = match self {
+            Self::System => "system",
+            Self::User => "user",
+            Self::Scope => "scope",
+        };
+        format!("{role}.{slot}")
+    }
+
+    /// What the role brings for it.
+    pub(crate) fn text(self, role: &RoleSpec) -> Option<&str> {
+        match self {
+            Self::System => (!role.verbatim).then_some(role.system.as_str()),
+            Self::User => role.user.as_deref(),
+            Self::Scope => role.scope.as_deref(),
+        }
+    }
+
+    /// What the kind of task of every role may name.
+    pub(crate) fn scope_words() -> impl Iterator<Item = &'static str> {
+        SCOPE_WORDS.iter().copied()
+    }
+
+    fn words(self) -> &'static [&'static str] {
+        match self {
+            Self::System => SYSTEM_WORDS,
+            Self::User => USER_WORDS,
+            Self::Scope => SCOPE_WORDS,
+        }
+    }
+}
+
+/// Most instructions that one template may take, and most bytes that it may write: a loop in one must not hold up the reader
+/// the bundle. What a template only keeps in variables has no bound.
+const FUEL: u64 = 10_000_000;
+const FILLED_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// A filled template under way.
+struct Filled(Vec<u8>);
+
+impl io::Write for Filled {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > FILLED_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Fills a template, within bounds.
+pub(crate) fn fill(template: &Template<'_, '_>, words: impl Into<Value>) -> Result<String, Error> {
+    let mut filled = Filled(Vec::new());
+    template.render_captured_to(words, &mut filled)?;
+    Ok(String::from_utf8_lossy(&filled.0).into_owned())
+}
+
+/// What is wrong with a template.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct TemplateFlaw {
+    /// The line within the template, from 1.
+    pub(crate) line: usize,
+    pub(crate) message: String,
+}
+
+/// The engine with what every template may include.
+pub(crate) fn environment() -> Environment<'static> {
+    static PARSED: LazyLock<Environment<'static>> = LazyLock::new(parse_parts);
+    PARSED.clone()
+}
+
+fn parse_parts() -> Environment<'static> {
+    let mut environment = Environment::new();
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    environment.set_fuel(Some(FUEL));
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    environment.set_syntax(whitespace());
+    for (name, text) in PARTS {
+        environment
+            .add_template(name, text)
+            .expect("the parts are compiled in, and every one is filled by a test");
+    }
+    environment
+}
+
+/// Says what is wrong with one of a role's templates, which may also name these words.
+pub(crate) fn flaws(slot: Slot, text: &str, more: &BTreeSet<&str>) -> Vec<TemplateFlaw> {
+    let mut environment = environment();
+    environment.set_undefined_behavior(UndefinedBehavior::Chainable);
+    let template = match environment.template_from_str(text) {
+        Ok(template) => template,
+        Err(error) => {
+            return vec![TemplateFlaw {
+                line: error.line().unwrap_or(1),
+                message: error.detail().unwrap_or("syntax error").to_owned(),
+            }];
+        }
+    };
+    if let Some(flaw) = unknown_part(&template) {
+        return vec![flaw];
+    }
+    let known: BTreeSet<&str> = slot.words().iter().copied().chain(more.iter().copied()).collect();
+    let mut named: Vec<String> = template.undeclared_variables(false).into_iter().collect();
+    named.sort();
+    named
+        .into_iter()
+        .filter(|name| !known.contains(name.as_str()))
+        .map(|name| TemplateFlaw {
+            line: line_of(text, &name),
+            message: unknown_word(&name, &known),
+        })
+        .collect()
+}
+
+/// Whether a first turn names what was learned, by itself or by a part that it includes.
+pub(crate) fn shows_signals(text: &str) -> bool {
+    const SIGNALS: &str = "signals";
+    let names = |text: &str| {
+        let environment = environment();
+        let template = environment.template_from_str(text);
+        template.is_ok_and(|template| template.undeclared_variables(false).contains(SIGNALS))
+    };
+    let is_included = |name: &str| {
+        ['"', '\'']
+            .iter()
+            .any(|quote| text.contains(&format!("{quote}{name}{quote}")))
+    };
+    let mut parts = PARTS.iter().filter(|(name, _)| is_included(name));
+    names(text) || parts.any(|(_, part)| names(part))
+}
+
+/// What shows only when a template is filled: a filter, test, function or part that is not there, and a loop without end.
+fn unknown_part(template: &Template<'_, '_>) -> Option<TemplateFlaw> {
+    let error = fill(template, context! {}).err()?;
+    let message = match error.kind() {
+        ErrorKind::UnknownFilter
+        | ErrorKind::UnknownTest
+        | ErrorKind::UnknownFunction
+        | ErrorKind::TemplateNotFound => error
+            .detail()
+            .unwrap_or("unknown filter, test, function or template")
+            .to_owned(),
+        ErrorKind::OutOfFuel => format!("rendering exceeds the limit of {FUEL} instructions"),
+        ErrorKind::WriteFailure => format!("the rendered text exceeds {FILLED_BYTES_MAX} bytes"),
+        _ => return None,
+    };
+    Some(TemplateFlaw {
+        line: error.line().unwrap_or(1),
+        message,
+    })
+}
+
+fn unknown_word(name: &str, known: &BTreeSet<&str>) -> String {
+    let known: Vec<&str> = known.iter().copied().collect();
+    match crate::written::nearest(name, known.iter().copied()) {
+        Some(nearest) => format!("unknown variable `{name}`; did you mean `{nearest}`?"),
+        None => format!("unknown variable `{name}`; known: {}", known.join(", ")),
+    }
+}
+
+/// The first line with this word in it.
+fn line_of(text: &str, word: &str) -> usize {
+    let is_part = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let has_word = |line: &str| line.split(|letter| !is_part(letter)).any(|part| part == word);
+    text.lines().position(has_word).map_or(1, |line| line + 1)
+}
+
+/// A tag on a line of its own leaves no line behind.
+fn whitespace() -> SyntaxConfig {
+    let mut builder = SyntaxConfig::builder();
+    builder.trim_blocks(true).lstrip_blocks(true);
+    builder.build().expect("the standard delimiters are valid")
+}
+
+#[cfg(test)]
+mod tests;

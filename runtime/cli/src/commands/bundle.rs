@@ -1,0 +1,523 @@
+//! `anthill bundle` and `anthill init`: bundles of roles as people write them.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use anthill_bundle::folder::{Flaw, MANIFEST, POLICY, Reading};
+use anthill_bundle::roles::Roles;
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::is_name;
+use anthill_contracts::job::bundle::{Bundle, BundleRef, CheckSpec, RoleSpec, Run, role_of_tool};
+use anthill_contracts::job::event::Frame;
+use anthill_contracts::ports::colony::BundleRow;
+use anthill_contracts::ports::program::Program;
+use anthill_contracts::ports::store::{JobFilter, Store, StoreError};
+use anthill_contracts::ports::tool::ToolRun;
+use anthill_daemon::policy::{self, Author, PolicyFile};
+use anthill_store::NodeDirectory;
+use comfy_table::Table;
+use serde::Serialize;
+use serde_json::json;
+
+use self::given::Given;
+use crate::call::{self, Call};
+use crate::commands::{BundleCommand, Common, VersionCommand};
+use crate::console::{Console, Failure};
+use crate::write_file::whole;
+use crate::{blocking, boot, bundles, connect, evals, tables, words};
+
+mod given;
+mod servers;
+
+/// Newest jobs whose bundles are listed.
+const JOBS_MAX: usize = 1000;
+
+/// The files of the example, which is what `init` writes.
+const FIRST: &[(&str, &str)] = &[
+    (
+        "bundle.toml",
+        include_str!("../../../../examples/todo/bundle.toml"),
+    ),
+    ("job.toml", include_str!("../../../../examples/todo/job.toml")),
+    (
+        "plans/default.toml",
+        include_str!("../../../../examples/todo/plans/default.toml"),
+    ),
+    (
+        "roles/finder.md",
+        include_str!("../../../../examples/todo/roles/finder.md"),
+    ),
+    (
+        "roles/collector.md",
+        include_str!("../../../../examples/todo/roles/collector.md"),
+    ),
+    (
+        "programs/find.awk",
+        include_str!("../../../../examples/todo/programs/find.awk"),
+    ),
+    (
+        "programs/collect.sh",
+        include_str!("../../../../examples/todo/programs/collect.sh"),
+    ),
+    (
+        "programs/check.sh",
+        include_str!("../../../../examples/todo/programs/check.sh"),
+    ),
+    (
+        "evals/notes.toml",
+        include_str!("../../../../examples/todo/evals/notes.toml"),
+    ),
+    (
+        "notes/garden.md",
+        include_str!("../../../../examples/todo/notes/garden.md"),
+    ),
+    (
+        "notes/meeting.txt",
+        include_str!("../../../../examples/todo/notes/meeting.txt"),
+    ),
+];
+
+/// Carries out one of the commands.
+pub(super) fn perform(common: &Common, command: BundleCommand, console: &mut Console) -> Result<u8, Failure> {
+    match command {
+        BundleCommand::Check { dir } => check(&dir, &common.call(), console),
+        BundleCommand::Show { bundle } => show(&meant(common, bundle.as_deref())?, console),
+        BundleCommand::Install { dir } => servers::install(common, &dir, console),
+        BundleCommand::Lock { dir } => servers::lock(common, &dir, console),
+        BundleCommand::List => list(common, console),
+        BundleCommand::Version(command) => change(common, command, console),
+        BundleCommand::Rollout(command) => super::rollout::perform(common, command, console),
+        BundleCommand::Remove { name } => remove(common, &name, console),
+    }
+}
+
+/// Says everything that is wrong with the bundle of a folder.
+fn check(dir: &Path, call: &Call, console: &mut Console) -> Result<u8, Failure> {
+    let Reading {
+        bundle,
+        mut flaws,
+        check_errors,
+        mut warnings,
+        ..
+    } = bundles::read(dir)?;
+    flaws.extend(check_errors);
+    let checked = policy::check_bundle(&bundle);
+    flaws.extend(checked.err().map(|problem| flaw_of(POLICY, problem)));
+    warnings.extend(policy_warnings(&bundle));
+    // They are jobs, which can be read only where the roles can.
+    if flaws.is_empty() && dir.join(MANIFEST).is_file() && dir.join(evals::FOLDER).is_dir() {
+        let problem = evals::ready(dir, dir, None).err();
+        flaws.extend(problem.map(|problem| flaw_of(evals::FOLDER, problem)));
+    }
+    if console.is_json() {
+        console.document(&json!({ "bundle": bundle.name, "flaws": flaws, "warnings": warnings }))?;
+    } else {
+        for flaw in &flaws {
+            console.line(call.text(&flaw.to_string()))?;
+        }
+        for warning in &warnings {
+            console.line(call.text(&format!("warning: {warning}")))?;
+        }
+    }
+    if !flaws.is_empty() {
+        let count = words::counted(flaws.len() as u64, "error");
+        let message = format!("the bundle `{}` has {count}", dir.display());
+        return Err(UserError::new(&codes::BUNDLE_INVALID, message).into());
+    }
+    if !console.is_json() {
+        let roles = bundle.roles.values().filter(|role| !role.is_of_tool()).count();
+        let roles = words::counted(roles as u64, "role");
+        let plans = words::counted(bundle.plans.len() as u64, "plan");
+        let tools = match bundle.tools.len() {
+            0 => String::new(),
+            tools => format!(", {}", words::counted(tools as u64, "tool")),
+        };
+        console.line(format!("`{}` is valid: {roles}, {plans}{tools}", bundle.name))?;
+        let has_default = bundle.plans.contains_key(&bundle.usual_plan.one);
+        if let Some(plan) = bundle.plans.keys().next().filter(|_| !has_default) {
+            console.line(format!(
+                "a job chooses its role with `shape`, such as `shape = \"{plan}\"`"
+            ))?;
+        }
+    }
+    Ok(0)
+}
+
+/// An error as a flaw of a whole file.
+fn flaw_of(file: &str, problem: UserError) -> Flaw {
+    Flaw {
+        file: file.to_owned(),
+        line: 0,
+        message: problem.message,
+        remedy: problem.code.remedy.to_owned(),
+    }
+}
+
+/// Returns the warnings about a bundle's rules.
+fn policy_warnings(bundle: &Bundle) -> Vec<Flaw> {
+    let file = bundle
+        .policy
+        .as_ref()
+        .and_then(|text| PolicyFile::parse(text, Author::Bundle).ok());
+    let warnings = file.and_then(|file| {
+        let roles = Roles::new(Arc::new(bundle.clone())).ok()?;
+        Some(policy::unknown_tools(&file, &roles))
+    });
+    warnings.unwrap_or_default()
+}
+
+/// The bundle of a folder, or the one that a daemon has under that name. Where both are there, a typed `--server` decides.
+fn meant(common: &Common, named: Option<&Path>) -> Result<Bundle, Failure> {
+    let Some(named) = named else {
+        if common.asks_server {
+            let message = "expected the name of a bundle on the daemon; see `anthill bundle list`";
+            return Err(UserError::new(&codes::USAGE, message).into());
+        }
+        return Ok(Bundle::clone(bundles::own().bundle()));
+    };
+    let name = named.to_string_lossy();
+    if common.asks_server || (!named.exists() && is_name(&name)) {
+        let setting = common.begin(None)?;
+        let of_daemon = blocking::block_on(async {
+            let colony = if common.asks_server {
+                Some(connect::daemon(&setting, None).await?)
+            } else {
+                connect::server(&setting, None).await?
+            };
+            let Some(colony) = colony else { return Ok(None) };
+            Ok(Some(colony.bundles.show(name.into_owned()).await?))
+        })?;
+        if let Some(bundle) = of_daemon {
+            return Ok(bundle);
+        }
+    }
+    Ok(Bundle::clone(bundles::open(named)?.bundle()))
+}
+
+/// A bundle as programs are shown it.
+#[derive(Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    bundle: &'a Bundle,
+    /// What its roles, checks and tools are given.
+    given: Vec<Given>,
+}
+
+/// Prints who works in a bundle, and what each is given.
+fn show(bundle: &Bundle, console: &mut Console) -> Result<u8, Failure> {
+    let given = given::in_bundle(bundle);
+    if console.is_json() {
+        console.document(&Shown { bundle, given })?;
+        return Ok(0);
+    }
+    let version = match bundle.version.as_str() {
+        "" => String::new(),
+        version => format!(" {version}"),
+    };
+    let description = match bundle.description.as_str() {
+        "" => String::new(),
+        description => format!(": {description}"),
+    };
+    console.line(format!("{}{version}{description}", bundle.name))?;
+    // A bundle may bring tools alone, or roles alone.
+    for table in [roles(bundle), tools(bundle), writes(bundle), given::table(&given)] {
+        if !table.is_empty() {
+            console.line(format!("\n{}", tables::rows(&table)))?;
+        }
+    }
+    let usual = &bundle.usual_plan;
+    for (name, plan) in &bundle.plans {
+        let nodes: Vec<&str> = plan.iter().map(|node| node.id.as_str()).collect();
+        let is_usual = *name == usual.one || *name == usual.many;
+        let usual = if is_usual { " (default)" } else { "" };
+        console.line(format!("\nplan `{name}`{usual}: {}", nodes.join(" -> ")))?;
+    }
+    if bundle.policy.is_some() {
+        console.line(format!("\nits `{POLICY}` adds rules to the operator's policy"))?;
+    }
+    Ok(0)
+}
+
+/// The roles of a bundle, without those that stand for calls of its tools.
+fn roles(bundle: &Bundle) -> Table {
+    let mut table = tables::table(["ROLE", "RUN BY", "INPUT", "OUTPUT", "CHECKS", "DESCRIPTION"]);
+    for (name, role) in bundle.roles.iter().filter(|(_, role)| !role.is_of_tool()) {
+        table.add_row([
+            name.clone(),
+            who(role),
+            role.input.words().to_owned(),
+            if role.proposes {
+                format!("a change to {}", role.output)
+            } else {
+                role.output.clone()
+            },
+            checks(role),
+            role.description.clone(),
+        ]);
+    }
+    table
+}
+
+/// The tools that a bundle brings.
+fn tools(bundle: &Bundle) -> Table {
+    let mut table = tables::table(["TOOL", "IMPLEMENTATION", "OUTPUT", "DESCRIPTION"]);
+    for (name, tool) in &bundle.tools {
+        let makes = bundle.role(&role_of_tool(name)).map(|role| role.output.clone());
+        let makes = makes.unwrap_or_default();
+        let named = format!("{name} {}", tool.version).trim_end().to_owned();
+        let first_line = tool.description.trim_start().lines().next().unwrap_or_default();
+        table.add_row([
+            named,
+            implementation(&tool.run),
+            makes,
+            words::name(first_line).into_owned(),
+        ]);
+    }
+    table
+}
+
+/// The tools that write, with their means of recovery.
+fn writes(bundle: &Bundle) -> Table {
+    let mut table = tables::table(["WRITE TOOL", "EFFECT", "KEY", "PROBE", "UNDO"]);
+    for (name, tool) in bundle.tools.iter().filter(|(_, tool)| tool.effect.writes()) {
+        let key = tool.key.as_ref().map(|key| match key.lifetime {
+            Some(lifetime) => format!("{} for {lifetime}", key.name),
+            None => key.name.clone(),
+        });
+        let probe = tool.probe.as_ref().map(|probe| implementation(&probe.run));
+        let undo = tool.undo.as_ref().map(|undo| undo.tool.clone());
+        let row = [
+            Some(name.clone()),
+            Some(tool.effect.as_str().to_owned()),
+            key,
+            probe,
+            undo,
+        ];
+        table.add_row(row.map(|cell| words::name(&cell.unwrap_or_default()).into_owned()));
+    }
+    table
+}
+
+fn implementation(run: &ToolRun) -> String {
+    match run {
+        ToolRun::Program(program) => command(program),
+        ToolRun::Http(http) if http.method.is_get() => http.url.clone(),
+        ToolRun::Http(http) => format!("{} {}", format!("{:?}", http.method).to_uppercase(), http.url),
+        ToolRun::Mcp(call) => format!("MCP server `{}`", call.server.name),
+        ToolRun::SkillText(_) | ToolRun::SkillScript(_) => "skills".to_owned(),
+        ToolRun::ApplyPatch(_) => "the workspace".to_owned(),
+    }
+}
+
+fn who(role: &RoleSpec) -> String {
+    match &role.run {
+        Run::Model if role.models.is_empty() => "a model".to_owned(),
+        Run::Model => words::either(&role.models),
+        Run::Native(name) => format!("`{name}` (built-in)"),
+        Run::Program(program) => command(program),
+        Run::Worker(worker) => match &worker.version {
+            Some(version) => format!("a worker of version `{version}`"),
+            None => "a worker".to_owned(),
+        },
+        Run::Tool(name) => format!("the tool `{name}`"),
+    }
+}
+
+fn checks(role: &RoleSpec) -> String {
+    let names = role.checks.iter().map(|check| match check {
+        CheckSpec::Native(name) => name.clone(),
+        CheckSpec::Opinion(role) => format!("opinion of {role}"),
+        CheckSpec::Program(program) => command(program),
+    });
+    names.collect::<Vec<_>>().join(", ")
+}
+
+fn command(program: &Program) -> String {
+    program.argv.join(" ")
+}
+
+/// The bundles of the newest jobs, the latest first: name, address, and how many of these jobs ran on it.
+async fn of_newest_jobs(store: &dyn Store) -> Result<Vec<(String, String, u64)>, StoreError> {
+    let filter = JobFilter {
+        rows_max: JOBS_MAX,
+        ..JobFilter::default()
+    };
+    let mut found: Vec<(String, String, u64)> = Vec::new();
+    for job in store.jobs(filter).await? {
+        let first = store.frames(job.job_id, 1, 1).await?;
+        let spec = first.first().and_then(Frame::spec);
+        let Some(BundleRef::Kept { name, address }) = spec.and_then(|spec| spec.bundle.as_ref()) else {
+            continue;
+        };
+        let address = address.to_string();
+        match found.iter_mut().find(|(_, known, _)| *known == address) {
+            Some((_, _, jobs)) => *jobs += 1,
+            None => found.push((name.clone(), address, 1)),
+        }
+    }
+    Ok(found)
+}
+
+/// A line of the list.
+#[derive(Serialize)]
+struct Line {
+    name: String,
+    /// Its number, where it was pushed.
+    version: Option<u64>,
+    /// Whether new jobs that name the bundle run on it.
+    is_in_use: bool,
+    /// How many of the newest jobs ran on it here; nothing where these were not read.
+    jobs: Option<u64>,
+    /// Nothing for a bundle whose folder the operator has listed.
+    address: Option<String>,
+}
+
+/// The bundles that jobs can name, and behind them all others on which jobs ran.
+fn lines(named: Vec<BundleRow>, ran: Option<Vec<(String, String, u64)>>) -> Vec<Line> {
+    let (is_read, mut ran) = (ran.is_some(), ran.unwrap_or_default());
+    let mut lines = Vec::new();
+    for row in named {
+        let address = row.version.map(|version| version.address.to_string());
+        let place = ran
+            .iter()
+            .position(|(_, known, _)| Some(known) == address.as_ref());
+        lines.push(Line {
+            name: row.name,
+            version: row.version.map(|version| version.number),
+            is_in_use: row.is_in_use,
+            jobs: is_read.then(|| place.map_or(0, |place| ran.remove(place).2)),
+            address,
+        });
+    }
+    let others = ran.into_iter().map(|(name, address, jobs)| Line {
+        name,
+        version: None,
+        is_in_use: false,
+        jobs: Some(jobs),
+        address: Some(address),
+    });
+    lines.extend(others);
+    lines
+}
+
+/// Prints the bundles on which jobs ran here, and those that jobs of the daemon can name.
+fn list(common: &Common, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let lines = blocking::block_on(async {
+        let named = match connect::server(&setting, None).await? {
+            Some(colony) => Some(colony.bundles.list().await?),
+            None => None,
+        };
+        // The jobs of a daemon that was named may be recorded elsewhere.
+        let ran = match setting.server {
+            Some(_) => None,
+            None if NodeDirectory::is_marked(&setting.config.data.dir) && named.is_some() => None,
+            None => Some(of_newest_jobs(&*boot::open_read_only(&setting.config)?).await?),
+        };
+        Ok(lines(named.unwrap_or_default(), ran))
+    })?;
+    if console.is_json() {
+        console.document(&lines)?;
+        return Ok(0);
+    }
+    let mut table = tables::table(["BUNDLE", "VERSION", "JOBS", "ADDRESS"]);
+    for line in lines {
+        let version = match line.version {
+            Some(number) if line.is_in_use => format!("{number}, in use"),
+            Some(number) => number.to_string(),
+            None if line.is_in_use => "listed".to_owned(),
+            None => String::new(),
+        };
+        table.add_row([
+            line.name,
+            version,
+            line.jobs.map_or_else(String::new, |jobs| jobs.to_string()),
+            line.address.unwrap_or_default(),
+        ]);
+    }
+    console.line(tables::rows(&table))?;
+    Ok(0)
+}
+
+/// Changes what new jobs of a daemon run on.
+fn change(common: &Common, command: VersionCommand, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    let row = blocking::block_on(async {
+        let colony = connect::daemon(&setting, None).await?;
+        let changing = match command {
+            VersionCommand::Push { dir } => colony.bundles.push(bundles::pack(&dir)?),
+            VersionCommand::Promote { name, address } => colony.bundles.promote(name, address),
+            VersionCommand::Rollback { name } => colony.bundles.rollback(name),
+        };
+        Ok(changing.await?)
+    })?;
+    if console.is_json() {
+        console.document(&row)?;
+        return Ok(0);
+    }
+    let Some(version) = row.version else {
+        return console
+            .line(format!("aborted the rollout of `{}`", row.name))
+            .map(|()| 0);
+    };
+    let (name, address) = (&row.name, version.address);
+    console.line(format!("{name} {}  {address}", version.number))?;
+    if !row.is_in_use {
+        let promote = common.call().command(&format!("bundle promote {name} {address}"));
+        console.line(format!("to use it for new jobs: {promote}"))?;
+        let rollout = common
+            .call()
+            .command(&format!("bundle rollout start {name} {}", version.number));
+        console.line(format!("or in stages: {rollout}"))?;
+    }
+    Ok(0)
+}
+
+/// Removes a bundle of the daemon.
+fn remove(common: &Common, name: &str, console: &mut Console) -> Result<u8, Failure> {
+    let setting = common.begin(None)?;
+    blocking::block_on(async {
+        let colony = connect::daemon(&setting, None).await?;
+        Ok(colony.bundles.remove(name.to_owned()).await?)
+    })?;
+    if console.is_json() {
+        console.document(&json!({ "removed": name }))?;
+    } else {
+        console.line(format!("removed bundle `{name}`"))?;
+    }
+    Ok(0)
+}
+
+/// Writes a bundle and a job that run at once. Nothing that is there is touched.
+pub(super) fn init(common: &Common, dir: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let refused = |path: &Path, error: &dyn std::fmt::Display| {
+        let message = format!("cannot write `{}`: {error}", path.display());
+        Failure::from(UserError::new(&codes::OUTPUT_NOT_WRITABLE, message))
+    };
+    let paths: Vec<_> = FIRST.iter().map(|(path, text)| (dir.join(path), text)).collect();
+    if let Some((path, _)) = paths.iter().find(|(path, _)| path.symlink_metadata().is_ok()) {
+        return Err(refused(path, &"it already exists; choose another directory"));
+    }
+    for (path, text) in &paths {
+        let parent = path.parent().unwrap_or(dir);
+        fs::create_dir_all(parent).map_err(|error| refused(parent, &error))?;
+        blocking::block_on(whole(path, text.as_bytes()))?;
+    }
+    let job = dir.join("job.toml");
+    let run = common.call().command(&format!("run {}", call::path(&job)));
+    if console.is_json() {
+        let files: Vec<_> = paths.iter().map(|(path, _)| path).collect();
+        console.document(&json!({ "files": files, "next": run }))?;
+        return Ok(0);
+    }
+    for (path, _) in &paths {
+        console.line(path.display())?;
+    }
+    console.line(format!("\nnext: {run}"))?;
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests;
