@@ -395,9 +395,14 @@ impl Node {
 
     /// Records that a paused job without a lead waits only for a job slot.
     pub async fn requeue(&self, job_id: JobId) -> Result<(), UserError> {
+        self.interrupt(job_id, parked::QUEUED).await
+    }
+
+    /// Pauses a job without a lead as interrupted.
+    pub async fn interrupt(&self, job_id: JobId, detail: &str) -> Result<(), UserError> {
         let arguments = &self.arguments;
         let whom = (job_id, arguments.node_id);
-        let why = (ReasonCode::Interrupted, parked::QUEUED.to_owned());
+        let why = (ReasonCode::Interrupted, detail.to_owned());
         parked::pause(&*arguments.store, &*arguments.clock, whom, why).await
     }
 

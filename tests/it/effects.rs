@@ -7,6 +7,7 @@ mod guarantees;
 mod injection;
 mod ledger;
 mod network;
+mod notices;
 mod policy;
 mod receivers;
 mod refunds;

@@ -44,6 +44,9 @@ pub enum EventType {
     /// A job has ended.
     #[serde(rename = "job.ended")]
     JobEnded,
+    /// A job has paused, and continues only when a person resumes it.
+    #[serde(rename = "job.paused")]
+    JobPaused,
 }
 
 impl WebhookConfig {

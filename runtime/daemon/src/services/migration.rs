@@ -13,7 +13,7 @@ use anthill_contracts::id::JobId;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::control::ControlStore as _;
 use anthill_contracts::ports::store::{
-    AuditReport, Close as _, JournalStore as _, ReadModels as _, StoreError,
+    AuditReport, Close as _, JobStatus, JournalStore as _, ReadModels as _, StoreError,
 };
 use anthill_postgres::control::PgControl;
 use anthill_postgres::migration::{self, Target};
@@ -227,8 +227,8 @@ impl Move<'_> {
         else {
             return Ok(false);
         };
-        // No daemon resumes the job of a command by itself.
-        if job.submitter.is_some() {
+        // No daemon resumes the job of a command by itself, but one pauses it if its process has died.
+        if job.submitter.is_some() || job.status == JobStatus::Running {
             migration::make_due(&self.database, &job).await?;
         }
         Ok(true)

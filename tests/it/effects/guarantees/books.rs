@@ -32,7 +32,7 @@ pub(super) struct Books {
     /// The order whose write the shop is slow to confirm.
     pub(super) in_flight: Option<u64>,
     pub(super) tokens_left: Option<u64>,
-    /// The calls that a webhook has named, with its type.
+    /// The calls and jobs that a webhook has named, with its type.
     pub(super) notices: BTreeSet<(String, String)>,
     pub(super) breaches: Vec<String>,
 }
@@ -46,9 +46,9 @@ pub(super) fn respond(books: &Mutex<Books>, call: &Call) -> Response {
     match call.target() {
         "/hook" => {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            lock()
-                .notices
-                .insert((text(&call.body()["type"]), text(&call.body()["data"]["call_id"])));
+            let body = call.body();
+            let subject = body["data"].get("call_id").unwrap_or(&body["data"]["job_id"]);
+            lock().notices.insert((text(&body["type"]), text(subject)));
             Response::json(200, &json!({}))
         }
         "/pay" | "/ship" => {

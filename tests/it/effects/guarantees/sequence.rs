@@ -372,6 +372,12 @@ impl Sequence {
         books.breaches.extend(missing);
     }
 
+    /// Whether a person has been told to resume a job. A command tells its user itself.
+    fn needs_resume(&self, job: &Value) -> bool {
+        let notice = ("job.paused".to_owned(), text(&job["job_id"]).to_owned());
+        job["submitter"].is_null() || self.books().notices.contains(&notice)
+    }
+
     /// Makes one round, and returns what was still open.
     fn attend(&mut self) -> Vec<String> {
         let mut open = Vec::new();
@@ -408,8 +414,7 @@ impl Sequence {
             if has_rival {
                 self.due.remove(&order_of(&job));
                 self.post(&format!("jobs/{id}/cancel"), &json!({}));
-            } else if job["status"] == "paused" && job["submitter"].is_null() {
-                // A daemon does not resume the job of a command by itself.
+            } else if job["status"] == "paused" && self.needs_resume(&job) {
                 self.post(&format!("jobs/{id}/resume"), &json!({}));
             }
         }

@@ -16,7 +16,7 @@ use futures::{StreamExt as _, stream};
 use tracing::warn;
 
 use super::Shared;
-use super::ownership::Held;
+use super::ownership::{Held, is_abandoned};
 
 /// Jobs that are read at once. A store with a damaged journal looks through all jobs for each page, so pages are large.
 const PAGE_ROWS: usize = 10_000;
@@ -51,11 +51,14 @@ pub(super) const fn done(row: &JobRow) -> u64 {
 }
 
 /// Returns the jobs that a single daemon resumes at its start, the oldest first, and the rows of all jobs that have a wake time.
+/// It pauses those that it will not resume.
 pub(super) async fn left_open(
     shared: &Shared,
 ) -> Result<(Vec<Open>, BTreeMap<JobId, Assignment>), StoreError> {
     let mut rows = BTreeMap::new();
+    let mut abandoned = Vec::new();
     let due = find_open(&*shared.store, |job| {
+        abandoned.extend(is_abandoned(job).then_some(job.job_id));
         let Some(at) = shared.wake_of(job, Held::MayResume) else {
             return false;
         };
@@ -67,6 +70,9 @@ pub(super) async fn left_open(
         at <= shared.clock.now()
     });
     let due = due.await?;
+    for job_id in abandoned {
+        shared.pause_abandoned(job_id).await;
+    }
     Ok((due, rows))
 }
 

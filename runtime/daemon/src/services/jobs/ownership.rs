@@ -213,6 +213,14 @@ impl Shared {
         metrics::job_left();
     }
 
+    /// Pauses an owned job for which [`is_abandoned`] holds, so that it no longer looks as if it were running.
+    pub(super) async fn pause_abandoned(&self, job_id: JobId) {
+        let why = "its process died, and the daemon does not resume a job that was started without it";
+        if let Err(problem) = self.node.interrupt(job_id, why).await {
+            warn!(%job_id, %problem, "cannot pause the job");
+        }
+    }
+
     /// Returns the time from which a node should resume a job that has no lead.
     pub(super) fn wake_of(&self, job: &JobRow, held: Held) -> Option<Timestamp> {
         let now = self.clock.now();
@@ -269,6 +277,11 @@ pub(super) fn tenant_full(tenant: &TenantId, jobs_max: Option<usize>) -> UserErr
     let most = jobs_max.unwrap_or_default();
     let message = format!("tenant `{tenant}` has reached its limit of concurrent jobs: {most}");
     UserError::new(&codes::TENANT_LIMIT, message)
+}
+
+/// Whether a job without a lead is recorded as running, although no daemon will resume it.
+pub(super) fn is_abandoned(job: &JobRow) -> bool {
+    job.status == JobStatus::Running && job.submitter.is_none()
 }
 
 /// Whether a daemon resumes a job by itself: its process stopped, it was held, or its wait is over.

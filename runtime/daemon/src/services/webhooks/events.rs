@@ -46,9 +46,9 @@ pub(super) fn hash(text: &str) -> u64 {
 pub(super) fn notices(job: &JobRow, frame: &Frame, url: Option<&str>) -> Vec<Notice> {
     let mut notices = Vec::new();
     for (index, event) in frame.events.iter().enumerate() {
-        for (part, (kind, data)) in described(event).into_iter().enumerate() {
+        for (part, (kind, data)) in described(job, event).into_iter().enumerate() {
             // Every call of the model endpoint is a job.
-            if kind == EventType::JobEnded && job.bundle.as_deref() == Some(CALL_BUNDLE) {
+            if is_of_job(kind) && job.bundle.as_deref() == Some(CALL_BUNDLE) {
                 continue;
             }
             let mut waiting = None;
@@ -88,7 +88,7 @@ fn message(
     url: Option<&str>,
 ) -> Message {
     let job_id = job.job_id;
-    let page = if kind == EventType::JobEnded {
+    let page = if is_of_job(kind) {
         format!("jobs/{job_id}")
     } else {
         format!("?job={job_id}")
@@ -106,8 +106,12 @@ fn message(
     }
 }
 
+const fn is_of_job(kind: EventType) -> bool {
+    matches!(kind, EventType::JobEnded | EventType::JobPaused)
+}
+
 /// Returns the types and fields for an event. No field holds text from a model, a tool or a document.
-fn described(event: &JobEvent) -> Vec<(EventType, Value)> {
+fn described(job: &JobRow, event: &JobEvent) -> Vec<(EventType, Value)> {
     let ended = |status: JobStatus, reason: Option<&ReasonCode>| {
         (EventType::JobEnded, json!({ "status": status, "reason": reason }))
     };
@@ -123,11 +127,14 @@ fn described(event: &JobEvent) -> Vec<(EventType, Value)> {
             (EventType::ApprovalWanted, data)
         })),
         JobEvent::QuestionAsked { task_id, .. } => vec![(EventType::QuestionAsked, json!({ "task_id": task_id }))],
-        JobEvent::JobPaused { reason, obstacle, .. } => match (reason, obstacle.as_deref()) {
+        JobEvent::JobPaused { reason, obstacle, until, .. } => match (reason, obstacle.as_deref()) {
             (ReasonCode::BudgetExhausted(dimension), _) => vec![spent("job", *dimension)],
             (_, Some(Obstacle::Budget(short))) => vec![spent(if short.whose.is_some() { "tenant" } else { "shared" }, short.dimension)],
             _ if reason.ends_partial() => vec![ended(JobStatus::Paused, Some(reason))],
-            _ => Vec::new(),
+            (ReasonCode::AwaitingApproval | ReasonCode::EffectInDoubt | ReasonCode::Unanswered, _) => Vec::new(),
+            // A daemon resumes its own jobs after a restart, a hold or a wait.
+            _ if job.submitter.is_some() && (until.is_some() || matches!(reason, ReasonCode::Interrupted | ReasonCode::Held)) => Vec::new(),
+            _ => vec![(EventType::JobPaused, json!({ "reason": reason }))],
         },
         JobEvent::JobFailed { reason, .. } => match reason {
             ReasonCode::BudgetExhausted(dimension) => vec![spent("job", *dimension), ended(JobStatus::Failed, Some(reason))],

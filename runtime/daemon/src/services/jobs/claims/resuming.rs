@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use crate::services::jobs::opening::done;
-use crate::services::jobs::ownership::Held;
+use crate::services::jobs::ownership::{Held, is_abandoned};
 use crate::services::jobs::places::Place;
 use crate::services::jobs::suspects::{self, Scene, TRIAL, Treatment};
 use crate::services::jobs::{Room, Shared};
@@ -81,8 +81,12 @@ impl Claimed {
         let job = match shared.node.row(job_id).await {
             // Its node died before the submission was durable.
             Err(problem) if problem.code == &codes::JOB_NOT_FOUND => None,
-            job => Some(job?).filter(|job| shared.is_due(job)),
+            job => Some(job?),
         };
+        if job.as_ref().is_some_and(is_abandoned) {
+            shared.pause_abandoned(job_id).await;
+        }
+        let job = job.filter(|job| shared.is_due(job));
         let treatment = job.as_ref().map(|job| self.scene.treatment(&row, done(job)));
         if treatment == Some(Treatment::SetAside) {
             shared.set_aside(job_id, suspects::WHY.to_owned()).await;
