@@ -30,7 +30,7 @@ use anthill_contracts::text_file;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::written::{self, Format, Misread};
+use crate::written::{self, Misread};
 
 mod contracts;
 mod grants;
@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
             return self.default_manifest();
         };
         let Some(text) = self.text(bytes) else { return };
-        let manifest: Manifest = match written::parse(Format::Toml, &text) {
+        let manifest: Manifest = match written::parse_toml(&text) {
             Ok(manifest) => manifest,
             Err(misread) => return self.misread(&misread),
         };

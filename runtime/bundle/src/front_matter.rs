@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::roles::OPINION;
-use crate::written::{self, Format, Misread};
+use crate::written::{self, Misread};
 
 mod keys;
 mod lenient;
@@ -308,7 +308,7 @@ fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), Misread> {
         line: misread.line + 1,
         ..misread
     };
-    let keys: Option<Map<String, Value>> = written::parse(Format::Yaml, head).map_err(in_file)?;
+    let keys: Option<Map<String, Value>> = written::parse_yaml(head).map_err(in_file)?;
     let Some(keys) = keys else {
         return Ok(Default::default());
     };
@@ -320,7 +320,7 @@ fn parse(head: &str) -> Result<(FrontMatter, Map<String, Value>), Misread> {
             message,
         });
     }
-    Ok((written::parse(Format::Yaml, head).map_err(in_file)?, keys))
+    Ok((written::parse_yaml(head).map_err(in_file)?, keys))
 }
 
 fn line_of(head: &str, key: &str) -> usize {

@@ -75,21 +75,34 @@ impl Misread {
     }
 }
 
-/// Reads a value from a text that a person wrote.
+/// Reads a value from a text that a person wrote. This compiles three decoders for its type, so where the format is known, call
+/// the function for that format.
 pub fn parse<T: DeserializeOwned>(format: Format, text: &str) -> Result<T, Misread> {
-    let parsed = match format {
+    match format {
         Format::Toml => parse_toml(text),
         Format::Json => parse_json(text),
-        Format::Yaml => return parse_yaml(text),
-    };
-    parsed.map_err(|error| {
-        let cause = cause::of(&error, format, text).filter(|_| error.code == &codes::SPEC_SYNTAX);
-        let message = cause.unwrap_or(error.message);
-        Misread { message, ..error }
-    })
+        Format::Yaml => parse_yaml(text),
+    }
 }
 
-fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
+/// Reads a value from TOML.
+pub fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
+    decode_toml(text).map_err(|error| explained(error, Format::Toml, text))
+}
+
+/// Reads a value from JSON.
+pub fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
+    decode_json(text).map_err(|error| explained(error, Format::Json, text))
+}
+
+/// Replaces the message of a syntax error with its likely cause.
+fn explained(error: Misread, format: Format, text: &str) -> Misread {
+    let cause = cause::of(&error, format, text).filter(|_| error.code == &codes::SPEC_SYNTAX);
+    let message = cause.unwrap_or(error.message);
+    Misread { message, ..error }
+}
+
+fn decode_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     let syntax = |error: &toml::de::Error| {
         let place = Place::of_offset(text, error.span().map_or(0, |span| span.start));
         Misread::at(place, (&codes::SPEC_SYNTAX, error.message().to_owned()))
@@ -103,7 +116,7 @@ fn parse_toml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     })
 }
 
-fn parse_json<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
+fn decode_json<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     let mut reader = serde_json::Deserializer::from_str(text);
     let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let key = error.path().to_string();
@@ -128,7 +141,8 @@ fn json_misread(key: &str, error: &serde_json::Error) -> Misread {
     Misread::at(place, told)
 }
 
-fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
+/// Reads a value from YAML.
+pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Misread> {
     let value: serde_json::Value = serde_saphyr::from_str(text).map_err(|error| {
         let at = error.location();
         let place = at.map_or(Place { line: 1, column: 1 }, |at| Place {

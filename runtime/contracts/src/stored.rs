@@ -4,22 +4,27 @@
 //! but which does not match its type, was written by a newer version. Callers must check the hash first.
 
 use std::fmt::Display;
-use std::io::Cursor;
 
+use rmp_serde::decode::{Error as DecodeError, ReadRefReader};
 use serde::Deserialize as _;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::job::event::JobEvent;
 use crate::ports::store::StoreError;
 
 /// Decodes a `MessagePack` record. `what` names it in the error, which is `TooNew` or `Corrupt`.
 pub fn decode<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Result<T, StoreError> {
-    rmp_serde::from_slice(bytes).map_err(|error| {
-        if is_record(bytes) {
-            too_new(&what, &error)
-        } else {
-            corrupt(&what, &error)
-        }
-    })
+    rmp_serde::from_slice(bytes).map_err(|error| mismatch(&what, bytes, &error))
+}
+
+/// Decodes the events of a frame, and returns whether bytes follow them.
+///
+/// It is not generic, and uses the reader of [`decode`], so that all crates share one copy of the decoders of these types.
+pub fn decode_events(bytes: &[u8]) -> Result<(Vec<JobEvent>, bool), StoreError> {
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
+    let events =
+        Vec::deserialize(&mut decoder).map_err(|error| mismatch(&"a journal frame", bytes, &error))?;
+    Ok((events, !is_at_end(&mut decoder)))
 }
 
 /// Decodes a JSON record, with the same errors as [`decode`].
@@ -33,12 +38,25 @@ pub fn decode_json<T: DeserializeOwned>(what: impl Display, bytes: &[u8]) -> Res
     })
 }
 
+fn mismatch(what: &dyn Display, bytes: &[u8], error: &DecodeError) -> StoreError {
+    if is_record(bytes) {
+        too_new(what, error)
+    } else {
+        corrupt(what, error)
+    }
+}
+
+fn is_at_end(decoder: &mut rmp_serde::Deserializer<ReadRefReader<'_, [u8]>>) -> bool {
+    // Only a top-level value fails with this error when no byte is left; `u8` reads nothing nested.
+    matches!(u8::deserialize(decoder), Err(DecodeError::InvalidMarkerRead(_)))
+}
+
 /// Returns whether the bytes are exactly one `MessagePack` array or map that is not empty.
 fn is_record(bytes: &[u8]) -> bool {
-    let mut decoder = rmp_serde::Deserializer::new(Cursor::new(bytes));
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(bytes);
     matches!(bytes.first(), Some(0x81..=0x8f | 0x91..=0x9f | 0xdc..=0xdf))
         && IgnoredAny::deserialize(&mut decoder).is_ok()
-        && decoder.position() == bytes.len() as u64
+        && is_at_end(&mut decoder)
 }
 
 fn too_new(what: &dyn Display, error: &dyn Display) -> StoreError {

@@ -18,7 +18,11 @@ pub const BYTES_MAX: u64 = 1024 * 1024;
 /// Reads a value from a file that a person wrote; `unreadable` is the code of a file that cannot be read at all.
 pub fn load<T: DeserializeOwned>(path: &Path, unreadable: &'static Code) -> Result<T, UserError> {
     let text = read_file::text(path, BYTES_MAX).map_err(|error| error.of(path, unreadable))?;
-    written::parse(Format::of(path, &text), &text).map_err(|error| error.of(&path.display().to_string()))
+    let parsed = match Format::of(path, &text) {
+        Format::Json => written::parse_json(&text),
+        _ => written::parse_toml(&text),
+    };
+    parsed.map_err(|error| error.of(&path.display().to_string()))
 }
 
 #[cfg(test)]

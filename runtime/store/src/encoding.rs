@@ -2,13 +2,11 @@
 //!
 //! The version stands outside the encoding, so that an older program can tell "newer than me" from "damaged".
 
-use std::io::Cursor;
-
 use anthill_contracts::job::event::{EVENT_FORMAT, JobEvent};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::store::StoreError;
 use anthill_contracts::stored;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 /// Most bytes of one frame's body: a plan with its longest list fits many times.
 pub(crate) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -43,16 +41,14 @@ pub fn decode_events(body: &[u8]) -> Result<Vec<JobEvent>, StoreError> {
     if format == 0 {
         return Err(corrupt("a frame has the invalid format 0"));
     }
-    let mut decoder = rmp_serde::Deserializer::new(Cursor::new(encoded));
-    let Ok(mut events) = Vec::<JobEvent>::deserialize(&mut decoder) else {
-        if format < EVENT_FORMAT {
-            // No newer version writes an older format.
+    let (mut events, has_more) = match stored::decode_events(encoded) {
+        // No newer version writes an older format.
+        Err(_) if format < EVENT_FORMAT => {
             return Err(corrupt(&format!("a frame of format {format} does not decode")));
         }
-        // It fails again, and reports whether the frame is newer or damaged.
-        return stored::decode("a journal frame", encoded);
+        decoded => decoded?,
     };
-    if decoder.position() != encoded.len() as u64 {
+    if has_more {
         return Err(corrupt("a frame has trailing bytes"));
     }
     if format == 1 {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Reader;
 use crate::contract::Contract;
 use crate::roles::OPINION;
-use crate::written::{self, Format};
+use crate::written;
 
 impl Reader<'_> {
     pub(super) fn contracts(&mut self) {
@@ -18,7 +18,7 @@ impl Reader<'_> {
                 continue;
             }
             let Some(text) = self.text(bytes) else { continue };
-            match written::parse::<Value>(Format::Json, &text) {
+            match written::parse_json::<Value>(&text) {
                 Err(misread) => self.misread(&misread),
                 Ok(schema) if self.known.skips_checks => {
                     self.reading.bundle.contracts.insert(name, Arc::new(schema));

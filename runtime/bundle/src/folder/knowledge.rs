@@ -6,7 +6,7 @@ use anthill_contracts::job::bundle::{Prior, RoleSpec, Run};
 
 use super::{KNOWLEDGE, Reader};
 use crate::roles::{OPINION, is_told};
-use crate::written::{self, Format};
+use crate::written;
 
 /// How many ways of working a strategy may list.
 const WAYS: RangeInclusive<usize> = 2..=16;
@@ -48,7 +48,7 @@ impl Reader<'_> {
             .enumerate()
             .filter(|(_, line)| !line.trim().is_empty())
         {
-            match written::parse::<Prior>(Format::Json, line) {
+            match written::parse_json::<Prior>(line) {
                 Ok(lesson) => self.reading.bundle.prior.push(lesson),
                 Err(misread) => self.flaw(
                     index + 1,

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::{Flaw, Reader};
 use crate::join::{self, JOIN};
 use crate::roles::works;
-use crate::written::{self, Format, Place};
+use crate::written::{self, Place};
 
 /// The plan of a bundle that brings none.
 const ONLY_PLAN: &str = "default";
@@ -23,7 +23,7 @@ impl Reader<'_> {
                 continue;
             }
             let Some(text) = self.text(bytes) else { continue };
-            match written::parse::<Plan>(Format::Toml, &text) {
+            match written::parse_toml::<Plan>(&text) {
                 Ok(plan) => {
                     self.reading.lines.insert(name.clone(), node_lines(&text));
                     self.reading.bundle.plans.insert(name, plan);

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::Reader;
 use super::lock::{LOCK, Lock, LockedTool, tool_name};
-use crate::written::{self, Format};
+use crate::written;
 
 /// The file that lists MCP servers.
 pub const SERVERS: &str = ".mcp.json";
@@ -111,7 +111,7 @@ impl Reader<'_> {
     fn json<T: DeserializeOwned>(&mut self, path: &str) -> Option<(String, T)> {
         path.clone_into(&mut self.file);
         let text = self.text(self.files.get(path)?)?;
-        let parsed = written::parse(Format::Json, &text);
+        let parsed = written::parse_json(&text);
         let value = parsed.inspect_err(|misread| self.misread(misread)).ok()?;
         Some((text, value))
     }

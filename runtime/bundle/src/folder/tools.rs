@@ -18,7 +18,7 @@ use self::writes::{KeyFile, ProbeFile};
 use super::programs::is_host;
 use super::{Reader, line_of};
 use crate::roles::CODE_TOOLS;
-use crate::written::{self, Format, hint};
+use crate::written::{self, hint};
 
 mod undo;
 mod writes;
@@ -212,7 +212,7 @@ impl Reader<'_> {
                 continue;
             }
             let Some(text) = self.text(bytes) else { continue };
-            match written::parse::<ToolFile>(Format::Toml, &text) {
+            match written::parse_toml::<ToolFile>(&text) {
                 Ok(file) => {
                     self.own_tool(&name, &text, &file);
                     undone.extend(file.undo.map(|undo| (name, line_in(&text, "undo"), undo)));

@@ -7,7 +7,7 @@
 use serde_json::{Map, Value};
 
 use super::keys;
-use crate::written::{self, Format};
+use crate::written;
 
 /// The labels of the example dialogues that descriptions contain, in lower case.
 const DIALOGUE: [&str; 5] = ["context", "user", "assistant", "example", "examples"];
@@ -94,7 +94,7 @@ impl Entry<'_> {
     }
 
     fn is_valid(&self) -> bool {
-        let parsed = written::parse::<Map<String, Value>>(Format::Yaml, &self.text).ok();
+        let parsed = written::parse_yaml::<Map<String, Value>>(&self.text).ok();
         let value = parsed
             .as_ref()
             .filter(|keys| keys.len() == 1)
