@@ -1,4 +1,6 @@
-//! The tree node, tenant, lead: who supervises whom, and how a job comes to its end.
+//! The supervision tree: the node, its tenants, and the lead of each job.
+//!
+//! It may depend on `actors`, `knowledge` and the libraries below them, and knows no HTTP, SQL or prompts.
 
 pub mod choosing;
 pub mod forecast;

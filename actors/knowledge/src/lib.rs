@@ -1,8 +1,9 @@
-//! Knowledge: what this node has learned; tells runs what is known, and takes in how they end.
-//! Parent: `Node`, permanent. Talks to: a `KnowledgeStore`, and in a cluster a `FactArchive`.
-//! Survives a restart: every fact and receipt that was acknowledged, and the count of the node's own facts.
-//! Invariants: a receipt is kept before it is answered; a conclusion is acknowledged when its facts are durable, and
-//! counts once; after a failed write nothing is acknowledged any more.
+//! The knowledge actor: it stores what a node has learned, serves recalls, and records the outcomes of runs.
+//!
+//! It is a permanent child of the node. Every acknowledged fact and receipt survives a restart. A receipt is stored before it is
+//! returned, an outcome counts once, and nothing is acknowledged after a failed write.
+//!
+//! It may depend on `contracts`, `otp`, `signals` and `gossip`, and knows nothing of agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

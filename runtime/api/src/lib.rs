@@ -1,11 +1,9 @@
-//! The daemon's HTTP interface: one table of routes, from which both the server and its `OpenAPI` document are made, and the
-//! typed client that speaks to it.
+//! The daemon's HTTP API: one table of routes, which defines both the server and its `OpenAPI` document, and a typed client.
 //!
-//! The crate sees the ports of `contracts` and nothing behind them: no store, no agent, no file of a data directory. A
-//! request is answered by the [`Colony`](anthill_contracts::ports::colony::Colony) that was opened for its caller, so a
-//! handler cannot reach what is another tenant's. Types that cross the wire are those of `contracts`; they describe
-//! themselves by `schemars`, whose dialect is that of `OpenAPI` 3.1. The way rejected was `utoipa`: each of a hundred types
-//! would be described a second time, and a type could differ from its description.
+//! A handler sees only the [`Colony`](anthill_contracts::ports::colony::Colony) of its caller, so it cannot reach another tenant's data.
+//! The types of `contracts` describe themselves with `schemars`; `utoipa` would need a second description of each, which could differ.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod artifacts;
 mod audit;

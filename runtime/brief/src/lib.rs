@@ -1,12 +1,10 @@
-//! Documents become a brief: sections of claims, each backed by quotations that a program has checked.
+//! The built-in bundle, which turns documents into a brief: claims with verified quotations.
 //!
-//! A guest like any other: [`files`] are a bundle of roles, read as a stranger's folder is, and [`natives`] are the parts of
-//! these roles that are written in Rust. A model says words; a program places them: every quotation is looked up in its
-//! source file and carries the file's own text from then on, so that a check can compare bytes and needs no mercy. The
-//! choice rejected was to let models write citations with offsets: they count badly, and a wrong offset is
-//! indistinguishable from an invented quotation.
+//! [`files`] are its roles, read like any other bundle, and [`natives`] are their parts in Rust. Code looks up each quotation in its
+//! source, because models count offsets badly, and a wrong offset looks like an invented quotation. [`extract`] answers the same requests
+//! without a language model.
 //!
-//! [`extract`] answers the same requests without a language model, from their data alone.
+//! It may depend on `contracts`, `text` and `bundle`.
 
 use anthill_bundle::folder::{self, Files, Known};
 use anthill_contracts::job::bundle::Bundle;

@@ -1,10 +1,9 @@
-//! Bundles: read from the files that people write, and ready to work with.
+//! Parsing and validation of bundles, without I/O.
 //!
-//! [`folder::read`] makes a [`Bundle`](anthill_contracts::job::bundle::Bundle) of the files of a folder, or says of
-//! each what is wrong with it, on which line and what to do. [`roles::Roles`] is a bundle whose templates and contracts
-//! are ready: what agents, leads and planners ask. The program's own bundle goes the same way as a stranger's.
+//! [`folder::read`] turns files into a [`Bundle`](anthill_contracts::job::bundle::Bundle), or reports each problem with its line and a
+//! remedy. [`roles::Roles`] is a bundle with compiled templates and contracts.
 //!
-//! Pure: bytes in, values out. Who opens the folder, and where the body of a bundle is kept, is for others.
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod checks;
 mod contract;

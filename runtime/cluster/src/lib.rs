@@ -1,8 +1,10 @@
-//! How the nodes of a fleet know and reach each other, and nothing of what they say: no facts, no jobs, no HTTP.
+//! The links between the nodes of a fleet: certificates, membership and framing. It knows nothing of facts, jobs or HTTP. For job
+//! ownership in a `PostgreSQL` cluster, see `postgres` and `daemon`.
 //!
-//! One node keeps the fleet's authority, a key that signs a certificate for each node. Certificates are what a node is
-//! known by: on links, behind signatures, and when it is revoked. The way rejected was one secret that all nodes share: a
-//! node that leaves would take it along. In a cluster the authority is in the database instead: see [`Roster`].
+//! One node holds the fleet's certificate authority, and a node is identified by its certificate. A shared secret could not be taken from
+//! a node that leaves. In a cluster the authority is in the database: see [`Roster`].
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod authority;
 mod credentials;

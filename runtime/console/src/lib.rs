@@ -3,6 +3,8 @@
 //! The console is a client of the HTTP API within the process. It sends every request with the credential of the person who signed
 //! in, so it has no permissions or tenant rules of its own. Templates escape every value, and the content security policy allows
 //! no inline script or style.
+//!
+//! It may depend on `api`, `contracts` and `text`, and knows no store or actor.
 #![expect(
     clippy::needless_pass_by_value,
     reason = "templates take the markup that they wrap"

@@ -1,8 +1,8 @@
-//! The words of anthill, and the ports between its parts.
+//! The types that all crates share, and the ports (traits) between them. The JSON Schemas that bundles call contracts are in `bundle`.
 //!
-//! Every other crate stands on this one and this one stands on none of them. It holds data and traits only: no
-//! I/O, no actor, no clock but the one system clock that the composition root wires in. The choice rejected was a
-//! shared "types" crate that also holds behaviour; it becomes the magnet that every edit rebuilds.
+//! It has no actors and no I/O besides the system clock. Behavior stays out of it, because every edit here rebuilds all crates.
+//!
+//! It may depend on no other crate of anthill.
 
 pub mod alerts;
 pub mod codes;

@@ -2,6 +2,8 @@
 //!
 //! Such a model is a table with one vector per token, and a text's vector is the mean over its tokens. This crate uses neither
 //! the network nor the disk.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};

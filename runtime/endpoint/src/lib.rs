@@ -1,6 +1,8 @@
 //! The model endpoint: requests in `OpenAI`'s two formats as questions, and their replies as responses.
 //!
 //! It opens no socket. The daemon's server and the agent of a sandboxed program both serve it.
+//!
+//! It may depend on `contracts`.
 
 use std::sync::Arc;
 

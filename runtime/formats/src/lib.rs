@@ -1,4 +1,6 @@
-//! Text extraction from PDF, Office and mail files, in a child process with memory and time limits.
+//! Text extraction from PDF, Office and mail files, in a child process with memory and time limits. Storage formats are in `store`.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod child;
 mod document;

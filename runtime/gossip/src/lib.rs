@@ -1,20 +1,14 @@
-//! Gossip: how replicas come to hold the same facts, as a machine without sockets, clock or threads.
+//! Replication of facts between nodes, as a state machine without sockets, clock or threads.
 //!
-//! The machine's owner calls it with the replica, arms its timer and carries its messages. Fresh facts are pushed
-//! at once to every peer. Every round the machine asks a peer for what it misses, by versions: the answer brings it,
-//! oldest first and without gaps, and says in turn what the other end misses. Where much is missing, the next question
-//! follows the answer and not the round, so a node that joins has everything within seconds, in messages as small as ever.
-//! Hashes over ranges of entries find what versions hide, such as an entry that a disk has lost: once between a peer that comes and
-//! its neighbours, because it is mostly where a process has ended that something is lost, and then once a minute. Rejected:
-//! pushing alone, with which a fact is lost for good now and then, asking alone, with which the first copy waits for a
-//! round, and a snapshot in one piece, which keeps both ends from everything else while it is made and read.
+//! New facts are pushed to every peer at once. In each round a node also pulls what it lacks by version, oldest first, and a node that
+//! is far behind pulls again without waiting for the next round. Hashes over ranges find what versions hide, such as an entry lost on
+//! disk; they are compared when a peer joins, and then once a minute. Pushing alone would lose facts, pulling alone would delay them,
+//! and one snapshot would block both ends.
 //!
-//! Nodes of a fleet sign what they write, and believe what its origin has signed; without keys, as in experiments, the
-//! sender is believed.
+//! Nodes of a fleet sign their facts. Without keys, as in experiments, the sender is trusted. Messages, and bytes per peer and per
+//! origin, are limited, so a slow peer costs the others nothing. Invalid input is counted and never stops the machine.
 //!
-//! Everything is bounded: bytes of a message, bytes to a peer in a round, bytes of one origin over time. What does not fit
-//! waits for a later round, so a peer that is slow costs the others nothing. Nothing that arrives can stop the machine;
-//! what is wrong with it is counted.
+//! It may depend on `contracts` and `signals`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! It is an adapter over the [`Colony`] of one caller, and keeps no state. It has no tool that approves or administers anything,
 //! because a model decides which tools are called. The [`client`] is independent of it.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 use std::sync::Arc;
 

@@ -1,13 +1,12 @@
-//! Model providers behind the one port of `contracts::model`.
+//! Model providers, behind the model port of `contracts`.
 //!
-//! [`Registry`] is what others hold: it finds the provider of a model by name and knows the prices. Behind it are three
-//! kinds of provider: remote ones (Anthropic Messages, `OpenAI` Responses and Chat Completions), `builtin/extract` (a
-//! program that the composition root hands in), and `scripted` (answers, latencies and
-//! faults from a file, for tests and simulations).
+//! [`Registry`] finds a model's provider and price. A provider is remote (Anthropic Messages, `OpenAI` Responses or Chat Completions),
+//! `builtin/extract`, or `scripted`, which plays responses, delays and faults from a file.
 //!
-//! Invariants: the crate never reads the environment (keys and proxies come through a closure); it logs no prompt, no
-//! answer and no key; it never hands on an answer whose end it has not seen; everything that a provider sends is
-//! bounded.
+//! The crate never reads the environment, logs no prompt, response or key, and returns no response whose end it has not seen. All that
+//! a provider sends has a size limit.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod builtin;
 mod catalog;

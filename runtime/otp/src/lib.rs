@@ -1,5 +1,6 @@
-//! Supervision with OTP's semantics, on ractor's links: what a supervisor is told, what it decides, and the shell that
-//! performs it; with the bounded mailboxes by which actors are reached, and their names.
+//! OTP-style supervision on ractor: restart strategies as a state machine, the actor that runs them, bounded mailboxes and names.
+//!
+//! It may depend on `contracts`, and knows nothing of jobs or agents.
 
 pub mod child_spec;
 pub mod mailbox;

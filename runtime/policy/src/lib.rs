@@ -1,9 +1,9 @@
-//! Verdicts, and nothing that carries them out: what a job, its tasks and its tenant may still spend, whose turn it is, when
-//! a tenant's work goes on with less, and whether a text is an API key.
+//! Pure decisions on budgets, fair scheduling, degradation, rollouts and the form of API keys. Policy files for tool calls are in `rules`.
 //!
-//! Everything here is synchronous, keeps its state in ordered maps and knows neither clock nor chance, so that a
-//! resumed lead and a simulated one come to the same verdicts. The choice rejected was a budget actor that others ask
-//! over a mailbox: the lead is the journal's single writer anyway, and a second owner of the same sums could only differ.
+//! It has no clock or randomness, so a resumed lead and a simulated one decide alike. Budgets are not an actor, because the lead is
+//! already the journal's single writer, and a second owner of the sums could disagree with it.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod chunks;
 pub mod degrade;

@@ -1,4 +1,6 @@
 //! The store ports on `PostgreSQL`, through which several daemons form one cluster.
+//!
+//! It may depend on `contracts` and `store`.
 
 mod columns;
 pub mod control;

@@ -1,9 +1,9 @@
-//! Programs that agents, checks and tools are made of: started in a bundle's folder, held to what they may do, listened to,
-//! and ended with all that they started.
+//! Sandboxed processes for the programs of roles, checks and tools.
 //!
-//! Each runs in a process group of its own. Dropping it kills the group, and should this process itself be killed, the
-//! [keeper](keeper) does it in its place. On Linux, processes that have left the group are found a moment later by
-//! their [traces](traces).
+//! Each runs in its own process group, which is killed when its handle is dropped, or by the [keeper](keeper) if this process dies. On
+//! Linux, processes that have left the group are found by their [traces](traces).
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;

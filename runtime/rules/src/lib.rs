@@ -2,6 +2,8 @@
 //!
 //! A [`PolicyFile`] is parsed and checked once. A [`LivePolicy`] holds the operator's file and adds a bundle's on top. Nothing
 //! here does I/O or reads a clock, and every failure to evaluate a rule denies the call.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod case;
 mod condition;

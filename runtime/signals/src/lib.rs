@@ -1,9 +1,9 @@
-//! The knowledge algebra: what colonies of agents have learned, as facts that merge and readings of them.
+//! Learned facts, their merge rules, and the choices that are computed from them.
 //!
-//! Facts say who observed what, and only their origin writes them; merging them is exact. Decay, trust, caps, regime,
-//! state and ranking are readings: pure functions of the facts and the time. So two nodes may hold different opinions
-//! without diverging, and a wrong rule is mended by new code, not by repairing data. Nothing here does I/O, looks at a
-//! clock or draws a number that its caller did not give it.
+//! Only its origin writes a fact, and merging is exact. Decay, trust, state and ranking are pure functions of the facts and the time, so
+//! a wrong rule is fixed in code and needs no repair of data. The crate has no I/O, clock or randomness.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod base;
 pub mod beliefs;

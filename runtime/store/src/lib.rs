@@ -1,12 +1,10 @@
-//! Journals, blobs, tables for readers and the knowledge of nodes: what every engine has in common, and the engine on
-//! `SQLite`. Beside them lies what a daemon keeps: its small facts, and the documents and bundles that its callers have sent.
+//! Storage: the logic that all engines share, and the `SQLite` engine for journals, blobs, projections, knowledge and control data.
 //!
-//! It is cut so that each promise has one home. [`journal`] decides, without I/O, who may append and how
-//! frames are chained; the simulator runs the very same code. The writer thread makes appends durable in groups and
-//! stops for good at the first failed write. [`fold`] says, again without I/O, what people see of a journal; the
-//! projector writes its rows beside the journal, into a file that may be deleted at any time. Readers never wait for
-//! the writer. The way rejected was to update the tables within the append: it halves the rate and ties the format of
-//! what people see to the format of what must last.
+//! [`journal`] decides without I/O who may append and how frames are chained, and the simulator runs the same code. A writer thread
+//! commits appends in groups, and stops at the first failed write. [`fold`] computes the projections, which live in a separate file that
+//! may be deleted. Updating them within the append would halve the write rate, and tie their format to the journal's.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 mod archive;
 mod bundles;

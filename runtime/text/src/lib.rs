@@ -1,9 +1,9 @@
-//! One set of words for text: how bytes become characters, when two texts are the same words, what a word and a
-//! sentence are, and where in a text a quotation or a secret stands.
+//! Pure functions on text: encodings, normalization, words, sentences, quotation matching and redaction.
 //!
-//! Everything that compares text stands on this crate, so that a quotation that the search finds is one that the
-//! critic accepts. It holds pure functions alone: bytes and characters in, places out. Work that grows with a
-//! document is counted, and tests hold the counts to a straight line.
+//! All comparisons of text use this crate, so the critic accepts a quotation that the search has found. Tests check that its work grows
+//! linearly with a document.
+//!
+//! It may depend on `contracts`.
 
 pub mod encoding;
 pub mod exact;

@@ -1,10 +1,9 @@
-//! Input documents, the tools over them, and the tools that bundles bring.
+//! Input documents and tools.
 //!
-//! Two halves. [`inputs`] turns the folders and files of a job into documents, passages and quotations whose places are
-//! bytes of the files as they lie on disk. [`toolbox`] offers them to models as tools that check their arguments, cap
-//! their output and never fail the runtime. Neither writes anything, and neither follows a link. Beside its own, the
-//! toolbox carries out the tools of a job's bundle: programs, and pages that are read over HTTP. A job's
-//! workspace is a copy of its files in memory, which the toolbox lets agents change.
+//! [`inputs`] turns a job's files into documents and passages with byte offsets, and follows no links. [`toolbox`] runs the built-in tools
+//! and those of bundles, with checked arguments and limited output. A workspace is a copy of a job's files that its agents can edit.
+//!
+//! It may depend on `contracts`, `text`, `otp` and `endpoint`.
 
 pub mod inputs;
 pub mod metrics;

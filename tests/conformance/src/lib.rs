@@ -1,8 +1,8 @@
-//! What every engine of the store's port must do, as a suite that an engine runs on itself.
+//! The tests that every storage engine must pass.
 //!
-//! An engine hands over a way to make an empty store and a way to close and reopen one. Every case says in its name
-//! what holds; a case that fails panics with what it found. Cases use ids of their own, so an engine on a shared
-//! server may run them in one database.
+//! An engine provides a way to create an empty store and to reopen it. Each case uses its own IDs, so all can run in one database.
+//!
+//! It may depend on `contracts` and `store`, and only tests may depend on it.
 
 use std::sync::Arc;
 

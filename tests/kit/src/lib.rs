@@ -1,4 +1,6 @@
-//! What the tests share.
+//! Shared test code: mock servers, temporary directories and handles of the real program.
+//!
+//! It may depend on every crate below the daemon, and only tests may depend on it.
 
 mod acceptor;
 mod captured;

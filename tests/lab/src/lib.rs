@@ -1,8 +1,8 @@
-//! Worlds: experiments that show what the layer does, run on the very functions that production calls.
+//! Experiments and benchmarks that run the production code in seeded worlds of tasks, payoffs, faults and liars.
 //!
-//! A world is made from a seed: tasks, payoffs, faults and liars. Nodes in it hold real replicas, credit real runs,
-//! read real posteriors and gossip through the real merge. Each experiment reports its figures beside its baselines and
-//! its limit from the same run; none of them knows what it should find.
+//! Each experiment reports its figures beside baselines from the same run.
+//!
+//! It may depend on every crate below the daemon, and nothing depends on it.
 
 pub mod advisor;
 pub mod cards;
