@@ -170,7 +170,7 @@ impl Gate {
         role: &str,
         worker: &WorkerRun,
     ) -> Result<Option<Listener>, Box<Obstacle>> {
-        let Some(parts) = self.0.as_ref().filter(|parts| parts.workers.is_reachable()) else {
+        let Some(parts) = &self.0 else {
             return Ok(None);
         };
         let _noted =

@@ -16,6 +16,7 @@ mod gateway;
 mod guards;
 mod inputs;
 mod learning;
+mod library;
 mod main_job;
 mod manual;
 mod models;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
+use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
@@ -58,11 +59,18 @@ fn places(tenant: &TenantId, role: &str) -> RangeInclusive<Place> {
     (tenant.clone(), role.to_owned(), 0)..=(tenant.clone(), role.to_owned(), u64::MAX)
 }
 
+/// An agent in this process, as a function that serves the inbox of one task.
+pub type LocalAgent = Arc<dyn Fn(Arc<Inbox>) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// Such agents by their roles.
+pub type LocalAgents = BTreeMap<String, LocalAgent>;
+
 /// The queues of a node.
 pub struct WorkerQueues {
     state: Mutex<State>,
     clock: Arc<dyn Clock>,
-    is_reachable: bool,
+    /// The agents of a process that no worker can connect to; `None` in a daemon.
+    local: Option<LocalAgents>,
 }
 
 #[derive(Default)]
@@ -105,22 +113,18 @@ impl WorkerQueues {
         Self {
             state: Mutex::default(),
             clock,
-            is_reachable: true,
+            local: None,
         }
     }
 
-    /// Marks the queues of a process that no worker can connect to.
+    /// Gives tasks to these agents alone, in a process that no worker can connect to.
     #[must_use]
-    pub const fn unreachable(mut self) -> Self {
-        self.is_reachable = false;
+    pub fn with_only(mut self, agents: LocalAgents) -> Self {
+        self.local = Some(agents);
         self
     }
 
-    pub(super) const fn is_reachable(&self) -> bool {
-        self.is_reachable
-    }
-
-    /// Waits until a worker has leased a task.
+    /// Waits until a worker has leased a task; `None` if none can come.
     pub(super) async fn wait(&self, job_id: JobId, demand: Demand) -> Option<Listener> {
         struct Queued<'a>(&'a WorkerQueues, Place);
         impl Drop for Queued<'_> {
@@ -128,6 +132,12 @@ impl WorkerQueues {
                 self.0.lock().tasks.remove(&self.1);
                 metrics::turns_awaited("worker", -1.0);
             }
+        }
+        if let Some(agents) = &self.local {
+            return Some(Listener::of_agent(
+                &**agents.get(&demand.role)?,
+                Arc::clone(&self.clock),
+            ));
         }
         let (worker, leased) = oneshot::channel();
         let _queued = {

@@ -11,6 +11,7 @@ use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Process, Tol
 use anthill_endpoint::{CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 use super::{Inbox, lease_ended};
 
@@ -25,6 +26,8 @@ pub struct Listener {
     /// Moves the lines of a sandboxed program to and from the inbox, until the program ends.
     relay: BoxFuture<'static, Heard>,
     program: Option<Program>,
+    /// The task of an agent in this process, which ends with the listener.
+    agent: JoinSet<()>,
 }
 
 impl Listener {
@@ -34,6 +37,23 @@ impl Listener {
             inbox: Arc::new(Inbox::new(Some(lease_time), clock)),
             relay: Box::pin(pending()),
             program: None,
+            agent: JoinSet::new(),
+        }
+    }
+
+    /// Starts an agent of this process, which serves the inbox.
+    pub(crate) fn of_agent(
+        serve: impl FnOnce(Arc<Inbox>) -> BoxFuture<'static, ()>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let inbox = Arc::new(Inbox::new(None, clock));
+        let mut agent = JoinSet::new();
+        agent.spawn(serve(Arc::clone(&inbox)));
+        Self {
+            inbox,
+            relay: Box::pin(pending()),
+            program: None,
+            agent,
         }
     }
 
@@ -55,6 +75,7 @@ impl Listener {
             inbox,
             relay,
             program: Some(program),
+            agent: JoinSet::new(),
         }
     }
 
@@ -176,5 +197,6 @@ impl Process for Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         self.inbox.close(lease_ended("the task has stopped"));
+        self.agent.abort_all();
     }
 }

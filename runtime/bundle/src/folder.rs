@@ -21,11 +21,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use anthill_contracts::id::is_name;
-use anthill_contracts::job::bundle::{Bundle, UsualPlan};
+use anthill_contracts::job::bundle::{Bundle, JSON, UsualPlan};
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::mcp::McpServer;
 use anthill_contracts::ports::native::NativeNames;
 use anthill_contracts::ports::program::{Permits, Program, ProgramFiles};
+use anthill_contracts::ports::tool::OwnTool;
 use anthill_contracts::text_file;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -174,6 +175,11 @@ pub struct BashSettings {
 
 /// Reads a bundle.
 pub fn read(files: &Files, known: &Known) -> Reading {
+    read_with_tools(files, known, &BTreeMap::new())
+}
+
+/// Reads a bundle that also has these tools, unless its files define tools of the same names.
+pub fn read_with_tools(files: &Files, known: &Known, tools: &BTreeMap<String, OwnTool>) -> Reading {
     let mut reader = Reader {
         files,
         known,
@@ -185,6 +191,9 @@ pub fn read(files: &Files, known: &Known) -> Reading {
     };
     reader.programs();
     reader.contracts();
+    for (name, tool) in tools {
+        reader.add_tool(name, tool.clone(), JSON);
+    }
     reader.own_tools();
     reader.server_tools();
     reader.skills();

@@ -20,6 +20,7 @@ use anthill_daemon::services::jobs::{JobService, JobServiceArguments, recorded};
 use anthill_supervisors::node::Node;
 
 use crate::boot;
+use crate::builder::NodeBuilder;
 use crate::config::Config;
 use crate::console::Failure;
 use crate::own_node::OwnNode;
@@ -193,7 +194,7 @@ impl Workplace {
 
     /// Jobs of a node in this process.
     pub(crate) async fn own(config: &Config) -> Result<Self, UserError> {
-        let node = Box::new(OwnNode::start_for_command(config, boot::clock()).await?);
+        let node = Box::new(Box::pin(NodeBuilder::new(config).start()).await?);
         let service = JobService::new(JobServiceArguments {
             node: node.node.clone(),
             cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),

@@ -12,19 +12,20 @@ use anthill_contracts::job::bundle::Bundle;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::JobReads;
 use anthill_contracts::ports::knowledge::KnowledgeStore as _;
-use anthill_contracts::ports::store::{Close as _, Store};
+use anthill_contracts::ports::store::Store;
 use anthill_daemon::services::jobs::recorded;
-use anthill_store::{KnowledgeDb, SqliteStore};
+use anthill_store::{Engine, KnowledgeDb};
 use anthill_supervisors::node::{JobRun, Node, NodeArguments};
 use anthill_supervisors::watch::{JobEnd, JobUpdate};
 use futures::FutureExt as _;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::boot::{self, NodeDependencies};
-use crate::bundles;
+use crate::boot;
+use crate::builder::NodeBuilder;
 use crate::config::Config;
 use crate::console::Failure;
+use crate::own_node::OwnNode;
 use crate::signals::Signals;
 
 /// Exit code of a command that a signal has stopped.
@@ -42,7 +43,7 @@ pub(crate) fn needs_draft(bundle: &Bundle) -> bool {
 /// The node with its folder.
 pub(crate) struct EmbeddedNode {
     node: Node,
-    store: Arc<SqliteStore>,
+    store: Arc<dyn Engine>,
     knowledge: Arc<KnowledgeDb>,
     signals: Signals,
     stopping: JoinSet<()>,
@@ -59,26 +60,14 @@ impl EmbeddedNode {
         // Before anything else: once a process has listened for signals, they no longer end it by themselves.
         let signals = Signals::listen()?;
         let folder = tempfile::tempdir().map_err(|error| UserError::new(&codes::DATA_NOT_WRITABLE, error))?;
-        let clock = boot::clock();
-        // A downloaded model is cached in the real data directory.
-        let embedder = boot::embedder(config, boot::embeddings(config, Arc::clone(&clock))?).await?;
-        let real = config;
-        let mut config = config.clone();
-        config.data.dir = folder.path().join("data");
-        let store = boot::open_store(&config, Arc::clone(&clock))?;
-        let knowledge = boot::open_knowledge(&config)?;
-        let gate = crate::own_node::gate_of_trial(real, Arc::clone(&store) as _, Arc::clone(&clock)).await?;
-        let ground = NodeDependencies {
-            store: Arc::clone(&store) as _,
-            knowledge: Arc::clone(&knowledge) as _,
-            archive: None,
-            models: boot::models(&config, Arc::clone(&clock))?,
-            embedder,
-            clock,
-            bundles: bundles::ports(&config.data.dir),
-            gate,
-        };
-        let node = Node::start(wrap(boot::node_arguments(&config, ground)?)).await?;
+        let data_dir = folder.path().join("data");
+        let starting = NodeBuilder::new(config).trial_in(&data_dir).start_with(wrap);
+        let OwnNode {
+            node,
+            store,
+            knowledge,
+            ..
+        } = Box::pin(starting).await?;
         Ok(Self {
             node,
             store,

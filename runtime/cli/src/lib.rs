@@ -1,5 +1,39 @@
-//! The `anthill` command line: parses arguments, runs commands on the daemon's services, and prints results. It is the only
-//! crate that knows the terminal and the exit codes.
+//! Durable agents in a Rust program.
+//!
+//! ```
+//! use anthill::{Context, Runtime, Tool, Verdict};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+//! struct Refund {
+//!     order: u32,
+//! }
+//!
+//! #[tokio::main]
+//! async fn main() -> anthill::Result<()> {
+//!     let data_dir = tempfile::tempdir()?;
+//!     let runtime = Runtime::builder(data_dir.path())
+//!         .tool(Tool::write("refund", "Refunds an order.", |refund: Refund| async move {
+//!             Ok(format!("refunded order {}", refund.order))
+//!         }))
+//!         .agent("clerk", |context: Context, order: u32| async move {
+//!             context.tool::<String>("refund", Refund { order }).await
+//!         })
+//!         .start()
+//!         .await?;
+//!     let job = runtime.submit("clerk", 1002).await?;
+//!     while let Some(call) = job.next_approval().await? {
+//!         job.decide(&call, Verdict::Approve, "on-call").await?;
+//!     }
+//!     assert_eq!(job.output::<String>().await?, "refunded order 1002");
+//!     Ok(runtime.shutdown().await?)
+//! }
+//! ```
+//!
+//! A [`Runtime`] runs each [`Agent`] as a supervised actor. The calls that it makes through its [`Context`], to a model or a [`Tool`], are
+//! journaled under a budget and a policy, so a [`Job`] continues after a crash without paying or writing twice.
+//!
+//! The modules of this crate are the `anthill` command, which [`run`] starts. It may depend on every other crate, and is the only one that
+//! knows the terminal and the exit codes.
 
 pub mod bench;
 mod blocking;
@@ -25,10 +59,15 @@ mod unloaded_config;
 pub mod view;
 pub mod write_file;
 
+pub use anthill_contracts as contracts;
+pub use anthill_contracts::fault::UserError;
+pub use anthill_contracts::job::call::Verdict;
+pub use anthill_contracts::job::protocol::StepEffect;
+pub use anthill_daemon::library::{Agent, Builder, Context, Error, Job, NoEffect, Result, Runtime, Tool};
 pub use anthill_daemon::{
     boot, bundles, config, document, learning, metrics, open_files, own_output, telemetry, words,
 };
-use anthill_daemon::{notices, own_node, read_file, reload, results, services, signals};
+use anthill_daemon::{builder, notices, own_node, read_file, reload, results, services, signals};
 
 use std::ffi::OsString;
 use std::io::Write as _;
@@ -36,7 +75,6 @@ use std::panic::{self};
 use std::process::ExitCode;
 
 use anthill_contracts::codes;
-use anthill_contracts::fault::UserError;
 use anthill_contracts::ports::native::Natives;
 use clap::error::ErrorKind;
 

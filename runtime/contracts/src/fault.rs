@@ -77,7 +77,7 @@ static OF_MACHINE: [&Code; 11] = [
 ];
 
 /// An error for a person: a stable code, one line, and what to do about it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct UserError {
     /// The stable code, such as `AH0105`.
     pub code: &'static Code,
@@ -119,6 +119,13 @@ impl fmt::Display for UserError {
             "{}: {} (remedy: {})",
             self.code.id, self.message, self.code.remedy
         )
+    }
+}
+
+/// The same as its display, because a `main` that returns it prints this form.
+impl fmt::Debug for UserError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

@@ -17,6 +17,7 @@ use anthill_contracts::ports::policy::Policy;
 use anthill_contracts::ports::program::Programs;
 use anthill_contracts::ports::sources::{SourceError, SourcesRef};
 use anthill_contracts::ports::store::{Store, StoreError, TrailReport};
+use anthill_contracts::ports::tool::ToolFunctions;
 use anthill_formats::ChildExtractor;
 use anthill_knowledge::{Archive, node_number};
 use anthill_models::{Embeddings, KeyResolver, Registry};
@@ -189,21 +190,25 @@ pub struct NodeDependencies {
     pub gate: Gate,
 }
 
-/// Starts a node under a policy.
+/// Starts a node on stores that the caller has opened. [`NodeBuilder`](crate::builder::NodeBuilder) also applies holds and budgets.
 pub async fn node(
     config: &Config,
     ground: NodeDependencies,
     (policy, node_id): (Arc<dyn Policy>, NodeId),
     open_sources: Option<OpenSources>,
 ) -> Result<Node, UserError> {
-    let knowledge = Arc::clone(&ground.knowledge);
-    let arguments = arguments(config, ground, policy);
-    let started = Node::start(NodeArguments {
+    let arguments = arguments(config, ground, policy, ToolFunctions::new());
+    start(NodeArguments {
         node_id,
         open_sources: open_sources.unwrap_or(arguments.open_sources),
         ..arguments
     })
-    .await;
+    .await
+}
+
+pub(crate) async fn start(arguments: NodeArguments) -> Result<Node, UserError> {
+    let knowledge = Arc::clone(&arguments.knowledge);
+    let started = Node::start(arguments).await;
     if started.is_err() {
         check_knowledge(&*knowledge).await?;
     }
@@ -218,10 +223,15 @@ pub async fn check_knowledge(store: &dyn KnowledgeStore) -> Result<(), UserError
 
 /// Returns the arguments of a node under the configured policy.
 pub fn node_arguments(config: &Config, ground: NodeDependencies) -> Result<NodeArguments, UserError> {
-    Ok(arguments(config, ground, policy(config)?))
+    Ok(arguments(config, ground, policy(config)?, ToolFunctions::new()))
 }
 
-fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>) -> NodeArguments {
+pub(crate) fn arguments(
+    config: &Config,
+    ground: NodeDependencies,
+    policy: Arc<dyn Policy>,
+    functions: ToolFunctions,
+) -> NodeArguments {
     let NodeDependencies {
         store,
         knowledge,
@@ -238,6 +248,7 @@ fn arguments(config: &Config, ground: NodeDependencies, policy: Arc<dyn Policy>)
         programs: Arc::clone(&bundles.programs),
         vault: Arc::<Host>::clone(&host),
         mcp: Some(Arc::new(mcp)),
+        functions,
     };
     NodeArguments {
         node_id: new_node_id(&*clock),

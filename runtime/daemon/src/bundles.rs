@@ -20,7 +20,7 @@ use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::native::Natives;
 use anthill_contracts::ports::program::ProgramFiles;
-use anthill_contracts::ports::tool::{ToolSpec, Toolbox as _};
+use anthill_contracts::ports::tool::{OwnTool, ToolSpec, Toolbox as _};
 use anthill_contracts::{stored, text_file};
 use anthill_programs::Host;
 use anthill_store::BundleFolder;
@@ -266,7 +266,19 @@ pub fn open(path: &Path) -> Result<Arc<Roles>, UserError> {
     Ok(roles)
 }
 
-/// The same for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
+/// Reads a bundle that also has an application's tools, from these files or else from its directory.
+pub(crate) fn with_tools(
+    path: &Path,
+    files: Option<Files>,
+    tools: &BTreeMap<String, OwnTool>,
+) -> Result<(Bundle, ProgramFiles), UserError> {
+    let files = files.map_or_else(|| files_of(path), Ok)?;
+    let reading = checked(path, &files, folder::read_with_tools(&files, &known(), tools));
+    demand_flawless(&format!("the bundle `{}`", path.display()), &reading.flaws)?;
+    Ok((reading.bundle, reading.files))
+}
+
+/// The same as [`open`] for a caller that knows it by a name. What is wrong with the operator's files is told to the owner alone.
 pub(crate) fn open_for(caller: &Caller, (name, path): (&str, &Path)) -> Result<Arc<Roles>, UserError> {
     open(path).map_err(|problem| {
         if caller.is_owner {
@@ -335,7 +347,12 @@ pub fn agent_warnings(path: &Path, roles: &[&Arc<ReadyRole>]) -> Vec<Flaw> {
 }
 
 fn read_folder(path: &Path, files: &Files) -> Reading {
-    let mut reading = read_files(files, &known());
+    checked(path, files, folder::read(files, &known()))
+}
+
+/// Checks the plans of a directory's bundle, and names it after the directory if it has no manifest.
+fn checked(path: &Path, files: &Files, reading: Reading) -> Reading {
+    let mut reading = with_plan_flaws(reading);
     if !files.contains_key(MANIFEST) {
         reading.bundle.name = name_of(path);
     }
@@ -343,7 +360,10 @@ fn read_folder(path: &Path, files: &Files) -> Reading {
 }
 
 fn read_files(files: &Files, known: &Known) -> Reading {
-    let mut reading = folder::read(files, known);
+    with_plan_flaws(folder::read(files, known))
+}
+
+fn with_plan_flaws(mut reading: Reading) -> Reading {
     // Where a role or a plan could not be read, the job that names it is not to blame.
     if !reading.is_partial
         && let Ok(roles) = Roles::new(Arc::new(reading.bundle.clone()))

@@ -199,7 +199,7 @@ impl Config {
         self.telemetry.traces.apply_environment();
     }
 
-    fn check(&self) -> Result<(), UserError> {
+    pub(crate) fn check(&self) -> Result<(), UserError> {
         let refused = |message: String| Err(UserError::new(&codes::SPEC_VALUE, message));
         if self.data.dir.as_os_str().is_empty() {
             return refused("`data.dir` is empty: expected a directory".to_owned());

@@ -1,7 +1,9 @@
-//! The daemon: configuration, the wiring of stores, models, tools and node, the application services, and telemetry.
-//! It knows nothing of terminals or the command line.
+//! The composition root: configuration, the builder of a node, the Rust library, the application services and telemetry.
+//!
+//! It may depend on every crate except the command line, and knows nothing of terminals.
 
 pub mod boot;
+pub mod builder;
 pub mod bundles;
 mod certificate;
 pub mod config;
@@ -9,6 +11,7 @@ mod degrade;
 pub mod document;
 mod entropy;
 pub mod learning;
+pub mod library;
 mod manager;
 pub mod metrics;
 pub mod notices;

@@ -11,7 +11,7 @@ use anthill_actors::gate::levels::Levels;
 use anthill_actors::gate::models::AllowedModels;
 use anthill_actors::gate::turns::{TenantTurns, TurnLimits, Turns};
 use anthill_actors::gate::under_way::UnderWay;
-use anthill_actors::gate::workers::WorkerQueues;
+use anthill_actors::gate::workers::{LocalAgents, WorkerQueues};
 use anthill_actors::gate::{Gate, GateParts};
 use anthill_contracts::id::TenantId;
 use anthill_contracts::ports::clock::Clock;
@@ -69,10 +69,15 @@ impl Shares {
         }
     }
 
-    /// The shares of a command without a daemon, which only the holds and the tenants' limits bind.
-    pub(crate) fn of_command(config: &Config, store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
+    /// The shares of a command or an application, which only the holds and the tenants' limits bind.
+    pub(crate) fn of_command(
+        config: &Config,
+        store: Arc<dyn Store>,
+        clock: Arc<dyn Clock>,
+        agents: LocalAgents,
+    ) -> Self {
         Self {
-            workers: Arc::new(WorkerQueues::new(Arc::clone(&clock)).unreachable()),
+            workers: Arc::new(WorkerQueues::new(Arc::clone(&clock)).with_only(agents)),
             turns: Arc::new(Turns::new(TurnLimits::default(), Arc::clone(&clock))),
             disk: Arc::new(Disk::new(
                 DiskQuotas::default(),

@@ -101,13 +101,18 @@ impl Reader<'_> {
                         || of_copilot.is_some_and(|rest| rest == "*" || rest == call.tool)
                 }
                 ToolRun::SkillText(_) | ToolRun::SkillScript(_) => name.eq_ignore_ascii_case(SKILL),
-                ToolRun::Program(_) | ToolRun::Http(_) | ToolRun::ApplyPatch(_) => false,
+                ToolRun::Program(_)
+                | ToolRun::Http(_)
+                | ToolRun::ApplyPatch(_)
+                | ToolRun::Function { .. } => false,
             });
         tools.map(|(name, _)| name.clone()).collect()
     }
 
     pub(super) fn is_own_tool(&self, name: &str) -> bool {
-        self.files.contains_key(&format!("{TOOLS}/{name}.toml"))
+        let tool = self.reading.bundle.tools.get(name);
+        tool.is_some_and(|tool| matches!(tool.run, ToolRun::Function { .. }))
+            || self.files.contains_key(&format!("{TOOLS}/{name}.toml"))
     }
 
     /// Returns the tools that `tools` grants, before restrictions.

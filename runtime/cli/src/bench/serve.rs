@@ -8,7 +8,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anthill_actors::gate::Gate;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::spec::JobSpec;
@@ -25,7 +24,7 @@ use super::chat::ChatServer;
 use super::child::{Daemon, end_of, submit};
 use super::process::CpuTimes;
 use super::{BenchOptions, carry_out, demand_success, lay_out};
-use crate::boot;
+use crate::builder::NodeBuilder;
 use crate::config::{Config, Overrides};
 use crate::own_node::OwnNode;
 use jobs::{ServedAgents, ServedTasks};
@@ -139,7 +138,7 @@ impl Pair {
             ..Overrides::default()
         };
         let of_embedded = Config::load(Some(&config), overrides)?;
-        let embedded = OwnNode::start(&of_embedded, boot::clock(), |_| Gate::open()).await?;
+        let embedded = Box::pin(NodeBuilder::new(&of_embedded).start()).await?;
         Ok(Self {
             colony: daemon.colony()?,
             daemon,

@@ -307,6 +307,7 @@ fn implementation(run: &ToolRun) -> String {
         ToolRun::Http(http) => format!("{} {}", format!("{:?}", http.method).to_uppercase(), http.url),
         ToolRun::Mcp(call) => format!("MCP server `{}`", call.server.name),
         ToolRun::SkillText(_) | ToolRun::SkillScript(_) => "skills".to_owned(),
+        ToolRun::Function { .. } => "a Rust function".to_owned(),
         ToolRun::ApplyPatch(_) => "the workspace".to_owned(),
     }
 }

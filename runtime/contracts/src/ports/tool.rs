@@ -299,7 +299,18 @@ pub enum ToolRun {
     SkillScript(Program),
     /// Applies the patch of the job's workspace to this directory.
     ApplyPatch(PathBuf),
+    /// The function of the tool's name in the application that embeds anthill.
+    Function {
+        /// Its timeout, in seconds.
+        seconds_max: u32,
+    },
 }
+
+/// A tool that is a function. It gets a call's arguments and ID, and does not panic.
+pub type ToolFunction = Arc<dyn Fn(Value, ToolCallId) -> BoxFuture<'static, WriteOutcome> + Send + Sync>;
+
+/// The functions of an application, by the names of their tools.
+pub type ToolFunctions = BTreeMap<String, ToolFunction>;
 
 impl ToolRun {
     /// Returns the program that it starts.
@@ -310,7 +321,7 @@ impl ToolRun {
                 McpTransport::Stdio { program, .. } => Some(program),
                 McpTransport::Http { .. } => None,
             },
-            Self::Http(_) | Self::SkillText(_) | Self::ApplyPatch(_) => None,
+            Self::Http(_) | Self::SkillText(_) | Self::ApplyPatch(_) | Self::Function { .. } => None,
         }
     }
 }
@@ -375,6 +386,7 @@ impl OwnTool {
             ToolRun::Mcp(call) => call.server.seconds_max,
             ToolRun::SkillText(_) => 1,
             ToolRun::ApplyPatch(_) => 600,
+            ToolRun::Function { seconds_max } => *seconds_max,
             ToolRun::Http(page) => page.seconds_max,
         }
     }
@@ -383,7 +395,10 @@ impl OwnTool {
     pub fn reaches_network(&self) -> bool {
         match self.run.program() {
             Some(program) => !program.may.network.is_off(),
-            None => matches!(self.run, ToolRun::Http(_) | ToolRun::Mcp(_)),
+            None => matches!(
+                self.run,
+                ToolRun::Http(_) | ToolRun::Mcp(_) | ToolRun::Function { .. }
+            ),
         }
     }
 

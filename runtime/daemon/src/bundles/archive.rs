@@ -188,7 +188,9 @@ fn reach_of(run: &ToolRun) -> Option<&'static str> {
         url.is_ok_and(|url| url.domain().is_some())
     };
     match run {
-        ToolRun::Program(_) | ToolRun::SkillScript(_) | ToolRun::ApplyPatch(_) => Some("it runs a program"),
+        ToolRun::Program(_) | ToolRun::SkillScript(_) | ToolRun::ApplyPatch(_) | ToolRun::Function { .. } => {
+            Some("it runs a program")
+        }
         ToolRun::Mcp(McpCall { server, .. }) => match &server.transport {
             McpTransport::Stdio { .. } => Some("it runs a program"),
             _ if server.templates().any(|text| !variables::names(text).is_empty()) => {

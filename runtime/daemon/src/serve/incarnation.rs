@@ -42,10 +42,11 @@ use anthill_store::{NodeDirectory, SqliteStore};
 use rustix::process::geteuid;
 use tokio::time::sleep;
 
+use crate::builder::{DaemonParts, NodeBuilder, SharedStores};
 use crate::certificate::DaemonCertificate;
 use crate::config::{Config, LiveConfig};
 use crate::manager::Manager;
-use crate::own_node::{OwnNode, SharedStores};
+use crate::own_node::OwnNode;
 use crate::policy::LivePolicy;
 use crate::reload::Startup;
 use crate::reload::{Reloader, RuledParts, SharedSettings};
@@ -67,7 +68,6 @@ use crate::services::settings;
 use crate::services::triggers::Schedules;
 use crate::services::upkeep::UpkeepService;
 use crate::services::webhooks::Webhooks;
-use crate::shares::Shares;
 use crate::{bundles, degrade, learning};
 use anthill_contracts::secret::Vault;
 
@@ -239,17 +239,17 @@ impl Incarnation {
     ) -> Result<Self, UserError> {
         let mut ruled = ground.reloader.hold().await;
         let config = &ruled.config;
-        let mut shares = None;
-        let identity = (Arc::clone(&ground.policy) as _, cluster.node_id());
-        let stores = ground.shared_stores(config, patient);
-        let starting = OwnNode::start_under(identity, stores, config, Arc::clone(&ground.clock), |store| {
-            let made = Shares::new(config, Arc::clone(store) as _, Arc::clone(&ground.clock));
-            shares.insert(Arc::new(made)).gate(cluster.trust())
+        let builder = NodeBuilder::new(config).of_daemon(DaemonParts {
+            policy: Arc::clone(&ground.policy),
+            node_id: cluster.node_id(),
+            trust: cluster.trust(),
+            clock: Arc::clone(&ground.clock),
+            stores: ground.shared_stores(config, patient),
         });
-        let own = starting.await?;
+        let own = Box::pin(builder.start()).await?;
         let parts = RuledParts {
             jobs: jobs(ground, (config, &own), cluster),
-            shares: shares.expect("a node starts behind its gate"),
+            shares: own.shares.clone().expect("a daemon's node has a gate"),
             identities: ground.identities.clone(),
             policy: Arc::clone(&ground.policy),
             own,

@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::services::jobs::{JobService, JobServiceArguments};
-use anthill_actors::gate::Gate;
 use anthill_actors::gate::disk::Disk;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -39,7 +38,6 @@ use tracing::{info, warn};
 
 use crate::bundles::LAID_OUT;
 use crate::config::{Config, LiveConfig, ServeConfig};
-use crate::own_node::OwnNode;
 use crate::services::bundles::PushedBundles;
 use crate::services::cluster::Cluster;
 use crate::services::files::{Files, inputs};
@@ -576,7 +574,7 @@ pub async fn offline<T>(
         let path = dir.display().to_string();
         return Err(StoreError::NoData { path }.into());
     }
-    let own = OwnNode::start(config, boot::clock(), |_| Gate::open()).await?;
+    let own = Box::pin(crate::builder::NodeBuilder::new(config).start()).await?;
     let worked = async {
         let control = Arc::new(boot::open_control(dir)?);
         let serve = LiveConfig::new(config.serve.clone());

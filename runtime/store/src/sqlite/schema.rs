@@ -117,7 +117,7 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     -- Frames may have event format 9.
 ",
     "
-    -- Frames may have event format 10, and tools may have `once`, `repeatable`, `success` and `form`.
+    -- Frames may have event format 10, and tools may be functions or have `once`, `repeatable`, `success` and `form`.
 ",
 ];
 

@@ -11,10 +11,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::fault::AgentFailure;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::mcp::McpCall;
 use anthill_contracts::ports::program::{Programs, Variables};
 use anthill_contracts::ports::tool::{
-    McpClient, OwnTool, ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome,
+    McpClient, OwnTool, ToolCall, ToolContext, ToolFunctions, ToolOutput, ToolRun, WriteOutcome,
 };
 use anthill_contracts::secret::Vault;
 use jsonschema::Validator;
@@ -51,6 +52,8 @@ pub struct OwnToolPorts {
     pub vault: Arc<dyn Vault>,
     /// Calls the tools of MCP servers; `None` where there is no client.
     pub mcp: Option<Arc<dyn McpClient>>,
+    /// The tools that are functions.
+    pub functions: ToolFunctions,
 }
 
 /// Carries tools of bundles out.
@@ -128,6 +131,10 @@ impl OwnToolRunner {
                         }
                     }
                 }
+                ToolRun::Function { .. } => match self.call_function(context, call).await? {
+                    WriteOutcome::Done(text) if text.len() > RESULT_BYTES_MAX => Err(too_long()),
+                    outcome => read_from(outcome),
+                },
                 ToolRun::ApplyPatch(_) => Err(ToolOutput::failure("it only writes")),
                 ToolRun::SkillText(texts) => skills::read(texts, args),
                 ToolRun::SkillScript(shell) => skills::run(&self.ports.programs, shell, context, args).await,
@@ -178,6 +185,27 @@ impl OwnToolRunner {
             WriteOutcome::Unknown(text) => WriteOutcome::Unknown(beginning_of_failure(&text)),
             outcome => outcome,
         }
+    }
+
+    /// Calls a function of the application. An error means that this process does not have it.
+    async fn call_function(
+        &self,
+        context: &ToolContext,
+        call: &ToolCall,
+    ) -> Result<WriteOutcome, ToolOutput> {
+        let function = self.ports.functions.get(&call.tool).ok_or_else(|| {
+            ToolOutput::not_begun(AgentFailure {
+                reason: ReasonCode::ProgramFailed,
+                detail: "it is a Rust function that this process lacks: resume the job in its application"
+                    .to_owned(),
+                concerns_job: true,
+            })
+        })?;
+        Ok(match function(call.args.clone(), context.call_id).await {
+            WriteOutcome::NoEffect(text) => WriteOutcome::NoEffect(beginning_of_failure(&text)),
+            WriteOutcome::Unknown(text) => WriteOutcome::Unknown(beginning_of_failure(&text)),
+            outcome => outcome,
+        })
     }
 
     fn check_arguments(&self, tool: &OwnTool, args: &Value) -> Result<(), ToolOutput> {

@@ -87,7 +87,7 @@ impl Given {
         match run {
             ToolRun::Program(program) | ToolRun::SkillScript(program) => Self::of_program(to, program),
             ToolRun::Mcp(call) => Self::of_server(&call.server),
-            ToolRun::SkillText(_) | ToolRun::ApplyPatch(_) => Self {
+            ToolRun::SkillText(_) | ToolRun::ApplyPatch(_) | ToolRun::Function { .. } => Self {
                 to,
                 ..Self::default()
             },

@@ -116,6 +116,7 @@ async fn output_of((run, args): (ToolRun, &Value), result: Option<Value>, needs_
     };
     let ports = OwnToolPorts {
         mcp: None,
+        functions: BTreeMap::new(),
         programs: Arc::new(Scripts),
         vault: Arc::new(Empty),
     };

@@ -110,6 +110,14 @@ impl Write<'_> {
                 WriteOutcome::Blocked(failure) => return Err(ToolOutput::not_begun(failure)),
                 outcome => outcome,
             },
+            ToolRun::Function { seconds_max } => {
+                let calling = self.runner.call_function(self.context, self.call);
+                match self.limited(*seconds_max, calling).await {
+                    Ok(Ok(WriteOutcome::Done(text))) => WriteOutcome::Done(shortened(&text)),
+                    Ok(outcome) => outcome?,
+                    Err(timeout) => WriteOutcome::Unknown(timeout.text),
+                }
+            }
             ToolRun::ApplyPatch(directory) => self.apply(directory.clone()).await?,
             ToolRun::SkillText(_) | ToolRun::SkillScript(_) => {
                 return Err(ToolOutput::failure("it does not write"));

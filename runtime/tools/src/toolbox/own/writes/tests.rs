@@ -130,6 +130,7 @@ impl Rig {
         };
         let ports = OwnToolPorts {
             mcp: None,
+            functions: BTreeMap::new(),
             programs: Arc::new(Machine),
             vault: Arc::new(Machine),
         };

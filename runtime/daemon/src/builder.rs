@@ -1,0 +1,234 @@
+//! The one way to start a node: for a command, a trial, a daemon or an application.
+
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+
+use anthill_actors::gate::Gate;
+use anthill_actors::gate::lease::Trust;
+use anthill_actors::gate::workers::LocalAgents;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::NodeId;
+use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::control::ControlStore;
+use anthill_contracts::ports::knowledge::FactArchive;
+use anthill_contracts::ports::operations::Hold;
+use anthill_contracts::ports::tool::ToolFunctions;
+use anthill_rules::LivePolicy;
+use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
+use anthill_supervisors::node::{BundlePorts, NodeArguments, OpenSources};
+
+use crate::boot::{self, NodeDependencies};
+use crate::config::Config;
+use crate::own_node::OwnNode;
+use crate::services::fleet::enroll;
+use crate::services::holds;
+use crate::services::traces::Traces;
+use crate::shares::Shares;
+use crate::{bundles, policy};
+
+/// The stores of a node in a cluster.
+pub(crate) struct SharedStores {
+    /// The journals for requests, which fail during an outage.
+    pub(crate) prompt: Arc<dyn Engine>,
+    /// The journals for jobs, which wait for the end of an outage.
+    pub(crate) patient: Arc<dyn Engine>,
+    /// The control rows.
+    pub(crate) control: Arc<dyn ControlStore>,
+    /// Opens the inputs of jobs by their names.
+    pub(crate) open_sources: OpenSources,
+    /// The facts of all nodes, which wait for the end of an outage.
+    pub(crate) facts: Arc<dyn FactArchive>,
+}
+
+/// The parts of a node that its daemon provides. The daemon also loads its holds and accounts.
+pub(crate) struct DaemonParts {
+    pub(crate) policy: Arc<LivePolicy>,
+    pub(crate) node_id: NodeId,
+    pub(crate) trust: Trust,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// `None` outside a cluster.
+    pub(crate) stores: Option<SharedStores>,
+}
+
+/// Starts a node on the caller's tokio runtime. By default it runs a command's jobs, under the holds of its data directory and
+/// the limits of its configuration.
+pub struct NodeBuilder<'a> {
+    config: &'a Config,
+    trial_dir: Option<&'a Path>,
+    daemon: Option<DaemonParts>,
+    agents: LocalAgents,
+    functions: ToolFunctions,
+}
+
+/// The stores of a node.
+struct Stores {
+    prompt: Arc<dyn Engine>,
+    of_jobs: Arc<dyn Engine>,
+    local: Option<Arc<SqliteStore>>,
+    knowledge: Arc<KnowledgeDb>,
+}
+
+impl<'a> NodeBuilder<'a> {
+    /// Prepares the node of a configuration.
+    pub fn new(config: &'a Config) -> Self {
+        Self {
+            config,
+            trial_dir: None,
+            daemon: None,
+            agents: LocalAgents::new(),
+            functions: ToolFunctions::new(),
+        }
+    }
+
+    /// Stores the jobs and lessons in a temporary directory, and exports no traces. Holds, prices and downloaded models still
+    /// come from the configured directory.
+    #[must_use]
+    pub const fn trial_in(mut self, dir: &'a Path) -> Self {
+        self.trial_dir = Some(dir);
+        self
+    }
+
+    pub(crate) fn of_daemon(mut self, parts: DaemonParts) -> Self {
+        self.daemon = Some(parts);
+        self
+    }
+
+    pub(crate) fn with_rust(mut self, agents: LocalAgents, functions: ToolFunctions) -> Self {
+        self.agents = agents;
+        self.functions = functions;
+        self
+    }
+
+    /// Opens the stores for this node alone, and starts it.
+    pub async fn start(self) -> Result<OwnNode, UserError> {
+        self.start_with(|arguments| arguments).await
+    }
+
+    /// Starts the node with other ports, for example to record its calls or to inject faults.
+    pub async fn start_with(
+        self,
+        wrap: impl FnOnce(NodeArguments) -> NodeArguments,
+    ) -> Result<OwnNode, UserError> {
+        let real = self.config;
+        let mut config = real.clone();
+        config.data.dir = self.trial_dir.unwrap_or(&real.data.dir).to_owned();
+        let is_daemon = self.daemon.is_some();
+        let parts = self.daemon.map_or_else(|| parts_of_command(real), Ok)?;
+        let clock = parts.clock;
+        // Before any database is migrated.
+        boot::check_formats(&config)?;
+        let holds = if is_daemon {
+            Vec::new()
+        } else {
+            stored_holds(real).await?
+        };
+        let models = boot::models(real, Arc::clone(&clock))?;
+        let embeddings = boot::embeddings(real, Arc::clone(&clock))?;
+        let embedder = boot::embedder(real, embeddings.clone()).await?;
+        let shared = parts.stores.as_ref();
+        let stores = open_stores(&config, shared, &clock)?;
+        let control = shared.map(|shared| Arc::clone(&shared.control));
+        let traces = match self.trial_dir {
+            None => Traces::start(&config, Arc::clone(&stores.of_jobs), control, &clock)?,
+            Some(_) => None,
+        };
+        let enrolled = match shared {
+            Some(shared) => {
+                let cluster = (&*shared.control, Arc::clone(&shared.facts));
+                Some(enroll(&config, &*stores.knowledge, cluster, &clock).await?)
+            }
+            None => None,
+        };
+        let (enrollment, archive) = enrolled.unzip();
+        let store = Arc::clone(&stores.of_jobs) as _;
+        let is_bound = !holds.is_empty() || policy::limits_tenants(real) || !self.agents.is_empty();
+        let shares = if is_daemon {
+            Some(Shares::new(&config, store, Arc::clone(&clock)))
+        } else {
+            is_bound.then(|| Shares::of_command(&config, store, Arc::clone(&clock), self.agents))
+        };
+        if let Some(shares) = shares.as_ref().filter(|_| !is_daemon) {
+            holds.into_iter().for_each(|hold| _ = shares.holds.set(hold));
+            shares.switch_drafts_of(&parts.policy);
+            shares.accounts.open().await?;
+        }
+        let programs = Arc::new(bundles::host(&config.data.dir));
+        let dependencies = NodeDependencies {
+            store: Arc::clone(&stores.of_jobs) as _,
+            knowledge: Arc::clone(&stores.knowledge) as _,
+            archive,
+            models: Arc::clone(&models),
+            embedder,
+            clock: Arc::clone(&clock),
+            bundles: BundlePorts {
+                programs: Arc::clone(&programs) as _,
+                ..bundles::ports(&config.data.dir)
+            },
+            gate: shares
+                .as_ref()
+                .map_or_else(Gate::open, |shares| shares.gate(parts.trust)),
+        };
+        let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions);
+        arguments.node_id = parts.node_id;
+        if let Some(shared) = parts.stores {
+            arguments.open_sources = shared.open_sources;
+        }
+        Ok(OwnNode {
+            node: boot::start(wrap(arguments)).await?,
+            store: stores.prompt,
+            local: stores.local,
+            knowledge: stores.knowledge,
+            shares: shares.map(Arc::new),
+            enrollment,
+            models,
+            embeddings,
+            programs,
+            clock,
+            traces,
+        })
+    }
+}
+
+fn parts_of_command(config: &Config) -> Result<DaemonParts, UserError> {
+    let clock = boot::clock();
+    Ok(DaemonParts {
+        policy: boot::policy(config)?,
+        node_id: boot::new_node_id(&*clock),
+        trust: Trust::default(),
+        clock,
+        stores: None,
+    })
+}
+
+/// Opens the journal and the knowledge at the same time, because both wait for the disk if their files are new.
+fn open_stores(
+    config: &Config,
+    shared: Option<&SharedStores>,
+    clock: &Arc<dyn Clock>,
+) -> Result<Stores, UserError> {
+    thread::scope(|scope| {
+        let knowledge = scope.spawn(|| boot::open_knowledge(config));
+        let (prompt, of_jobs, local) = if let Some(shared) = shared {
+            (Arc::clone(&shared.prompt), Arc::clone(&shared.patient), None)
+        } else {
+            let local = boot::open_store(config, Arc::clone(clock))?;
+            (Arc::clone(&local) as _, Arc::clone(&local) as _, Some(local))
+        };
+        Ok(Stores {
+            prompt,
+            of_jobs,
+            local,
+            knowledge: knowledge.join().unwrap_or_else(|panic| resume_unwind(panic))?,
+        })
+    })
+}
+
+/// Returns the holds that a daemon has stored in its data directory.
+async fn stored_holds(config: &Config) -> Result<Vec<Hold>, UserError> {
+    match ControlDb::open_read_only(&config.data.dir)? {
+        Some(control) => Ok(holds::stored_holds(&control).await?),
+        None => Ok(Vec::new()),
+    }
+}

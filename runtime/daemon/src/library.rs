@@ -1,0 +1,260 @@
+//! anthill inside a Rust application: a node that runs the application's agents and tools, and resumes its own jobs.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anthill_actors::gate::workers::{LocalAgent, LocalAgents};
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, ModelName, is_name};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::ports::colony::{Admission, JobControl, JobReads, Submission};
+use anthill_contracts::ports::identity::Caller;
+use anthill_contracts::ports::model::Models;
+use anthill_contracts::ports::tool::ToolFunctions;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::builder::NodeBuilder;
+use crate::config::Config;
+use crate::own_node::OwnNode;
+use crate::services::cluster::Cluster;
+use crate::services::jobs::{JobService, JobServiceArguments};
+use crate::{boot, policy};
+
+mod agent;
+mod bundles;
+mod context;
+mod job;
+mod outcome;
+mod tool;
+
+pub use agent::Agent;
+pub use context::Context;
+pub use job::Job;
+pub use outcome::{Error, NoEffect, Result};
+pub use tool::Tool;
+
+/// The submitter of an application's jobs.
+const SUBMITTER: &str = "application";
+
+/// Most characters of an input that become its job's goal, by which lessons are found.
+const GOAL_CHARS_MAX: usize = 4000;
+
+/// A node in this process, with its own data directory. Call [`Self::shutdown`] to release that.
+pub struct Runtime {
+    node: OwnNode,
+    jobs: JobService,
+    agents: Vec<String>,
+    model: Option<ModelName>,
+    drain: Duration,
+}
+
+/// The parts of a [`Runtime`].
+#[must_use]
+pub struct Builder {
+    data_dir: PathBuf,
+    config: Config,
+    model: Option<String>,
+    models: Option<Arc<dyn Models>>,
+    agents: Vec<(String, LocalAgent)>,
+    tools: Vec<Tool>,
+}
+
+impl Builder {
+    /// Uses this configuration for providers, policy, knowledge and limits. Its `data.dir` is ignored.
+    pub fn config(mut self, config: Config) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Sets the model of the jobs that [`Runtime::submit`] starts, such as `openai/gpt-5`.
+    pub fn model(mut self, name: &str) -> Self {
+        self.model = Some(name.to_owned());
+        self
+    }
+
+    /// Replaces the configured model providers with your own.
+    pub fn providers(mut self, models: Arc<dyn Models>) -> Self {
+        self.models = Some(models);
+        self
+    }
+
+    /// Adds an agent. It also runs the roles of this name that a bundle assigns to a worker.
+    pub fn agent<Input: DeserializeOwned + Send + 'static>(
+        mut self,
+        name: &str,
+        agent: impl Agent<Input>,
+    ) -> Self {
+        self.agents.push((name.to_owned(), agent::erased(agent)));
+        self
+    }
+
+    /// Adds a tool for all Rust agents, and for the roles of bundles that list it.
+    pub fn tool(mut self, tool: Tool) -> Self {
+        self.tools.push(tool);
+        self
+    }
+
+    /// Opens the data directory, and resumes the jobs that were running in it.
+    pub async fn start(self) -> Result<Runtime, UserError> {
+        let mut config = self.config;
+        config.data.dir = self.data_dir;
+        config.check()?;
+        if config.cluster.store.is_some() {
+            return Err(invalid(
+                "an application cannot join a cluster: remove `cluster.store`",
+            ));
+        }
+        let model = self.model.map(|name| name.parse().map_err(invalid)).transpose()?;
+        let mut agents = LocalAgents::new();
+        for (name, agent) in self.agents {
+            if !is_name(&name) || agents.insert(name.clone(), agent).is_some() {
+                let expected = "a unique name of 1 to 63 of a-z, 0-9, - and _";
+                return Err(invalid(format!("invalid agent `{name}`: expected {expected}")));
+            }
+        }
+        let mut functions = ToolFunctions::new();
+        let mut tools = BTreeMap::new();
+        for tool in self.tools {
+            tool.check(&functions).map_err(invalid)?;
+            functions.insert(tool.name.clone(), tool.function);
+            tools.insert(tool.name, tool.definition);
+        }
+        let names: Vec<String> = agents.keys().cloned().collect();
+        let open = bundles::opener(&names, tools)?;
+        let starting = NodeBuilder::new(&config)
+            .with_rust(agents, functions)
+            .start_with(|mut arguments| {
+                arguments.bundles.open = open;
+                arguments.models = self.models.unwrap_or(arguments.models);
+                arguments
+            });
+        let node = Box::pin(starting).await?;
+        match open_jobs(&config, &node).await {
+            Ok(jobs) => Ok(Runtime {
+                node,
+                jobs,
+                agents: names,
+                model,
+                drain: config.serve.drain.duration(),
+            }),
+            Err(problem) => {
+                // The first problem is the one to report.
+                let _ = node.close().await;
+                Err(problem)
+            }
+        }
+    }
+}
+
+impl Runtime {
+    /// Prepares a runtime that stores its jobs and lessons in this directory.
+    pub fn builder(data_dir: impl Into<PathBuf>) -> Builder {
+        Builder {
+            data_dir: data_dir.into(),
+            config: Config::default(),
+            model: None,
+            models: None,
+            agents: Vec::new(),
+            tools: Vec::new(),
+        }
+    }
+
+    /// Starts a job that runs an agent on an input. Returns when the job is durable.
+    pub async fn submit(&self, agent: &str, input: impl Serialize) -> Result<Job, UserError> {
+        self.submit_with(agent, input, |_| {}).await
+    }
+
+    /// Like [`Self::submit`], after `change` has set a budget, another field of the job, or an idempotency `key`.
+    pub async fn submit_with(
+        &self,
+        agent: &str,
+        input: impl Serialize,
+        change: impl FnOnce(&mut Submission),
+    ) -> Result<Job, UserError> {
+        if !self.agents.iter().any(|name| name == agent) {
+            let known = self.agents.join(", ");
+            return Err(invalid(format!(
+                "unknown agent `{agent}`; the runtime has: [{known}]"
+            )));
+        }
+        let input = serde_json::to_value(input).map_err(invalid)?;
+        let goal = match &input {
+            Value::String(text) if !text.trim().is_empty() => text.clone(),
+            other => other.to_string(),
+        };
+        let mut spec: JobSpec = serde_json::from_value(json!({
+            "name": agent,
+            "goal": goal.chars().take(GOAL_CHARS_MAX).collect::<String>(),
+            "bundle": bundles::path_of(agent),
+            "params": { agent::INPUT: input },
+        }))
+        .map_err(invalid)?;
+        let default_model = spec.model.clone();
+        spec.model = self.model.clone().unwrap_or(spec.model);
+        let mut submission = Submission { spec, key: None };
+        change(&mut submission);
+        if submission.spec.model == default_model {
+            // The default model only extracts sentences, so its response to a prompt would be wrong without an error.
+            submission
+                .spec
+                .params
+                .insert(context::NO_MODEL.to_owned(), true.into());
+        }
+        Ok(self.job(self.control().submit(submission).await?))
+    }
+
+    /// Returns a job by its ID, which may be from an earlier process.
+    pub fn job(&self, job_id: JobId) -> Job {
+        Job::new(job_id, self.jobs.clone())
+    }
+
+    /// Returns all reads of jobs, such as lists, steps and the effect ledger.
+    pub fn reads(&self) -> Arc<dyn JobReads> {
+        self.jobs.reads(&Caller::owner())
+    }
+
+    /// Returns all operations on jobs, such as to submit one for a bundle, to resolve a write in doubt or to give a verdict.
+    pub fn control(&self) -> Arc<dyn JobControl> {
+        self.jobs.control(&Caller::owner())
+    }
+
+    /// Lets calls in flight finish for up to `serve.drain`, pauses the jobs until the next start, and releases the data directory.
+    pub async fn shutdown(self) -> Result<(), UserError> {
+        self.jobs.drain(self.drain).await;
+        self.node.close().await
+    }
+}
+
+async fn open_jobs(config: &Config, node: &OwnNode) -> Result<JobService, UserError> {
+    policy::mark(config)?;
+    let jobs = JobService::new(JobServiceArguments {
+        node: node.node.clone(),
+        cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),
+        store: Arc::clone(&node.store) as _,
+        control: Some(Arc::new(boot::open_control(&config.data.dir)?)),
+        admission: Arc::new(OfApplication),
+        clock: Arc::clone(&node.clock),
+        jobs_max: config.serve.jobs_max,
+    });
+    jobs.open().await?;
+    Ok(jobs)
+}
+
+/// Admits every job, with a submitter so that it is resumed after a restart.
+struct OfApplication;
+
+impl Admission for OfApplication {
+    fn admit(&self, _: &Caller, mut spec: JobSpec) -> Result<JobSpec, UserError> {
+        spec.submitter = Some(SUBMITTER.to_owned());
+        Ok(spec)
+    }
+}
+
+fn invalid(problem: impl std::fmt::Display) -> UserError {
+    UserError::new(&codes::SPEC_VALUE, problem)
+}

@@ -1,0 +1,100 @@
+//! Agents that are async functions. To its actor such an agent is a worker, so replay, budgets and policy have one implementation.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
+use anthill_actors::gate::workers::LocalAgent;
+use anthill_actors::inbox::Inbox;
+use anthill_contracts::job::protocol::{Answer, Begin, Failure, Line, Word};
+use futures::FutureExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::bundles::NODE;
+use super::context::Context;
+use super::outcome::{self, OUTPUT, Result};
+
+/// The parameter of a job that holds its agent's input.
+pub(super) const INPUT: &str = "input";
+
+/// An agent in Rust. Every function or closure `async fn(Context, Input) -> Result<Output>` is one.
+///
+/// It starts again from the top after a crash, a panic or an approval, and its earlier calls of the [`Context`] are then replayed. So
+/// it must make the same calls each time: get the time, random values and outside data in a step or a tool. An error fails its task.
+pub trait Agent<Input>: Send + Sync + 'static {
+    /// Its result.
+    type Output: Serialize;
+
+    /// Runs one task.
+    fn run(&self, context: Context, input: Input) -> impl Future<Output = Result<Self::Output>> + Send;
+}
+
+impl<Input, Output, Function, Running> Agent<Input> for Function
+where
+    Output: Serialize,
+    Function: Fn(Context, Input) -> Running + Send + Sync + 'static,
+    Running: Future<Output = Result<Output>> + Send,
+{
+    type Output = Output;
+
+    fn run(&self, context: Context, input: Input) -> impl Future<Output = Result<Output>> + Send {
+        self(context, input)
+    }
+}
+
+/// Returns an agent as the function that serves an inbox.
+pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent<Input>) -> LocalAgent {
+    let agent = Arc::new(agent);
+    Arc::new(move |inbox: Arc<Inbox>| {
+        let agent = Arc::clone(&agent);
+        Box::pin(async move {
+            let first = inbox.begin().wait().await.clone();
+            let Ok(Some(Line::Begin(begin))) = first.as_ref().map(Option::as_deref) else {
+                return;
+            };
+            let context = Context::new(inbox, Begin::clone(begin));
+            let running = async {
+                let input = serde_json::from_value(input_of(begin))
+                    .map_err(|error| format!("invalid input: {error}"))?;
+                let output = serde_json::to_value(agent.run(context.clone(), input).await?)?;
+                Ok(if begin.task.node == NODE {
+                    json!({ OUTPUT: output })
+                } else {
+                    output
+                })
+            };
+            let outcome = AssertUnwindSafe(running).catch_unwind().await;
+            end(&context, outcome.map_err(|panic| outcome::of_panic(&*panic))).await;
+        })
+    })
+}
+
+/// Returns an agent's input: its item, document or predecessors' outputs, or else the job's parameter `input` or its goal.
+fn input_of(begin: &Begin) -> Value {
+    let of_job = begin.task.params.get(INPUT);
+    match begin.input["kind"].as_str() {
+        Some("item") => begin.input["items"][0].clone(),
+        Some("document") => begin.input["passages"].clone(),
+        Some("outputs") => begin.input["outputs"].clone(),
+        _ => of_job.cloned().unwrap_or_else(|| begin.task.goal.as_str().into()),
+    }
+}
+
+/// Ends a task with its agent's output or error. After a panic, the agent's actor fails and its supervisor restarts it.
+async fn end(context: &Context, outcome: Result<Result<Value>, String>) {
+    let again = outcome.is_err();
+    let message = match outcome {
+        Ok(Ok(output)) => match context.send(&Word::Finish(output)).await {
+            Ok(Answer::Rejected(flaws)) => {
+                let flaws: Vec<String> = flaws.into_iter().map(|flaw| flaw.detail).collect();
+                format!("its output was rejected: {}", flaws.join("; "))
+            }
+            Ok(_) => return,
+            Err(error) => outcome::message(&error),
+        },
+        Ok(Err(error)) => outcome::message(&error),
+        Err(message) => message,
+    };
+    context.notify(&Word::Fail(Failure { again, message }));
+}

@@ -1,0 +1,53 @@
+//! The bundles of an application: one for each of its agents, and its directories. All of them have its tools.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anthill_bundle::folder::{Files, MANIFEST};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::tool::OwnTool;
+use anthill_supervisors::node::OpenBundle;
+use serde_json::json;
+
+use crate::bundles;
+
+/// The node of the plan of an agent's bundle.
+pub(super) const NODE: &str = "rust-agent";
+
+/// Returns the path that stands for an agent's bundle. It cannot exist.
+pub(super) fn path_of(agent: &str) -> PathBuf {
+    Path::new("/dev/null/agents").join(agent)
+}
+
+/// Returns the function by which a node opens these bundles.
+pub(super) fn opener(agents: &[String], tools: BTreeMap<String, OwnTool>) -> Result<OpenBundle, UserError> {
+    let mut own = BTreeMap::new();
+    for agent in agents {
+        let path = path_of(agent);
+        let bundle = bundles::with_tools(&path, Some(files_of(agent, &tools)), &tools)?;
+        own.insert(path, bundle);
+    }
+    Ok(Arc::new(move |path| match own.get(path) {
+        Some(bundle) => Ok(bundle.clone()),
+        None => bundles::with_tools(path, None, &tools),
+    }))
+}
+
+fn files_of(agent: &str, tools: &BTreeMap<String, OwnTool>) -> Files {
+    // JSON is YAML.
+    let front = json!({
+        "description": "Runs in the application.",
+        "tools": Vec::from_iter(tools.keys()),
+        "anthill": { "run": { "worker": {} }, "input": "none", "output": "json" },
+    });
+    let plan = format!("[[nodes]]\nid = \"{NODE}\"\nkind = \"agent\"\nrole = \"{agent}\"\n");
+    Files::from([
+        (MANIFEST.to_owned(), format!("name = \"{agent}\"\n").into_bytes()),
+        (
+            format!("roles/{agent}.md"),
+            format!("---\n{front}\n---\n").into_bytes(),
+        ),
+        ("plans/default.toml".to_owned(), plan.into_bytes()),
+    ])
+}

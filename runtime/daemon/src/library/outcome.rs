@@ -1,0 +1,62 @@
+//! The errors of Rust agents and tools, and what they say about a write.
+
+use std::any::Any;
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+
+use futures::FutureExt as _;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The only field of the output of an agent's own job. Without it, a string would be stored as trimmed text.
+pub(super) const OUTPUT: &str = "agent_output";
+
+/// Any error of an agent, a tool or a step.
+pub type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The result of an agent, a tool or a step.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// The error of a call that has certainly changed nothing. Any other error of a write leaves it in doubt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NoEffect(pub String);
+
+impl fmt::Display for NoEffect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for NoEffect {}
+
+/// Runs the work of a tool or a step, and returns its result as JSON. A panic is an error.
+pub(super) async fn encoded<T: Serialize>(work: impl Future<Output = Result<T>>) -> Result<String> {
+    let result = AssertUnwindSafe(work).catch_unwind().await;
+    Ok(serde_json::to_string(
+        &result.map_err(|panic| of_panic(&*panic))??,
+    )?)
+}
+
+/// Decodes a result, which is JSON or else plain text.
+pub(super) fn decoded<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
+    serde_json::from_str(text).or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
+}
+
+/// Returns the message of a panic.
+pub(super) fn of_panic(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    format!("it panicked: {}", text.unwrap_or("no message"))
+}
+
+/// Returns the message of an error with those of its causes.
+pub(super) fn message(error: &Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| cause.source()) {
+        let cause = cause.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}

@@ -1,0 +1,320 @@
+//! Inputs, outputs, model calls and restarts of Rust agents.
+
+use std::time::Duration;
+
+use anthill::contracts::job::run::JobUpdate;
+use anthill::contracts::ports::colony::Submission;
+use anthill::{Agent, Context, Result, Runtime, StepEffect, Tool};
+use anthill_kit::model_server::{ModelServer, ToolAsk};
+use futures::TryStreamExt as _;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::{Order, Shop, builder, failure, submitted};
+use crate::cli::workplace;
+
+struct Prefix(&'static str);
+
+impl Agent<String> for Prefix {
+    type Output = String;
+
+    async fn run(&self, _: Context, input: String) -> Result<String> {
+        Ok(format!("{}{input}", self.0))
+    }
+}
+
+#[tokio::test]
+async fn two_runtimes_in_one_process_have_their_own_agents() {
+    let places = [workplace(), workplace()];
+    let mut runtimes = Vec::new();
+    for (place, prefix) in places.iter().zip(["a ", "b "]) {
+        runtimes.push(
+            builder(place, None)
+                .agent("mark", Prefix(prefix))
+                .start()
+                .await
+                .expect("it starts"),
+        );
+    }
+    let held = builder(&places[0], None).start().await.err();
+    assert_eq!(held.map(|error| error.code.id), Some("AH0201"));
+    for (runtime, expected) in runtimes.into_iter().zip(["a x", "b x"]) {
+        let job = submitted(&runtime, "mark", "x").await;
+        assert_eq!(job.output().await, Ok(expected.to_owned()));
+        let updates: Vec<_> = job
+            .events()
+            .await
+            .expect("a stream")
+            .try_collect()
+            .await
+            .expect("events");
+        assert!(matches!(
+            updates[..],
+            [JobUpdate::Events(_), .., JobUpdate::Ended(_)]
+        ));
+        runtime.shutdown().await.expect("it stops");
+    }
+}
+
+#[tokio::test]
+async fn values_pass_unchanged_through_inputs_tools_steps_and_outputs() {
+    let place = workplace();
+    let echo = Tool::read("echo", "Echoes.", |arguments: Value| async move {
+        Ok(arguments["value"].clone())
+    });
+    let agent = |context: Context, value: Value| async move {
+        let value: Value = context.tool("echo", json!({ "value": value })).await?;
+        let work = |arguments: Value| async move { Ok(arguments["value"].clone()) };
+        context
+            .step(StepEffect::Write, "copy", json!({ "value": value }), work)
+            .await
+    };
+    let runtime = builder(&place, None)
+        .tool(echo)
+        .agent("echo", agent)
+        .start()
+        .await
+        .expect("it starts");
+    let long = "é\n".repeat(50_000);
+    for value in [
+        json!("42"),
+        json!("\"quoted\""),
+        json!(""),
+        json!(" a\n"),
+        json!(null),
+        json!(u64::MAX),
+        json!([0.1, {}]),
+        json!({ "lessons": [1], "{{ x }}": "" }),
+        json!(long),
+    ] {
+        let output = submitted(&runtime, "echo", &value).await.output().await;
+        assert!(
+            output.as_ref() == Ok(&value),
+            "{:.200}",
+            format!("{output:?} for {value}")
+        );
+    }
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_panic_restarts_an_agent_without_paying_or_writing_again() {
+    let place = workplace();
+    let model = ModelServer::start(|call| call.says(r#"{"order": 7}"#));
+    let shop = Shop::default();
+    let starts = Shop::default();
+    let agent = move |context: Context, panics: usize| {
+        let start = starts.note(0);
+        async move {
+            let order: Order = context.ask_for("Which order?").await?;
+            let paid: u32 = context.tool("pay", order).await?;
+            assert!(start > panics, "a planted bug");
+            Ok(paid)
+        }
+    };
+    let parts = builder(&place, Some(&model))
+        .tool(shop.tool())
+        .agent("clerk", agent);
+    let runtime = parts.start().await.expect("it starts");
+    assert_eq!(submitted(&runtime, "clerk", 1).await.output().await, Ok(7));
+    assert_eq!(shop.orders(), [7]);
+    assert_eq!(model.calls().len(), 1);
+
+    let error = failure(&submitted(&runtime, "clerk", 1000).await).await;
+    assert!(error.message.contains("a planted bug"), "{error}");
+    assert_eq!(shop.orders(), [7, 7]);
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_budget_stops_an_agent_before_its_call() {
+    let place = workplace();
+    let model = ModelServer::start(|call| call.says("Yes."));
+    let agent = |context: Context, (): ()| async move {
+        Ok(context.ask("Well? ".repeat(500)).await.unwrap_or_default())
+    };
+    let runtime = builder(&place, Some(&model))
+        .agent("asker", agent)
+        .start()
+        .await
+        .expect("it starts");
+    let limit = |job: &mut Submission| {
+        job.spec.budget = serde_json::from_value(json!({ "tokens_in": 10 })).expect("limits")
+    };
+    let job = runtime
+        .submit_with("asker", (), limit)
+        .await
+        .expect("it is accepted");
+    assert!(failure(&job).await.message.contains("budget"));
+    assert!(model.calls().is_empty());
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn hundreds_of_equal_calls_run_at_once() {
+    let place = workplace();
+    let shop = Shop::default();
+    let agent = |context: Context, calls: usize| async move {
+        let writes = (0..calls).map(|_| context.tool::<u32>("pay", Order { order: 1 }));
+        let work = |Order { order }| async move { Ok(order) };
+        let reads = (0..calls).map(|_| context.step(StepEffect::Read, "look", Order { order: 2 }, work));
+        let (paid, seen) = tokio::try_join!(try_join_all(writes), try_join_all(reads))?;
+        Ok(paid.iter().chain(&seen).sum::<u32>())
+    };
+    let runtime = builder(&place, None)
+        .tool(shop.tool())
+        .agent("many", agent)
+        .start()
+        .await
+        .expect("it starts");
+    let job = runtime
+        .submit_with("many", 100, |job| job.spec.work.steps_per_task_max = 200)
+        .await;
+    assert_eq!(job.expect("it is accepted").output().await, Ok(300));
+    assert_eq!(shop.orders().len(), 100);
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_bundle_uses_rust_agents_and_tools() {
+    let place = workplace();
+    let model = ModelServer::start(|call| match &call.tool_outcomes()[..] {
+        [] => call.asks(&[ToolAsk {
+            id: "a",
+            name: "pay",
+            args: r#"{"order": 5}"#,
+        }]),
+        _ => call.says("Paid."),
+    });
+    place.write("b/bundle.toml", "name = \"b\"\n");
+    place.write(
+        "b/roles/clerk.md",
+        "---\ntools: [pay]\nanthill: {input: none, output: text}\n---\nPay.\n",
+    );
+    place.write(
+        "b/roles/count.md",
+        "---\nanthill: {run: {worker: {}}, input: outputs, output: json}\n---\n",
+    );
+    let plan = "[[nodes]]\nid = \"pay\"\nkind = \"agent\"\nrole = \"clerk\"\n\
+                [[nodes]]\nid = \"count\"\nkind = \"reduce\"\nrole = \"count\"\ndeps = [\"pay\"]\n";
+    place.write("b/plans/default.toml", plan);
+    let shop = Shop::default();
+    let count = |_: Context, outputs: Vec<String>| async move { Ok(outputs) };
+    let parts = builder(&place, Some(&model))
+        .tool(shop.tool())
+        .agent("count", count);
+    let runtime = parts.start().await.expect("it starts");
+    let spec = json!({ "name": "job", "goal": "Pay.", "bundle": place.path("b"), "model": "fake/m" });
+    let spec = serde_json::from_value(spec).expect("a job");
+    let job_id = runtime
+        .control()
+        .submit(Submission { spec, key: None })
+        .await
+        .expect("it is accepted");
+    let outputs: Vec<String> = runtime.job(job_id).output().await.expect("it succeeds");
+    assert_eq!(outputs.concat().trim(), "Paid.");
+    assert_eq!(shop.orders(), [5]);
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_correction_is_shown_to_a_similar_task() {
+    let place = workplace();
+    let agent = |context: Context, _: String| async move { Ok(context.lessons().join("\n")) };
+    let runtime = builder(&place, None)
+        .agent("router", agent)
+        .start()
+        .await
+        .expect("it starts");
+    let first = submitted(&runtime, "router", "My parcel is lost in the warehouse.").await;
+    assert_eq!(first.output().await, Ok(String::new()));
+    let verdict =
+        serde_json::from_value(json!({ "rating": "bad", "answer": "logistics" })).expect("a verdict");
+    runtime
+        .control()
+        .judge(first.id(), verdict)
+        .await
+        .expect("it is recorded");
+    let mut is_shown = false;
+    // Some tasks are the control group.
+    for number in 0..10 {
+        let job = submitted(
+            &runtime,
+            "router",
+            format!("Parcel {number} is lost in the warehouse."),
+        )
+        .await;
+        is_shown |= job
+            .output::<String>()
+            .await
+            .expect("it succeeds")
+            .contains("logistics");
+    }
+    assert!(is_shown);
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn mistakes_are_named() {
+    let place = workplace();
+    let idle = |_: Value, _| async { Ok(()) };
+    let new = || Runtime::builder(place.path(".anthill"));
+    for (parts, expected) in [
+        (new().agent("My agent", Prefix("")), "invalid agent"),
+        (new().agent("a", Prefix("")).agent("a", Prefix("")), "unique"),
+        (new().model("gpt"), "PROVIDER/NAME"),
+        (
+            new().tool(Tool::read("one", "", |_: u32| async { Ok(()) })),
+            "a struct",
+        ),
+        (
+            new().tool(Tool::read("search", "", |_: Order| async { Ok(()) })),
+            "built-in",
+        ),
+        (
+            new().tool(Tool::idempotent("one", "", Duration::from_secs(5), idle)),
+            "lifetime",
+        ),
+    ] {
+        let error = parts.start().await.err().expect(expected);
+        assert!(error.message.contains(expected), "{error}");
+    }
+    let agent = |context: Context, mistake: String| async move {
+        let order = Order { order: 1 };
+        match mistake.as_str() {
+            "no model" => context.ask("Well?").await,
+            "nope" => context.tool("nope", order).await,
+            "a struct" => context.tool("pay", 7).await,
+            "cannot call its context" => {
+                let nested = |order| context.tool("pay", order);
+                context.step(StepEffect::Write, "outer", order, nested).await
+            }
+            _ => {
+                let endless = context.step(StepEffect::Read, "slow", order, |_| {
+                    std::future::pending::<Result<()>>()
+                });
+                let _ = tokio::time::timeout(Duration::from_millis(50), endless).await;
+                Ok("It went well.".to_owned())
+            }
+        }
+    };
+    let parts = builder(&place, None)
+        .tool(Shop::default().tool())
+        .agent("clerk", agent);
+    let runtime = parts.start().await.expect("it starts");
+    for mistake in [
+        "no model",
+        "nope",
+        "a struct",
+        "cannot call its context",
+        "dropped a step",
+    ] {
+        let error = failure(&submitted(&runtime, "clerk", mistake).await).await;
+        assert!(error.message.contains(mistake), "{error}");
+    }
+    let error = failure(&submitted(&runtime, "clerk", 7).await).await;
+    assert!(error.message.contains("invalid input"), "{error}");
+    let unknown = runtime.submit("clark", 7).await.err().expect("it is rejected");
+    assert!(unknown.message.contains("[clerk]"), "{unknown}");
+    runtime.shutdown().await.expect("it stops");
+}
