@@ -26,7 +26,7 @@ mod listener;
 pub use listener::Listener;
 pub(crate) use listener::{NOT_UTF8, filtered};
 
-/// Maximum number of requests that wait. The `done` that the others wait for is always accepted.
+/// Maximum number of requests that wait. The `done` that the others wait for, and one `fail`, are always accepted.
 const QUEUED_MAX: usize = 64;
 
 /// The size of the waiting requests beyond which no more are accepted.
@@ -193,7 +193,11 @@ impl Inbox {
         }
         let unblocks = state.exclusive.is_some() && kind != Kind::Progress && state.admits(&kind);
         let bytes: usize = state.queue.iter().map(|request| request.line.len()).sum();
-        if state.queue.len() >= QUEUED_MAX + usize::from(unblocks) || bytes > QUEUED_BYTES_MAX && !unblocks {
+        let is_full =
+            state.queue.len() >= QUEUED_MAX + usize::from(unblocks) || bytes > QUEUED_BYTES_MAX && !unblocks;
+        let is_first_fail =
+            kind == Kind::Fail && state.queue.iter().all(|request| request.kind != Kind::Fail);
+        if is_full && !is_first_fail {
             let message = "the task has too many messages in flight; this one was not accepted";
             return Err(UserError::new(&codes::SERVER_BUSY, message));
         }

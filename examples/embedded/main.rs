@@ -71,7 +71,7 @@ async fn main() -> Result<()> {
     // With a key, a second start gets the job of the first.
     let job = runtime
         .submit_with("clerk", [1001, 1002, 1003], |job| {
-            job.key = Some("today".to_owned())
+            job.key = Some("today".to_owned());
         })
         .await?;
     job.next_approval().await?;

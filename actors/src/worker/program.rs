@@ -70,17 +70,23 @@ pub(super) async fn hand_to_worker(
     (seconds_max, material): (u32, &Material),
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
+    let is_call = ports.roles.bundle().name == CALL_BUNDLE;
+    // A command may continue the job of a daemon or an application that has stopped.
+    let can_wait = !is_call && task.spec.submitter.is_some();
     let listener = craft.take_listener().ok_or_else(|| AgentFailure {
         reason: ReasonCode::ProgramFailed,
-        detail: if ports.roles.bundle().name == CALL_BUNDLE {
-            "the client that made the call is gone".to_owned()
-        } else {
-            format!(
+        detail: match (is_call, can_wait) {
+            (true, _) => "the client that made the call is gone".to_owned(),
+            (_, true) => format!(
+                "the role `{}` needs a worker or a Rust agent: resume the job in its daemon or application",
+                role.name
+            ),
+            _ => format!(
                 "the role `{}` is run by workers, which need a daemon: submit the job to `anthill serve`",
                 role.name
-            )
+            ),
         },
-        concerns_job: false,
+        concerns_job: can_wait,
     })?;
     Ok(Prepared::Run(Box::new(StartedProgram {
         inbox: Some(listener.inbox()),

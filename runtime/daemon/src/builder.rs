@@ -127,14 +127,14 @@ impl<'a> NodeBuilder<'a> {
         let models = boot::models(real, Arc::clone(&clock))?;
         let embeddings = boot::embeddings(real, Arc::clone(&clock))?;
         let embedder = boot::embedder(real, embeddings.clone()).await?;
-        let shared = parts.stores.as_ref();
-        let stores = open_stores(&config, shared, &clock)?;
-        let control = shared.map(|shared| Arc::clone(&shared.control));
+        let of_cluster = parts.stores.as_ref();
+        let stores = open_stores(&config, of_cluster, &clock)?;
+        let control = of_cluster.map(|shared| Arc::clone(&shared.control));
         let traces = match self.trial_dir {
             None => Traces::start(&config, Arc::clone(&stores.of_jobs), control, &clock)?,
             Some(_) => None,
         };
-        let enrolled = match shared {
+        let enrolled = match of_cluster {
             Some(shared) => {
                 let cluster = (&*shared.control, Arc::clone(&shared.facts));
                 Some(enroll(&config, &*stores.knowledge, cluster, &clock).await?)
@@ -143,14 +143,17 @@ impl<'a> NodeBuilder<'a> {
         };
         let (enrollment, archive) = enrolled.unzip();
         let store = Arc::clone(&stores.of_jobs) as _;
-        let is_bound = !holds.is_empty() || policy::limits_tenants(real) || !self.agents.is_empty();
+        let has_limits = self.trial_dir.is_none() && policy::limits_tenants(real);
+        let is_bound = has_limits || !holds.is_empty() || !self.agents.is_empty();
         let shares = if is_daemon {
             Some(Shares::new(&config, store, Arc::clone(&clock)))
         } else {
             is_bound.then(|| Shares::of_command(&config, store, Arc::clone(&clock), self.agents))
         };
         if let Some(shares) = shares.as_ref().filter(|_| !is_daemon) {
-            holds.into_iter().for_each(|hold| _ = shares.holds.set(hold));
+            for hold in holds {
+                shares.holds.set(hold);
+            }
             shares.switch_drafts_of(&parts.policy);
             shares.accounts.open().await?;
         }
@@ -172,8 +175,8 @@ impl<'a> NodeBuilder<'a> {
         };
         let mut arguments = boot::arguments(&config, dependencies, parts.policy, self.functions);
         arguments.node_id = parts.node_id;
-        if let Some(shared) = parts.stores {
-            arguments.open_sources = shared.open_sources;
+        if let Some(cluster) = parts.stores {
+            arguments.open_sources = cluster.open_sources;
         }
         Ok(OwnNode {
             node: boot::start(wrap(arguments)).await?,

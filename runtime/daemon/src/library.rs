@@ -1,14 +1,15 @@
 //! anthill inside a Rust application: a node that runs the application's agents and tools, and resumes its own jobs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::workers::{LocalAgent, LocalAgents};
+use anthill_actors::gate::workers::LocalAgents;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName, is_name};
+use anthill_contracts::job::bundle::WorkerRun;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::colony::{Admission, JobControl, JobReads, Submission};
 use anthill_contracts::ports::identity::Caller;
@@ -49,7 +50,6 @@ pub struct Runtime {
     node: OwnNode,
     jobs: JobService,
     agents: Vec<String>,
-    model: Option<ModelName>,
     drain: Duration,
 }
 
@@ -60,7 +60,8 @@ pub struct Builder {
     config: Config,
     model: Option<String>,
     models: Option<Arc<dyn Models>>,
-    agents: Vec<(String, LocalAgent)>,
+    agents: Vec<(String, agent::ErasedAgent)>,
+    worker: WorkerRun,
     tools: Vec<Tool>,
 }
 
@@ -71,7 +72,7 @@ impl Builder {
         self
     }
 
-    /// Sets the model of the jobs that [`Runtime::submit`] starts, such as `openai/gpt-5`.
+    /// Sets the model of the jobs that name none, such as `openai/gpt-5`.
     pub fn model(mut self, name: &str) -> Self {
         self.model = Some(name.to_owned());
         self
@@ -93,6 +94,12 @@ impl Builder {
         self
     }
 
+    /// Sets how long an agent's own code and steps may run between two starts of it. The default is 600 seconds.
+    pub const fn seconds_max(mut self, seconds_max: u32) -> Self {
+        self.worker.seconds_max = seconds_max;
+        self
+    }
+
     /// Adds a tool for all Rust agents, and for the roles of bundles that list it.
     pub fn tool(mut self, tool: Tool) -> Self {
         self.tools.push(tool);
@@ -109,9 +116,21 @@ impl Builder {
                 "an application cannot join a cluster: remove `cluster.store`",
             ));
         }
+        // Without a daemon's key in the directory, the controls were this application's, which may drop them.
+        if let Some(control) = policy::missing(&config).filter(|_| config.data.dir.join("admin.key").exists())
+        {
+            let message = format!(
+                "the daemon of this data directory has {control}: pass its configuration, or use another directory"
+            );
+            return Err(invalid(message));
+        }
         let model = self.model.map(|name| name.parse().map_err(invalid)).transpose()?;
         let mut agents = LocalAgents::new();
+        let tool_names: Arc<BTreeSet<String>> =
+            Arc::new(self.tools.iter().map(|tool| tool.name.clone()).collect());
         for (name, agent) in self.agents {
+            let tool_names = Arc::clone(&tool_names);
+            let agent = Arc::new(move |inbox| agent(inbox, Arc::clone(&tool_names)));
             if !is_name(&name) || agents.insert(name.clone(), agent).is_some() {
                 let expected = "a unique name of 1 to 63 of a-z, 0-9, - and _";
                 return Err(invalid(format!("invalid agent `{name}`: expected {expected}")));
@@ -125,7 +144,7 @@ impl Builder {
             tools.insert(tool.name, tool.definition);
         }
         let names: Vec<String> = agents.keys().cloned().collect();
-        let open = bundles::opener(&names, tools)?;
+        let open = bundles::opener(&names, tools, &self.worker)?;
         let starting = NodeBuilder::new(&config)
             .with_rust(agents, functions)
             .start_with(|mut arguments| {
@@ -134,12 +153,11 @@ impl Builder {
                 arguments
             });
         let node = Box::pin(starting).await?;
-        match open_jobs(&config, &node).await {
+        match open_jobs(&config, &node, model).await {
             Ok(jobs) => Ok(Runtime {
                 node,
                 jobs,
                 agents: names,
-                model,
                 drain: config.serve.drain.duration(),
             }),
             Err(problem) => {
@@ -160,6 +178,7 @@ impl Runtime {
             model: None,
             models: None,
             agents: Vec::new(),
+            worker: WorkerRun::default(),
             tools: Vec::new(),
         }
     }
@@ -187,24 +206,15 @@ impl Runtime {
             Value::String(text) if !text.trim().is_empty() => text.clone(),
             other => other.to_string(),
         };
-        let mut spec: JobSpec = serde_json::from_value(json!({
+        let spec: JobSpec = serde_json::from_value(json!({
             "name": agent,
             "goal": goal.chars().take(GOAL_CHARS_MAX).collect::<String>(),
             "bundle": bundles::path_of(agent),
             "params": { agent::INPUT: input },
         }))
         .map_err(invalid)?;
-        let default_model = spec.model.clone();
-        spec.model = self.model.clone().unwrap_or(spec.model);
         let mut submission = Submission { spec, key: None };
         change(&mut submission);
-        if submission.spec.model == default_model {
-            // The default model only extracts sentences, so its response to a prompt would be wrong without an error.
-            submission
-                .spec
-                .params
-                .insert(context::NO_MODEL.to_owned(), true.into());
-        }
         Ok(self.job(self.control().submit(submission).await?))
     }
 
@@ -230,14 +240,18 @@ impl Runtime {
     }
 }
 
-async fn open_jobs(config: &Config, node: &OwnNode) -> Result<JobService, UserError> {
+async fn open_jobs(
+    config: &Config,
+    node: &OwnNode,
+    model: Option<ModelName>,
+) -> Result<JobService, UserError> {
     policy::mark(config)?;
     let jobs = JobService::new(JobServiceArguments {
         node: node.node.clone(),
         cluster: Cluster::alone(node.node.id(), Arc::clone(&node.clock)),
         store: Arc::clone(&node.store) as _,
         control: Some(Arc::new(boot::open_control(&config.data.dir)?)),
-        admission: Arc::new(OfApplication),
+        admission: Arc::new(OfApplication { model }),
         clock: Arc::clone(&node.clock),
         jobs_max: config.serve.jobs_max,
     });
@@ -246,11 +260,24 @@ async fn open_jobs(config: &Config, node: &OwnNode) -> Result<JobService, UserEr
 }
 
 /// Admits every job, with a submitter so that it is resumed after a restart.
-struct OfApplication;
+struct OfApplication {
+    /// The model of jobs that name none.
+    model: Option<ModelName>,
+}
 
 impl Admission for OfApplication {
     fn admit(&self, _: &Caller, mut spec: JobSpec) -> Result<JobSpec, UserError> {
         spec.submitter = Some(SUBMITTER.to_owned());
+        if spec.model == ModelName::default() {
+            match &self.model {
+                Some(model) => spec.model = model.clone(),
+                // The default model only extracts sentences, so its response to a prompt would be wrong without an error.
+                None if bundles::is_of_agent(&spec) => {
+                    spec.params.insert(context::NO_MODEL.to_owned(), true.into());
+                }
+                None => {}
+            }
+        }
         Ok(spec)
     }
 }

@@ -1,6 +1,6 @@
 //! What a receiver's response says about a call.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anthill_kit::model_server::Response;
 use serde_json::json;
@@ -25,10 +25,10 @@ fn a_call_waits_as_its_receiver_asks() {
             status(403, &[("x-ratelimit-remaining", "0"), ("x-ratelimit-reset", "2")]),
         ];
         let scripted = Scripted::new(keys, responses);
-        let start = Instant::now();
+        let clock = anthill::boot::clock();
         scripted.run("run job.toml --strict", [json!({})]).ok();
         assert_eq!(scripted.receiver.calls().len(), 4, "{keys}");
-        assert!(start.elapsed() >= Duration::from_secs(2), "{keys}");
+        assert!(clock.mono() >= Duration::from_secs(2), "{keys}");
     }
 }
 

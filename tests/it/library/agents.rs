@@ -6,8 +6,8 @@ use anthill::contracts::job::run::JobUpdate;
 use anthill::contracts::ports::colony::Submission;
 use anthill::{Agent, Context, Result, Runtime, StepEffect, Tool};
 use anthill_kit::model_server::{ModelServer, ToolAsk};
-use futures::TryStreamExt as _;
 use futures::future::try_join_all;
+use futures::{FutureExt as _, TryStreamExt as _};
 use serde_json::{Value, json};
 
 use super::{Order, Shop, builder, failure, submitted};
@@ -139,7 +139,7 @@ async fn a_budget_stops_an_agent_before_its_call() {
         .await
         .expect("it starts");
     let limit = |job: &mut Submission| {
-        job.spec.budget = serde_json::from_value(json!({ "tokens_in": 10 })).expect("limits")
+        job.spec.budget = serde_json::from_value(json!({ "tokens_in": 10 })).expect("limits");
     };
     let job = runtime
         .submit_with("asker", (), limit)
@@ -204,7 +204,7 @@ async fn a_bundle_uses_rust_agents_and_tools() {
         .tool(shop.tool())
         .agent("count", count);
     let runtime = parts.start().await.expect("it starts");
-    let spec = json!({ "name": "job", "goal": "Pay.", "bundle": place.path("b"), "model": "fake/m" });
+    let spec = json!({ "name": "job", "goal": "Pay.", "bundle": place.path("b") });
     let spec = serde_json::from_value(spec).expect("a job");
     let job_id = runtime
         .control()
@@ -257,6 +257,7 @@ async fn a_correction_is_shown_to_a_similar_task() {
 #[tokio::test]
 async fn mistakes_are_named() {
     let place = workplace();
+    let shop = Shop::default();
     let idle = |_: Value, _| async { Ok(()) };
     let new = || Runtime::builder(place.path(".anthill"));
     for (parts, expected) in [
@@ -285,9 +286,14 @@ async fn mistakes_are_named() {
             "no model" => context.ask("Well?").await,
             "nope" => context.tool("nope", order).await,
             "a struct" => context.tool("pay", 7).await,
+            "1 MiB" => context.tool("dump", order).await,
+            "dropped a call of `pay`" => {
+                let _ = context.tool::<u32>("pay", &order).now_or_never();
+                context.tool::<u32>("pay", order).await.map(|_| String::new())
+            }
             "cannot call its context" => {
                 let nested = |order| context.tool("pay", order);
-                context.step(StepEffect::Write, "outer", order, nested).await
+                context.step(StepEffect::Read, "outer", order, nested).await
             }
             _ => {
                 let endless = context.step(StepEffect::Read, "slow", order, |_| {
@@ -299,7 +305,10 @@ async fn mistakes_are_named() {
         }
     };
     let parts = builder(&place, None)
-        .tool(Shop::default().tool())
+        .tool(shop.tool())
+        .tool(Tool::write("dump", "", |_: Order| async {
+            Ok("x".repeat(2 << 20))
+        }))
         .agent("clerk", agent);
     let runtime = parts.start().await.expect("it starts");
     for mistake in [
@@ -307,11 +316,14 @@ async fn mistakes_are_named() {
         "nope",
         "a struct",
         "cannot call its context",
-        "dropped a step",
+        "dropped a call of `slow`",
+        "dropped a call of `pay`",
+        "1 MiB",
     ] {
         let error = failure(&submitted(&runtime, "clerk", mistake).await).await;
         assert!(error.message.contains(mistake), "{error}");
     }
+    assert_eq!(shop.orders(), [1]);
     let error = failure(&submitted(&runtime, "clerk", 7).await).await;
     assert!(error.message.contains("invalid input"), "{error}");
     let unknown = runtime.submit("clark", 7).await.err().expect("it is rejected");

@@ -6,8 +6,10 @@ use std::time::Duration;
 use anthill::config::Config;
 use anthill::contracts::codes;
 use anthill::contracts::job::provenance::ForkRequest;
+use anthill::contracts::ports::colony::Resumption;
 use anthill::{Context, NoEffect, Result, Runtime, StepEffect, Tool, Verdict};
 use anthill_kit::served::Served;
+use futures::future::try_join_all;
 use serde_json::json;
 use tokio::sync::{Notify, oneshot};
 
@@ -155,7 +157,7 @@ async fn a_cancel_drops_the_agent() {
 }
 
 #[tokio::test]
-async fn a_hold_of_the_data_directory_binds_an_application() {
+async fn the_holds_and_limits_of_a_daemon_bind_an_application() {
     let served = Served::start_in(workplace(), "");
     served.place.run(["kill", "effects"]).ok();
     let (place, _) = served.stop();
@@ -169,5 +171,107 @@ async fn a_hold_of_the_data_directory_binds_an_application() {
     let error = failure(&submitted(&runtime, "clerk", 1).await).await;
     assert!(error.message.contains("effects"), "{error}");
     assert!(shop.orders().is_empty());
+    runtime.shutdown().await.expect("it stops");
+
+    let (place, _) = Served::start("budget.day.usd = 5\n").stop();
+    let error = builder(&place, None).start().await.err().expect("it is rejected");
+    assert!(error.message.contains("budgets"), "{error}");
+}
+
+#[tokio::test]
+async fn concurrent_writes_keep_their_approvals_in_any_order() {
+    let place = workplace();
+    let shop = Shop::default();
+    let starts = Shop::default();
+    let agent = move |context: Context, (): ()| {
+        let mut orders = [1, 2, 3];
+        orders.rotate_left(starts.note(0) % 3);
+        async move {
+            let paid = try_join_all(orders.map(|order| context.tool::<u32>("pay", Order { order }))).await?;
+            Ok(paid.iter().sum::<u32>())
+        }
+    };
+    let parts = Runtime::builder(place.path(".anthill"))
+        .tool(shop.tool())
+        .agent("clerk", agent);
+    let runtime = parts.start().await.expect("it starts");
+    let job = submitted(&runtime, "clerk", ()).await;
+    let mut approvals = 0;
+    while let Some(call) = job.next_approval().await.expect("a list") {
+        job.decide(&call, Verdict::Approve, "ann")
+            .await
+            .expect("it is recorded");
+        approvals += 1;
+    }
+    assert_eq!(job.output().await, Ok(6));
+    assert_eq!((approvals, shop.orders().len()), (3, 3));
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_job_that_a_command_approves_waits_for_its_application() {
+    let place = workplace();
+    let shop = Shop::default();
+    let start = || {
+        Runtime::builder(place.path(".anthill"))
+            .tool(shop.tool())
+            .agent("clerk", clerk)
+            .start()
+    };
+    let runtime = start().await.expect("it starts");
+    let job = submitted(&runtime, "clerk", 1).await;
+    let call = job.next_approval().await.expect("a list").expect("a call");
+    runtime.shutdown().await.expect("it stops");
+    let approval_id = call.row.approval.expect("a request").approval_id;
+    let approved = place.run(["approval", "approve", &approval_id.to_string()]);
+    assert!(
+        approved.stderr().contains("daemon or application"),
+        "{approved:?}"
+    );
+
+    let runtime = start().await.expect("it starts");
+    runtime
+        .control()
+        .resume(job.id(), Resumption::default())
+        .await
+        .expect("it resumes");
+    assert_eq!(runtime.job(job.id()).output().await, Ok(1));
+    assert_eq!(shop.orders(), [1]);
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_shutdown_lets_a_write_finish_and_the_next_start_resumes_its_job() {
+    let place = workplace();
+    let shop = Shop::default();
+    let writing = Arc::new(Notify::new());
+    let start = || {
+        let parts = (shop.clone(), Arc::clone(&writing));
+        let agent = move |context: Context, (): ()| {
+            let (shop, writing) = parts.clone();
+            async move {
+                for order in 1..=3 {
+                    let work = |_| async {
+                        writing.notify_one();
+                        tokio::time::sleep(Duration::from_millis(300)).await;
+                        Ok(shop.note(order))
+                    };
+                    context
+                        .step(StepEffect::Write, "pay", Order { order }, work)
+                        .await?;
+                }
+                Ok(())
+            }
+        };
+        builder(&place, None).agent("clerk", agent).start()
+    };
+    let runtime = start().await.expect("it starts");
+    let job_id = submitted(&runtime, "clerk", ()).await.id();
+    writing.notified().await;
+    runtime.shutdown().await.expect("it stops");
+    assert!(shop.orders().starts_with(&[1]));
+    let runtime = start().await.expect("it starts");
+    assert_eq!(runtime.job(job_id).output().await, Ok(()));
+    assert_eq!(shop.orders(), [1, 2, 3]);
     runtime.shutdown().await.expect("it stops");
 }

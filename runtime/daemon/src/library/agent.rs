@@ -1,12 +1,13 @@
 //! Agents that are async functions. To its actor such an agent is a worker, so replay, budgets and policy have one implementation.
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use anthill_actors::gate::workers::LocalAgent;
 use anthill_actors::inbox::Inbox;
 use anthill_contracts::job::protocol::{Answer, Begin, Failure, Line, Word};
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -43,17 +44,20 @@ where
     }
 }
 
-/// Returns an agent as the function that serves an inbox.
-pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent<Input>) -> LocalAgent {
+/// An agent as the function that serves an inbox. It also gets the names of the tools that are functions.
+pub(super) type ErasedAgent =
+    Box<dyn Fn(Arc<Inbox>, Arc<BTreeSet<String>>) -> BoxFuture<'static, ()> + Send + Sync>;
+
+pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent<Input>) -> ErasedAgent {
     let agent = Arc::new(agent);
-    Arc::new(move |inbox: Arc<Inbox>| {
+    Box::new(move |inbox: Arc<Inbox>, functions| {
         let agent = Arc::clone(&agent);
         Box::pin(async move {
             let first = inbox.begin().wait().await.clone();
             let Ok(Some(Line::Begin(begin))) = first.as_ref().map(Option::as_deref) else {
                 return;
             };
-            let context = Context::new(inbox, Begin::clone(begin));
+            let context = Context::new(Arc::clone(&inbox), Begin::clone(begin), functions);
             let running = async {
                 let input = serde_json::from_value(input_of(begin))
                     .map_err(|error| format!("invalid input: {error}"))?;
@@ -65,7 +69,11 @@ pub(super) fn erased<Input: DeserializeOwned + Send + 'static>(agent: impl Agent
                 })
             };
             let outcome = AssertUnwindSafe(running).catch_unwind().await;
-            end(&context, outcome.map_err(|panic| outcome::of_panic(&*panic))).await;
+            if let Some(failure) = finish(&context, outcome.map_err(|panic| outcome::of_panic(&*panic))).await
+            {
+                // A task that has stopped needs no message.
+                let _ = inbox.push(&Word::Fail(failure), None);
+            }
         })
     })
 }
@@ -81,20 +89,20 @@ fn input_of(begin: &Begin) -> Value {
     }
 }
 
-/// Ends a task with its agent's output or error. After a panic, the agent's actor fails and its supervisor restarts it.
-async fn end(context: &Context, outcome: Result<Result<Value>, String>) {
+/// Submits an agent's output, or returns the failure of its task. After a panic, the agent's actor fails and its supervisor restarts it.
+async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Option<Failure> {
     let again = outcome.is_err();
     let message = match outcome {
-        Ok(Ok(output)) => match context.send(&Word::Finish(output)).await {
+        Ok(Ok(output)) => match context.request(&Word::Finish(output)).await {
             Ok(Answer::Rejected(flaws)) => {
                 let flaws: Vec<String> = flaws.into_iter().map(|flaw| flaw.detail).collect();
                 format!("its output was rejected: {}", flaws.join("; "))
             }
-            Ok(_) => return,
+            Ok(_) => return None,
             Err(error) => outcome::message(&error),
         },
         Ok(Err(error)) => outcome::message(&error),
         Err(message) => message,
     };
-    context.notify(&Word::Fail(Failure { again, message }));
+    Some(Failure { again, message })
 }

@@ -6,26 +6,40 @@ use std::sync::Arc;
 
 use anthill_bundle::folder::{Files, MANIFEST};
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::bundle::{BundleRef, WorkerRun};
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::ports::tool::OwnTool;
 use anthill_supervisors::node::OpenBundle;
 use serde_json::json;
 
 use crate::bundles;
 
+/// The directory that stands for the bundles of agents. It cannot exist.
+const AGENTS: &str = "/dev/null/agents";
+
 /// The node of the plan of an agent's bundle.
 pub(super) const NODE: &str = "rust-agent";
 
-/// Returns the path that stands for an agent's bundle. It cannot exist.
+/// Returns the path that stands for an agent's bundle.
 pub(super) fn path_of(agent: &str) -> PathBuf {
-    Path::new("/dev/null/agents").join(agent)
+    Path::new(AGENTS).join(agent)
+}
+
+/// Whether a job is for the bundle of an agent.
+pub(super) fn is_of_agent(spec: &JobSpec) -> bool {
+    matches!(&spec.bundle, Some(BundleRef::Folder(path)) if path.starts_with(AGENTS))
 }
 
 /// Returns the function by which a node opens these bundles.
-pub(super) fn opener(agents: &[String], tools: BTreeMap<String, OwnTool>) -> Result<OpenBundle, UserError> {
+pub(super) fn opener(
+    agents: &[String],
+    tools: BTreeMap<String, OwnTool>,
+    worker: &WorkerRun,
+) -> Result<OpenBundle, UserError> {
     let mut own = BTreeMap::new();
     for agent in agents {
         let path = path_of(agent);
-        let bundle = bundles::with_tools(&path, Some(files_of(agent, &tools)), &tools)?;
+        let bundle = bundles::with_tools(&path, Some(files_of(agent, &tools, worker)), &tools)?;
         own.insert(path, bundle);
     }
     Ok(Arc::new(move |path| match own.get(path) {
@@ -34,12 +48,12 @@ pub(super) fn opener(agents: &[String], tools: BTreeMap<String, OwnTool>) -> Res
     }))
 }
 
-fn files_of(agent: &str, tools: &BTreeMap<String, OwnTool>) -> Files {
+fn files_of(agent: &str, tools: &BTreeMap<String, OwnTool>, worker: &WorkerRun) -> Files {
     // JSON is YAML.
     let front = json!({
         "description": "Runs in the application.",
-        "tools": Vec::from_iter(tools.keys()),
-        "anthill": { "run": { "worker": {} }, "input": "none", "output": "json" },
+        "tools": tools.keys().collect::<Vec<_>>(),
+        "anthill": { "run": { "worker": worker }, "input": "none", "output": "json" },
     });
     let plan = format!("[[nodes]]\nid = \"{NODE}\"\nkind = \"agent\"\nrole = \"{agent}\"\n");
     Files::from([

@@ -1,20 +1,21 @@
 //! The calls of a Rust agent, as messages of the program protocol.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use anthill_actors::inbox::Inbox;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::protocol::{
-    Answer, Begin, Call, Failure, Line, OwnStep, Question, Reply, StepEffect, StepOutcome, Word,
+    Answer, Begin, Call, Line, OwnStep, Question, Reply, StepEffect, StepOutcome, Word,
 };
 use anthill_contracts::ports::tool::canonical_json;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, SetOnce};
 
 use super::outcome::{self, NoEffect, Result};
 
@@ -24,6 +25,9 @@ pub(super) const NO_MODEL: &str = "no_model";
 /// Most calls of one task in flight. Further ones wait, so that its inbox never overflows.
 const CALLS_MAX: usize = 32;
 
+/// The wait before a request is offered again to an inbox that is full of large ones.
+const BUSY_WAIT: Duration = Duration::from_millis(20);
+
 tokio::task_local! {
     /// Set while the work of a step runs.
     static IN_STEP: ();
@@ -32,23 +36,29 @@ tokio::task_local! {
 /// An agent's access to its model, its tools and its lessons. Every call is journaled, and replayed after a restart.
 ///
 /// Calls may run concurrently. When the task has to stop, as for an approval or a spent budget, they do not return, and the agent is
-/// dropped.
+/// dropped. A call of a tool or a step must be polled until it ends: dropping it fails the task, because its write may still happen.
 #[derive(Clone)]
 pub struct Context(Arc<Shared>);
 
 struct Shared {
     inbox: Arc<Inbox>,
     begin: Begin,
+    /// The names of the tools whose results are always JSON.
+    functions: Arc<BTreeSet<String>>,
     slots: Semaphore,
+    /// The name of the first call that was dropped.
+    dropped: SetOnce<String>,
     /// How often each call was made.
     counts: Mutex<HashMap<Digest, u32>>,
 }
 
 impl Context {
-    pub(super) fn new(inbox: Arc<Inbox>, begin: Begin) -> Self {
+    pub(super) fn new(inbox: Arc<Inbox>, begin: Begin, functions: Arc<BTreeSet<String>>) -> Self {
         Self(Arc::new(Shared {
             inbox,
             begin,
+            functions,
+            dropped: SetOnce::new(),
             slots: Semaphore::new(CALLS_MAX),
             counts: Mutex::default(),
         }))
@@ -74,7 +84,7 @@ impl Context {
             return Err("the job has no model: name one with `Builder::model`".into());
         }
         let _slot = self.slot().await?;
-        match self.send(&Word::Ask(Box::new(question))).await? {
+        match self.request(&Word::Ask(Box::new(question))).await? {
             Answer::Reply(reply) => Ok(*reply),
             other => Err(failure(other)),
         }
@@ -82,20 +92,25 @@ impl Context {
 
     /// Calls a tool under the policy. If it fails without effect or is denied, the error is [`NoEffect`].
     pub async fn tool<T: DeserializeOwned>(&self, name: &str, arguments: impl Serialize) -> Result<T> {
-        let (args, key) = self.identify(name, arguments)?;
+        let arguments = fields_of(name, arguments)?;
+        let _slot = self.slot().await?;
+        let (args, key) = self.identify(name, arguments);
         let call = Call {
             name: name.to_owned(),
             key,
             args,
             reason: String::new(),
         };
-        let _slot = self.slot().await?;
-        result(name, self.send(&Word::Tool(call)).await?)
+        let open = OpenCall(self, name);
+        let answer = self.request(&Word::Tool(call)).await;
+        std::mem::forget(open);
+        result(name, answer?, self.0.functions.contains(name))
     }
 
     /// Runs the agent's own work under the policy, and records its result. `work` gets the arguments as an approver has left them.
     ///
-    /// A write never runs twice. If it is interrupted, or fails with another error than [`NoEffect`], it is in doubt until a person
+    /// Its record is found by `name` and `arguments`, so these must identify the work if other steps run concurrently. A write never
+    /// runs twice, and no other call proceeds meanwhile. If it is interrupted, or fails with another error than [`NoEffect`], it is in doubt until a person
     /// resolves it.
     pub async fn step<A, T, F>(
         &self,
@@ -109,7 +124,9 @@ impl Context {
         T: Serialize + DeserializeOwned,
         F: Future<Output = Result<T>>,
     {
-        let (args, key) = self.identify(name, arguments)?;
+        let arguments = fields_of(name, arguments)?;
+        let _slot = self.slot().await?;
+        let (args, key) = self.identify(name, arguments);
         let step = Word::Step(OwnStep {
             name: name.to_owned(),
             key,
@@ -117,9 +134,8 @@ impl Context {
             effect,
             reason: String::new(),
         });
-        let _slot = self.slot().await?;
-        let mut open = OpenStep(Some(self));
-        let answer = match self.send(&step).await? {
+        let open = OpenCall(self, name);
+        let answer = match self.request(&step).await? {
             Answer::Run { id, args, .. } => {
                 let working = async {
                     let unfit = |error| NoEffect(format!("the arguments do not fit: {error}"));
@@ -133,12 +149,12 @@ impl Context {
                         && result.as_ref().is_err_and(|error| !error.is::<NoEffect>()),
                     text: result.unwrap_or_else(|error| outcome::message(&error)),
                 };
-                self.send(&Word::Done(done)).await?
+                self.send(&Word::Done(done)).await
             }
             recorded => recorded,
         };
-        open.0 = None;
-        result(name, answer)
+        std::mem::forget(open);
+        result(name, answer, true)
     }
 
     /// Returns the lessons from similar tasks.
@@ -165,78 +181,81 @@ impl Context {
         Ok(reply.text)
     }
 
-    /// Returns the arguments of a call, and the key that tells it from earlier equal ones.
-    fn identify(&self, name: &str, arguments: impl Serialize) -> Result<(Map<String, Value>, String)> {
-        let arguments = serde_json::to_value(arguments)?;
-        let digest = Digest::of_parts([name.as_bytes(), canonical_json(&arguments).as_bytes()]);
-        let Value::Object(fields) = arguments else {
-            return Err(format!("invalid arguments of `{name}`: expected a struct or a map").into());
-        };
+    /// Returns the arguments of a call, and its key. With a key, its identity does not depend on its order among other calls.
+    fn identify(&self, name: &str, arguments: Map<String, Value>) -> (Map<String, Value>, String) {
+        let text = canonical_json(&arguments.clone().into());
         let mut counts = self.0.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let count = counts.entry(digest).or_default();
+        let count = counts
+            .entry(Digest::of_parts([name.as_bytes(), text.as_bytes()]))
+            .or_default();
         *count += 1;
-        Ok((
-            fields,
-            if *count > 1 {
-                count.to_string()
-            } else {
-                String::new()
-            },
-        ))
+        (arguments, count.to_string())
     }
 
     async fn slot(&self) -> Result<SemaphorePermit<'_>> {
         if IN_STEP.try_with(|()| ()).is_ok() {
-            return Err(NoEffect(
-                "a step cannot call its context: make the call before or after the step".to_owned(),
-            )
-            .into());
+            return Err("a step cannot call its context: make the call before or after the step".into());
         }
         Ok(self.0.slots.acquire().await?)
     }
 
+    /// Like [`Self::send`], but fails once a call was dropped.
+    pub(super) async fn request(&self, word: &Word) -> Result<Answer> {
+        tokio::select! {
+            biased;
+            name = self.0.dropped.wait() => {
+                Err(format!("it dropped a call of `{name}` that had not ended: put a timeout inside a tool or step, not around it").into())
+            }
+            answer = self.send(word) => Ok(answer),
+        }
+    }
+
     /// Sends a request, and waits for its answer. If the task has stopped, it waits until the agent is dropped.
-    pub(super) async fn send(&self, word: &Word) -> Result<Answer> {
-        let answer = match self.0.inbox.push(word, None) {
-            Ok(slot) => slot.wait().await.clone(),
-            Err(problem) if problem.code == &codes::SERVER_BUSY => return Err(problem.into()),
-            Err(problem) => Err(problem),
+    async fn send(&self, word: &Word) -> Answer {
+        let answer = loop {
+            match self.0.inbox.push(word, None) {
+                Ok(slot) => break slot.wait().await.clone(),
+                Err(problem) if problem.code == &codes::SERVER_BUSY => tokio::time::sleep(BUSY_WAIT).await,
+                Err(problem) => break Err(problem),
+            }
         };
         match answer.as_ref().map(Option::as_deref) {
-            Ok(Some(Line::Answer(answer))) => Ok(answer.clone()),
+            Ok(Some(Line::Answer(answer))) => answer.clone(),
             _ => std::future::pending().await,
         }
     }
-
-    /// Sends a message that has no answer.
-    pub(super) fn notify(&self, word: &Word) {
-        // A task that has stopped needs no message.
-        let _ = self.0.inbox.push(word, None);
-    }
 }
 
-/// Fails the task if a step is dropped before its outcome is recorded, since no other write could follow.
-struct OpenStep<'a>(Option<&'a Context>);
+/// A call of this name that has not ended. Forget it when it has.
+struct OpenCall<'a>(&'a Context, &'a str);
 
-impl Drop for OpenStep<'_> {
+impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        if let Some(context) = self.0.filter(|_| !std::thread::panicking()) {
-            context.notify(&Word::Fail(Failure {
-                again: false,
-                message:
-                    "it dropped a step that had not finished: put a timeout inside the step, not around it"
-                        .to_owned(),
-            }));
-        }
+        // The first name stays.
+        let _ = self.0.0.dropped.set(self.1.to_owned());
     }
 }
 
-fn result<T: DeserializeOwned>(name: &str, answer: Answer) -> Result<T> {
-    match answer {
-        Answer::Result { ok: true, text, .. } => Ok(outcome::decoded(&text)
-            .map_err(|error| format!("the result of `{name}` does not fit: {error}"))?),
-        other => Err(failure(other)),
+fn fields_of(name: &str, arguments: impl Serialize) -> Result<Map<String, Value>> {
+    match serde_json::to_value(arguments)? {
+        Value::Object(fields) => Ok(fields),
+        _ => Err(format!("invalid arguments of `{name}`: expected a struct or a map").into()),
     }
+}
+
+/// Decodes the result of a call. One that must be JSON and is not was cut off.
+fn result<T: DeserializeOwned>(name: &str, answer: Answer, is_json: bool) -> Result<T> {
+    let Answer::Result { ok: true, text, .. } = answer else {
+        return Err(failure(answer));
+    };
+    let decoded = if is_json {
+        serde_json::from_str(&text)
+    } else {
+        outcome::decoded(&text)
+    };
+    Ok(decoded.map_err(|error| {
+        format!("the result of `{name}` does not fit its type, or exceeds 1 MiB: {error}")
+    })?)
 }
 
 fn failure(answer: Answer) -> outcome::Error {
