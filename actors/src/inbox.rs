@@ -55,6 +55,8 @@ pub struct Inbox {
     begin: Slot,
     /// The longest silence of its worker; `None` for a program.
     lease_time: Option<Duration>,
+    /// Whether an agent of this process serves it.
+    pub(crate) is_local: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -134,6 +136,7 @@ impl Inbox {
             arrived: Notify::new(),
             begin,
             lease_time,
+            is_local: false,
             clock,
         }
     }

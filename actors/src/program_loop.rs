@@ -242,6 +242,11 @@ impl ProgramLoop {
         })
     }
 
+    /// Returns the tool of a recorded or approved write that has not been asked for again.
+    pub fn skipped_write(&self) -> Option<&str> {
+        self.writes.values().next().map(|(tool, _)| tool.as_str())
+    }
+
     /// Makes an action the step under way, and returns the step's id.
     pub fn begin(&mut self, action: Action) -> StepId {
         self.step.insert((self.next_id(), action)).0

@@ -371,3 +371,14 @@ def test_a_rollout_is_watched_advanced_and_aborted(daemon, page):
     button(page, "Abort").click()
     expect(page.locator("main")).to_contain_text("<b>too brief</b>")
     assert daemon.api("rollouts")["rows"][0]["state"] == "aborted"
+
+
+def test_the_overview_names_a_failed_call(daemon, receiver, page):
+    receiver.status = lambda _: 402
+    daemon.start()
+    job = daemon.submit(pay(amount=1), key=daemon.key())
+    daemon.until(job, "failed")
+    sign_in(page, f"{daemon.url}/console/jobs/{job}", daemon.key())
+    failures = page.locator("section", has=page.get_by_role("heading", name="Failures"))
+    expect(failures).to_contain_text("of `pay`")
+    expect(failures).to_contain_text("402")

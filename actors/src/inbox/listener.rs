@@ -46,7 +46,10 @@ impl Listener {
         serve: impl FnOnce(Arc<Inbox>) -> BoxFuture<'static, ()>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let inbox = Arc::new(Inbox::new(None, clock));
+        let inbox = Arc::new(Inbox {
+            is_local: true,
+            ..Inbox::new(None, clock)
+        });
         let mut agent = JoinSet::new();
         agent.spawn(serve(Arc::clone(&inbox)));
         Self {

@@ -79,10 +79,14 @@ impl AgentState {
             }
             return self.want(compared.wanted);
         };
+        self.diverge(&tool, &compared.difference)
+    }
+
+    /// Pauses the job, because its task has not repeated a write.
+    pub(super) fn diverge(&mut self, tool: &str, difference: &str) -> Result<(), ActorProcessingErr> {
         let detail = format!(
-            "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {}; restore the code \
-             that asked for it, or cancel the job, and keep the time and random values inside steps",
-            compared.difference
+            "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
+             that asked for it, or cancel the job, and keep the time and random values inside steps"
         );
         let failure = AgentFailure {
             reason: ReasonCode::Diverged,

@@ -289,6 +289,16 @@ impl AgentState {
                 self.tell::<()>(None)
             }
             Word::Finish(value) => {
+                // A program or a worker may skip a write that it finds done. A Rust agent must repeat its calls.
+                let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
+                if let Some(tool) = running
+                    .machine
+                    .skipped_write()
+                    .filter(|_| is_local)
+                    .map(str::to_owned)
+                {
+                    return self.diverge(&tool, "it finished without it");
+                }
                 self.judge(value);
                 Ok(())
             }

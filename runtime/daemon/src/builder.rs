@@ -219,11 +219,13 @@ fn open_stores(
             let local = boot::open_store(config, Arc::clone(clock))?;
             (Arc::clone(&local) as _, Arc::clone(&local) as _, Some(local))
         };
+        // A process that was ending may have held the knowledge while this one waited for the journal.
+        let knowledge = knowledge.join().unwrap_or_else(|panic| resume_unwind(panic));
         Ok(Stores {
             prompt,
             of_jobs,
             local,
-            knowledge: knowledge.join().unwrap_or_else(|panic| resume_unwind(panic))?,
+            knowledge: knowledge.or_else(|_| boot::open_knowledge(config))?,
         })
     })
 }

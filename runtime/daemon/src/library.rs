@@ -17,7 +17,7 @@ use anthill_contracts::ports::model::Models;
 use anthill_contracts::ports::tool::ToolFunctions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::builder::NodeBuilder;
 use crate::config::Config;
@@ -31,6 +31,7 @@ mod bundles;
 mod context;
 mod job;
 mod outcome;
+mod response;
 mod tool;
 
 pub use agent::Agent;
@@ -202,13 +203,15 @@ impl Runtime {
             )));
         }
         let input = serde_json::to_value(input).map_err(invalid)?;
-        let goal = match &input {
-            Value::String(text) if !text.trim().is_empty() => text.clone(),
-            other => other.to_string(),
-        };
+        let printable = |text: &str| text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
+        let text = input
+            .as_str()
+            .map(printable)
+            .filter(|text| !text.trim().is_empty());
+        let goal = text.unwrap_or_else(|| printable(&input.to_string()));
         let spec: JobSpec = serde_json::from_value(json!({
             "name": agent,
-            "goal": goal.chars().take(GOAL_CHARS_MAX).collect::<String>(),
+            "goal": goal.trim().chars().take(GOAL_CHARS_MAX).collect::<String>(),
             "bundle": bundles::path_of(agent),
             "params": { agent::INPUT: input },
         }))

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use anthill::contracts::job::run::JobUpdate;
-use anthill::contracts::ports::colony::Submission;
-use anthill::{Agent, Context, Result, Runtime, StepEffect, Tool};
+use anthill::{Agent, Context, Result, Runtime, StepEffect, Submission, Tool};
 use anthill_kit::model_server::{ModelServer, ToolAsk};
 use futures::future::try_join_all;
 use futures::{FutureExt as _, TryStreamExt as _};
@@ -81,6 +80,7 @@ async fn values_pass_unchanged_through_inputs_tools_steps_and_outputs() {
         json!("\"quoted\""),
         json!(""),
         json!(" a\n"),
+        json!("page 1\u{c}\u{1b}[0m\u{7f}"),
         json!(null),
         json!(u64::MAX),
         json!([0.1, {}]),
@@ -328,5 +328,42 @@ async fn mistakes_are_named() {
     assert!(error.message.contains("invalid input"), "{error}");
     let unknown = runtime.submit("clark", 7).await.err().expect("it is rejected");
     assert!(unknown.message.contains("[clerk]"), "{unknown}");
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn the_model_is_told_why_a_check_has_rejected_its_agent() {
+    let place = workplace();
+    let model = ModelServer::start(|call| {
+        call.says(if call.system().contains("Say please.") {
+            "please"
+        } else {
+            "now"
+        })
+    });
+    place.write("b/bundle.toml", "name = \"b\"\n");
+    place.write(
+        "b/programs/check.sh",
+        "grep -q please || { echo Say please.; exit 1; }\n",
+    );
+    let check = "{program: [sh, programs/check.sh], speaks: text}";
+    let role = format!(
+        "---\nanthill: {{run: {{worker: {{}}}}, input: none, output: text, checks: [{check}]}}\n---\n"
+    );
+    place.write("b/roles/asker.md", role);
+    let agent = |context: Context, goal: String| async move { context.ask(goal).await };
+    let runtime = builder(&place, Some(&model))
+        .agent("asker", agent)
+        .start()
+        .await
+        .expect("it starts");
+    let spec = json!({ "name": "job", "goal": "Ask for it.", "bundle": place.path("b") });
+    let spec = serde_json::from_value(spec).expect("a job");
+    let job_id = runtime
+        .control()
+        .submit(Submission { spec, key: None })
+        .await
+        .expect("it is accepted");
+    assert_eq!(runtime.job(job_id).output().await, Ok("please\n".to_owned()));
     runtime.shutdown().await.expect("it stops");
 }

@@ -275,3 +275,31 @@ async fn a_shutdown_lets_a_write_finish_and_the_next_start_resumes_its_job() {
     assert_eq!(shop.orders(), [1, 2, 3]);
     runtime.shutdown().await.expect("it stops");
 }
+
+#[tokio::test]
+async fn an_agent_cannot_finish_without_its_approved_write() {
+    let place = workplace();
+    let starts = Shop::default();
+    let fickle = move |context: Context, order: u32| {
+        let is_first = starts.note(0) == 1;
+        async move {
+            if is_first {
+                clerk(context, order).await
+            } else {
+                Ok(None)
+            }
+        }
+    };
+    let parts = Runtime::builder(place.path(".anthill"))
+        .tool(Shop::default().tool())
+        .agent("clerk", fickle);
+    let runtime = parts.start().await.expect("it starts");
+    let job = submitted(&runtime, "clerk", 1).await;
+    let call = job.next_approval().await.expect("a list").expect("a call");
+    job.decide(&call, Verdict::Approve, "ann")
+        .await
+        .expect("it is recorded");
+    let error = failure(&job).await;
+    assert!(error.message.contains("diverged"), "{error}");
+    runtime.shutdown().await.expect("it stops");
+}

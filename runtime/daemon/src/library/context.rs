@@ -18,6 +18,7 @@ use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit, SetOnce};
 
 use super::outcome::{self, NoEffect, Result};
+use super::response::ResponseSchema;
 
 /// The parameter that marks a job for which no model was named.
 pub(super) const NO_MODEL: &str = "no_model";
@@ -36,7 +37,8 @@ tokio::task_local! {
 /// An agent's access to its model, its tools and its lessons. Every call is journaled, and replayed after a restart.
 ///
 /// Calls may run concurrently. When the task has to stop, as for an approval or a spent budget, they do not return, and the agent is
-/// dropped. A call of a tool or a step must be polled until it ends: dropping it fails the task, because its write may still happen.
+/// dropped. A call must be polled until it ends. Dropping it fails the task, because the call may still happen, and a replay would
+/// then go another way.
 #[derive(Clone)]
 pub struct Context(Arc<Shared>);
 
@@ -64,18 +66,17 @@ impl Context {
         }))
     }
 
-    /// Asks the job's model, which is also shown the lessons. A response that is cut off or refused is an error.
+    /// Asks the job's model, which is also shown the lessons and the reasons for which its last round was rejected.
+    /// A response that is cut off or refused is an error.
     pub async fn ask(&self, prompt: impl Into<String>) -> Result<String> {
         self.ask_text(prompt.into(), None).await
     }
 
-    /// Like [`Self::ask`], for a response of this type.
+    /// Like [`Self::ask`], for a response of this type. One that violates the type's JSON Schema is an error.
     pub async fn ask_for<T: DeserializeOwned + JsonSchema>(&self, prompt: impl Into<String>) -> Result<T> {
-        let text = self
-            .ask_text(prompt.into(), Some(schemars::schema_for!(T).to_value()))
-            .await?;
-        Ok(serde_json::from_str(&text)
-            .map_err(|error| format!("the model's response does not fit: {error}"))?)
+        let schema = ResponseSchema::of::<T>();
+        let text = self.ask_text(prompt.into(), Some(schema.value())).await?;
+        Ok(serde_json::from_value(schema.read(&text)?)?)
     }
 
     /// Asks the job's model with a system prompt, images, earlier turns or tools.
@@ -84,7 +85,10 @@ impl Context {
             return Err("the job has no model: name one with `Builder::model`".into());
         }
         let _slot = self.slot().await?;
-        match self.request(&Word::Ask(Box::new(question))).await? {
+        let open = OpenCall(self, "ask");
+        let answer = self.request(&Word::Ask(Box::new(question))).await;
+        std::mem::forget(open);
+        match answer? {
             Answer::Reply(reply) => Ok(*reply),
             other => Err(failure(other)),
         }
@@ -168,7 +172,16 @@ impl Context {
     }
 
     async fn ask_text(&self, prompt: String, schema: Option<Value>) -> Result<String> {
+        let rejected = self.0.begin.rejected.iter();
+        let reasons = rejected.flat_map(|flaw| {
+            [
+                "An earlier result of this task was rejected: ",
+                &flaw.detail,
+                "\n",
+            ]
+        });
         let question = Question {
+            system: reasons.collect(),
             prompt: Some(prompt),
             schema,
             lessons: true,
