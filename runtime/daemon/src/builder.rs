@@ -151,11 +151,7 @@ impl<'a> NodeBuilder<'a> {
             is_bound.then(|| Shares::of_command(&config, store, Arc::clone(&clock), self.agents))
         };
         if let Some(shares) = shares.as_ref().filter(|_| !is_daemon) {
-            for hold in holds {
-                shares.holds.set(hold);
-            }
-            shares.switch_drafts_of(&parts.policy);
-            shares.accounts.open().await?;
+            load_controls(shares, holds, &parts.policy).await?;
         }
         let programs = Arc::new(bundles::host(&config.data.dir));
         let dependencies = NodeDependencies {
@@ -192,6 +188,15 @@ impl<'a> NodeBuilder<'a> {
             traces,
         })
     }
+}
+
+/// Applies the holds and opens the accounts, before any job runs.
+async fn load_controls(shares: &Shares, holds: Vec<Hold>, policy: &LivePolicy) -> Result<(), UserError> {
+    for hold in holds {
+        shares.holds.set(hold);
+    }
+    shares.switch_drafts_of(policy);
+    Ok(shares.accounts.open().await?)
 }
 
 fn parts_of_command(config: &Config) -> Result<DaemonParts, UserError> {
