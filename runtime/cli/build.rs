@@ -1,4 +1,4 @@
-//! Passes the commit that is being built to the program, as `ANTHILL_COMMIT`.
+//! Passes the commit that is being built to the program, as `ANTHILL_COMMIT`, and links a debug build so that it starts quickly.
 #![expect(
     clippy::disallowed_methods,
     reason = "a build script is configured by its environment"
@@ -20,6 +20,12 @@ fn main() {
     let commit = given.or_else(of_package).or_else(of_checkout);
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=ANTHILL_COMMIT={commit:.DIGITS$}");
+
+    // Unoptimized and position-independent, the program applies 700,000 relocations at each start, and the tests start it thousands of times.
+    let is_debug = env::var("PROFILE").is_ok_and(|profile| profile == "debug");
+    if is_debug && env::var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu")) {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
 }
 
 /// Reads the commit that `cargo package` recorded.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 mod agents;
 mod example;
+mod settings;
 mod writes;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

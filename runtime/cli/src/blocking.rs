@@ -1,6 +1,6 @@
 //! Runs the future of a command on a Tokio runtime.
 
-use std::io;
+use std::pin::{Pin, pin};
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -13,33 +13,31 @@ use crate::open_files;
 
 /// Runs a command that only reads, on this thread.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    open_files::prepare()?;
-    let runtime = Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| no_runtime(&error))?;
-    runtime.block_on(outliving_size_limits(future))
+    run(&mut Builder::new_current_thread(), future)
 }
 
 /// Runs a command that works, on all cores.
 pub(crate) fn block_on_all_cores<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    run(Builder::new_multi_thread().thread_name("anthill-worker"), future)
+}
+
+fn run<T>(builder: &mut Builder, future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut output = None;
+    let future = Box::pin(future);
+    drive(builder, pin!(async { output = Some(future.await) }))?;
+    output.expect("the future has completed")
+}
+
+/// It is not generic, so that Tokio's schedulers are compiled once and not for each command.
+fn drive(builder: &mut Builder, future: Pin<&mut dyn Future<Output = ()>>) -> Result<(), Failure> {
     open_files::prepare()?;
-    let runtime = Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("anthill-worker")
-        .build()
-        .map_err(|error| no_runtime(&error))?;
-    runtime.block_on(outliving_size_limits(future))
-}
-
-/// A write beyond the size that a file may have (`ulimit -f`) is an error of that write, with a code and without a draft
-/// left behind; unheard, its signal would end the process on the spot.
-async fn outliving_size_limits<T>(future: impl Future<Output = T>) -> T {
-    // Where it cannot be heard, the command runs as any other program does.
-    let _heard = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
-    future.await
-}
-
-fn no_runtime(error: &io::Error) -> UserError {
-    UserError::new(&codes::DEFECT, format!("cannot start the async runtime: {error}"))
+    let runtime = builder.enable_all().build().map_err(|error| {
+        UserError::new(&codes::DEFECT, format!("cannot start the async runtime: {error}"))
+    })?;
+    runtime.block_on(async {
+        // A write beyond `ulimit -f` must fail with an error code. Without a listener, its signal would end the process.
+        let _listener = signal(SignalKind::from_raw(Signal::XFSZ.as_raw()));
+        future.await;
+    });
+    Ok(())
 }

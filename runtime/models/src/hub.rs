@@ -18,7 +18,7 @@ pub enum HubError {
     /// The endpoint is malformed.
     #[error("`HF_ENDPOINT` is not a URL")]
     Endpoint,
-    /// The proxy is malformed.
+    /// The proxy is malformed, or no certificate is available.
     #[error(transparent)]
     Proxy(#[from] ConfigError),
     /// The hub refused a file.
@@ -58,14 +58,12 @@ impl ModelHub {
         let endpoint = Url::parse(endpoint.as_deref().unwrap_or(ENDPOINT)).map_err(|_| HubError::Endpoint)?;
         let defaults = ProviderConfig::new(ProviderKind::Openai);
         let way = Way::find("model hub", &defaults, &endpoint, variables)?;
-        // This fails only if another client has installed it.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let builder = Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(defaults.connect_timeout.duration())
             .read_timeout(IDLE_TIMEOUT);
         Ok(Self {
-            client: way.take(builder).build()?,
+            client: way.take("model hub", builder)?,
             endpoint,
             token: variables("HF_TOKEN"),
         })

@@ -11,9 +11,15 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use hyper_util::client::proxy::matcher::Matcher;
-use reqwest::{Certificate, ClientBuilder, Proxy, Url};
+use reqwest::{Client, ClientBuilder, Proxy, Url};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::Verifier;
 
 use crate::config::{ConfigError, KeyResolver, ProviderConfig};
 
@@ -68,7 +74,7 @@ pub(crate) struct Way {
     /// What people are told.
     pub(crate) route: Route,
     proxy: Option<Proxy>,
-    certificates: Vec<Certificate>,
+    certificates: Vec<CertificateDer<'static>>,
     /// Whether it involves no TLS.
     is_plain: bool,
 }
@@ -103,20 +109,40 @@ impl Way {
         })
     }
 
-    /// Has a client take this way and no other.
-    pub(crate) fn take(self, builder: ClientBuilder) -> ClientBuilder {
-        // Also forgets the environment, which the client would read itself.
-        let builder = builder.no_proxy();
-        // Loading the system's certificates fails on a machine that has none.
-        let builder = if self.is_plain {
-            builder.tls_certs_only(self.certificates)
-        } else {
-            builder.tls_certs_merge(self.certificates)
+    /// Builds a client that takes this way and no other.
+    pub(crate) fn take(self, name: &str, builder: ClientBuilder) -> Result<Client, ConfigError> {
+        let failed = |error: &dyn fmt::Display| ConfigError::Client {
+            provider: name.to_owned(),
+            detail: error.to_string(),
         };
-        match self.proxy {
+        let tls = self.tls().map_err(|error| failed(&error))?;
+        // Also forgets the environment, which the client would read itself.
+        let builder = builder.no_proxy().tls_backend_preconfigured(tls);
+        let builder = match self.proxy {
             Some(proxy) => builder.proxy(proxy),
             None => builder,
-        }
+        };
+        builder.build().map_err(|error| failed(&error))
+    }
+
+    /// Uses the cryptography that an embedding application has installed, if any, and installs none.
+    fn tls(&self) -> Result<ClientConfig, rustls::Error> {
+        let installed = CryptoProvider::get_default().cloned();
+        let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_safe_default_protocol_versions()?;
+        // Loading the system's certificates fails on a machine that has none.
+        let builder = if self.is_plain {
+            builder.with_root_certificates(RootCertStore::empty())
+        } else {
+            let verifier = Verifier::new_with_extra_roots(self.certificates.clone(), provider)?;
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        };
+        let mut config = builder.with_no_client_auth();
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(config)
     }
 }
 
@@ -214,7 +240,7 @@ fn is_loopback(url: &Url) -> bool {
     }
 }
 
-fn certificates(name: &str, path: &Path) -> Result<Vec<Certificate>, ConfigError> {
+fn certificates(name: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
     let bad = |detail: String| ConfigError::CaFile {
         provider: name.to_owned(),
         path: path.to_owned(),
@@ -227,7 +253,8 @@ fn certificates(name: &str, path: &Path) -> Result<Vec<Certificate>, ConfigError
         return Err(bad(format!("it is larger than {CA_FILE_BYTES_MAX} bytes")));
     }
     let bytes = std::fs::read(path).map_err(|error| bad(error.to_string()))?;
-    let all = Certificate::from_pem_bundle(&bytes)
+    let all = CertificateDer::pem_slice_iter(&bytes)
+        .collect::<Result<Vec<_>, _>>()
         .map_err(|_| bad("invalid certificates: expected a PEM file".to_owned()))?;
     if all.is_empty() {
         return Err(bad("it contains no PEM certificate".to_owned()));

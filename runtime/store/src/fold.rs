@@ -270,11 +270,10 @@ impl JobFold {
         for event in frame.events {
             let changed = self.state.apply(&event);
             let is_start = matches!(event, JobEvent::TaskStarted { .. });
-            self.times.resize(self.state.tasks.len(), Times::default());
             for position in &changed {
                 self.note_time(*position, frame.at);
-                if is_start {
-                    self.times[*position].attempt = Some(frame.at);
+                if is_start && let Some(times) = self.times.get_mut(*position) {
+                    times.attempt = Some(frame.at);
                 }
             }
             self.note_calls(frame.at, delta);
@@ -295,8 +294,15 @@ impl JobFold {
     }
 
     fn note_time(&mut self, position: usize, at: Timestamp) {
+        let status = self.state.tasks[position].status;
+        if position >= self.times.len() {
+            if status == TaskStatus::Pending {
+                return;
+            }
+            self.times.resize(position + 1, Times::default());
+        }
         let times = &mut self.times[position];
-        match self.state.tasks[position].status {
+        match status {
             // Between its end and its new beginning it was not worked on.
             TaskStatus::Pending if times.ended.is_some() => *times = Times::default(),
             TaskStatus::Pending => {}

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::ports::store::JobStatus;
+use anthill_contracts::ports::store::{JobStatus, ReadModels as _};
 use anthill_supervisors::watch::JobUpdate;
 use serde::Serialize;
 
@@ -105,6 +105,8 @@ pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
             break;
         }
     }
+    // This read waits until the store has written the tasks to its tables. Until then, the node is not idle.
+    rig.store.job(run.job_id).await?;
     let grown = resident_bytes() - before;
     let end = rig.node.cancel(run.job_id).await?;
     rig.stop().await?;

@@ -105,18 +105,13 @@ impl Exchange {
         // A proxy that compresses holds a stream back until a block is full. What comes compressed all the same is read.
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         config.extras().add_headers(&mut headers);
-        // The first client of a process says what all of them encrypt with; a later one finds it said.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         // A redirect would carry the prompt, and for some protocols the key, to a host that is not configured.
         let builder = Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .default_headers(headers.clone())
             .connect_timeout(config.connect_timeout.duration())
             .redirect(Policy::none());
-        let client = way.take(builder).build().map_err(|error| ConfigError::Client {
-            provider: name.to_owned(),
-            detail: error.to_string(),
-        })?;
+        let client = way.take(name, builder)?;
         Ok(Self {
             client,
             headers,

@@ -35,7 +35,7 @@ const ROUND_FRAMES_MAX: u64 = 20_000;
 /// Frames after which the projector does not linger any more.
 const EAGER_FRAMES: u64 = 10_000;
 
-/// Maximum memory of the frames that wait. At half of it, the projector stops lingering.
+/// Memory of the waiting frames at which no further one is kept. At half of it, the projector stops lingering.
 const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Tasks of all jobs whose folds are kept between rounds. A job beyond that is folded again from its first frame.
@@ -124,13 +124,14 @@ impl InboxState {
     fn take_in(&mut self, frame: &Appended) {
         let keys = frame.events.iter().filter_map(JobEvent::memo_key);
         self.memos[0].keys.extend(keys);
-        self.fresh_bytes += frame.weight();
-        if self.fresh_bytes <= FRESH_BYTES_MAX {
+        // The frame that crosses the limit is kept. It shares its items with the lead, and decoding it again would copy them.
+        if self.fresh_bytes < FRESH_BYTES_MAX {
             self.fresh
                 .entry(frame.header.job_id)
                 .or_default()
                 .push(frame.clone());
         }
+        self.fresh_bytes += frame.weight();
     }
 
     fn is_caught_up(&self, wanted: Wanted) -> bool {

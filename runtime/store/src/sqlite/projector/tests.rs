@@ -166,6 +166,26 @@ async fn a_memo_lookup_waits_only_for_its_own_key() {
 }
 
 #[test]
+fn the_frame_that_crosses_the_memory_limit_is_the_last_one_kept() {
+    let inbox = Inbox::new(Duration::ZERO);
+    let frames = [(1, 10), (2, FRESH_BYTES_MAX), (3, 10)].map(|(seq, bytes)| Appended {
+        header: crate::journal::FrameHeader {
+            job_id: job(),
+            seq,
+            epoch: 1,
+            at: Timestamp(1),
+        },
+        hash: Digest::of(b""),
+        events: Arc::new([]),
+        bytes,
+    });
+    inbox.announce([job()], 3, Some(&frames));
+    let fresh = inbox.take_fresh();
+    let kept: Vec<_> = fresh[&job()].iter().map(|frame| frame.header.seq).collect();
+    assert_eq!(kept, [1, 2]);
+}
+
+#[test]
 fn larger_folds_are_kept_longer_without_use() {
     let unused = |tasks, seconds| is_unused(tasks, Duration::from_secs(seconds));
     assert_eq!([unused(1, 4), unused(1, 5)], [false, true]);

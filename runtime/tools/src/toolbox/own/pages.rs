@@ -25,6 +25,9 @@ use reqwest::dns::Resolve;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder, Response, StatusCode, Url};
+use rustls::ClientConfig;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls_platform_verifier::BuilderVerifierExt as _;
 use serde_json::{Map, Value};
 
 use self::names::{PrivateName, PublicNames, SystemNames};
@@ -184,9 +187,6 @@ impl Pages {
 
     /// The settings that both clients share.
     fn builder(&self) -> ClientBuilder {
-        // The provider is set once for the whole process; where another client has set it, this fails and does no
-        // harm.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         Client::builder()
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
@@ -201,7 +201,19 @@ pub fn http_client() -> Result<Client, String> {
 }
 
 fn built(builder: ClientBuilder) -> Result<Client, String> {
+    let tls = tls().map_err(|error| error.to_string())?;
+    let builder = builder.tls_backend_preconfigured(tls);
     builder.build().map_err(|error| error.to_string())
+}
+
+/// Uses the cryptography that an embedding application has installed, if any, and installs none.
+fn tls() -> Result<ClientConfig, rustls::Error> {
+    let installed = CryptoProvider::get_default().cloned();
+    let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+    let mut config = builder.with_platform_verifier()?.with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
 }
 
 /// The failure for a URL that cannot be requested. Its text may repeat arguments of any length.

@@ -1,0 +1,116 @@
+//! What a builder sets, and what it leaves alone.
+
+use std::future::pending;
+use std::process::Command;
+use std::sync::Arc;
+
+use anthill::contracts::id::ModelName;
+use anthill::contracts::ports::model::{
+    DeltaSink, ModelError, ModelReply, ModelRequest, Models, Price, Provider, RequestTurns, WorstCase,
+};
+use anthill::{Context, Result, Tool};
+use anthill_kit::model_server::ModelServer;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use super::{Order, builder, failure, submitted};
+use crate::cli::workplace;
+
+async fn asker(context: Context, (): ()) -> Result<String> {
+    context.ask("Well?").await
+}
+
+/// Answers with the name of the model.
+struct Echo;
+
+impl Models for Echo {
+    fn provider(&self, _: &ModelName) -> Result<Arc<dyn Provider>, ModelError> {
+        Ok(Arc::new(Self))
+    }
+}
+
+impl Provider for Echo {
+    fn worst_case(&self, _: &ModelRequest) -> WorstCase {
+        WorstCase {
+            priced: true,
+            ..WorstCase::default()
+        }
+    }
+
+    fn price(&self, _: &ModelName) -> Option<Price> {
+        None
+    }
+
+    fn complete(
+        &self,
+        request: Arc<ModelRequest>,
+        _: DeltaSink,
+        _: Arc<dyn RequestTurns>,
+    ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
+        let reply = ModelReply {
+            text: request.model.to_string(),
+            ..ModelReply::default()
+        };
+        futures::future::ok(reply).boxed()
+    }
+}
+
+#[tokio::test]
+async fn an_application_brings_its_own_provider() {
+    let place = workplace();
+    let parts = builder(&place, None).providers(Arc::new(Echo)).model("own/m");
+    let runtime = parts.agent("asker", asker).start().await.expect("it starts");
+    let output = submitted(&runtime, "asker", ()).await.output().await;
+    assert_eq!(output, Ok("own/m".to_owned()));
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn an_agent_that_never_ends_runs_out_of_time() {
+    let place = workplace();
+    let endless = |_: Context, (): ()| pending::<Result<()>>();
+    let parts = builder(&place, None).seconds_max(1).agent("endless", endless);
+    let runtime = parts.start().await.expect("it starts");
+    let error = failure(&submitted(&runtime, "endless", ()).await).await;
+    assert!(error.message.contains("1 s"), "{error}");
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[tokio::test]
+async fn a_tool_that_never_ends_runs_out_of_time() {
+    let place = workplace();
+    let endless = Tool::read("find", "Finds an order.", |_: Order| pending::<Result<()>>());
+    let agent =
+        |context: Context, order: u32| async move { context.tool::<()>("find", Order { order }).await };
+    let parts = builder(&place, None).tool(endless.seconds_max(1));
+    let runtime = parts.agent("finder", agent).start().await.expect("it starts");
+    let error = failure(&submitted(&runtime, "finder", 7).await).await;
+    assert!(error.message.contains("1 s"), "{error}");
+    runtime.shutdown().await.expect("it stops");
+}
+
+#[test]
+fn a_runtime_installs_nothing_global() {
+    let output = Command::new(std::env::current_exe().expect("this program"))
+        .args(["--ignored", "--exact", "library::settings::alone_in_its_process"])
+        .output()
+        .expect("it runs");
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("ok. 1 passed"), "{report}");
+}
+
+#[tokio::test]
+#[ignore = "run by `a_runtime_installs_nothing_global`, because other tests share the globals of this process"]
+async fn alone_in_its_process() {
+    let place = workplace();
+    let model = ModelServer::start(|call| call.says("Yes."));
+    let parts = builder(&place, Some(&model)).agent("asker", asker);
+    let runtime = parts.start().await.expect("it starts");
+    let output = submitted(&runtime, "asker", ()).await.output().await;
+    assert_eq!(output, Ok("Yes.".to_owned()));
+    anthill_tools::toolbox::http_client().expect("the client of tools");
+    assert!(rustls::crypto::CryptoProvider::get_default().is_none());
+    assert!(metrics::set_global_recorder(metrics::NoopRecorder).is_ok());
+    assert!(tracing_subscriber::fmt().try_init().is_ok());
+    runtime.shutdown().await.expect("it stops");
+}
