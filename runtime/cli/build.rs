@@ -23,7 +23,10 @@ fn main() {
 
     // Unoptimized and position-independent, the program applies 700,000 relocations at each start, and the tests start it thousands of times.
     let is_debug = env::var("PROFILE").is_ok_and(|profile| profile == "debug");
-    if is_debug && env::var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu")) {
+    // A static program would crash at its start.
+    let is_static =
+        env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static"));
+    if is_debug && !is_static && env::var("TARGET").is_ok_and(|target| target.ends_with("-linux-gnu")) {
         println!("cargo::rustc-link-arg-bins=-no-pie");
     }
 }

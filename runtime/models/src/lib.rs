@@ -20,6 +20,7 @@ mod registry;
 mod remote;
 mod route;
 mod scripted;
+pub mod tls;
 
 pub use catalog::{ModelFacts, PriceTable, TableError};
 pub use config::KeyResolver;

@@ -11,17 +11,14 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{Client, ClientBuilder, Proxy, Url};
-use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::Verifier;
 
 use crate::config::{ConfigError, KeyResolver, ProviderConfig};
+use crate::tls::{Roots, client_tls};
 
 /// Takes the proxy from the environment.
 const FROM_ENVIRONMENT: &str = "env";
@@ -115,7 +112,12 @@ impl Way {
             provider: name.to_owned(),
             detail: error.to_string(),
         };
-        let tls = self.tls().map_err(|error| failed(&error))?;
+        let roots = if self.is_plain {
+            Roots::Only(self.certificates)
+        } else {
+            Roots::SystemAnd(self.certificates)
+        };
+        let tls = client_tls(roots).map_err(|error| failed(&error))?;
         // Also forgets the environment, which the client would read itself.
         let builder = builder.no_proxy().tls_backend_preconfigured(tls);
         let builder = match self.proxy {
@@ -123,26 +125,6 @@ impl Way {
             None => builder,
         };
         builder.build().map_err(|error| failed(&error))
-    }
-
-    /// Uses the cryptography that an embedding application has installed, if any, and installs none.
-    fn tls(&self) -> Result<ClientConfig, rustls::Error> {
-        let installed = CryptoProvider::get_default().cloned();
-        let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()?;
-        // Loading the system's certificates fails on a machine that has none.
-        let builder = if self.is_plain {
-            builder.with_root_certificates(RootCertStore::empty())
-        } else {
-            let verifier = Verifier::new_with_extra_roots(self.certificates.clone(), provider)?;
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier))
-        };
-        let mut config = builder.with_no_client_auth();
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        Ok(config)
     }
 }
 

@@ -1,15 +1,18 @@
 //! What a builder sets, and what it leaves alone.
 
 use std::future::pending;
+use std::net::TcpListener;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use anthill::config::{Config, Overrides};
 use anthill::contracts::id::ModelName;
 use anthill::contracts::ports::model::{
     DeltaSink, ModelError, ModelReply, ModelRequest, Models, Price, Provider, RequestTurns, WorstCase,
 };
 use anthill::{Context, Result, Tool};
-use anthill_kit::model_server::ModelServer;
+use anthill_kit::model_server::{ModelServer, Protocol};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -104,13 +107,19 @@ fn a_runtime_installs_nothing_global() {
 async fn alone_in_its_process() {
     let place = workplace();
     let model = ModelServer::start(|call| call.says("Yes."));
-    let parts = builder(&place, Some(&model)).agent("asker", asker);
-    let runtime = parts.start().await.expect("it starts");
+    let collector = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let file = place.write("own.toml", model.config(Protocol::Openai, ""));
+    let mut config = Config::load(Some(Path::new(&file)), Overrides::default()).expect("a configuration");
+    config.telemetry.traces.endpoint =
+        Some(format!("http://{}", collector.local_addr().expect("an address")));
+    let parts = builder(&place, Some(&model)).config(config);
+    let runtime = parts.agent("asker", asker).start().await.expect("it starts");
     let output = submitted(&runtime, "asker", ()).await.output().await;
     assert_eq!(output, Ok("Yes.".to_owned()));
     anthill_tools::toolbox::http_client().expect("the client of tools");
     assert!(rustls::crypto::CryptoProvider::get_default().is_none());
     assert!(metrics::set_global_recorder(metrics::NoopRecorder).is_ok());
     assert!(tracing_subscriber::fmt().try_init().is_ok());
+    drop(collector);
     runtime.shutdown().await.expect("it stops");
 }

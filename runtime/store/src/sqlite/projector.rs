@@ -35,7 +35,7 @@ const ROUND_FRAMES_MAX: u64 = 20_000;
 /// Frames after which the projector does not linger any more.
 const EAGER_FRAMES: u64 = 10_000;
 
-/// Memory of the waiting frames at which no further one is kept. At half of it, the projector stops lingering.
+/// Memory of the waiting frames at which no further one is kept, so one frame may exceed it. At half of it, the projector stops lingering.
 const FRESH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Tasks of all jobs whose folds are kept between rounds. A job beyond that is folded again from its first frame.

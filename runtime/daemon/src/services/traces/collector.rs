@@ -1,5 +1,6 @@
 //! The way to a collector: OTLP over HTTP, one request for each batch of spans.
 
+use std::fmt::Display;
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use anthill_api::{cause_of, is_loopback};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
+use anthill_models::tls::{Roots, client_tls};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
@@ -14,7 +16,9 @@ use percent_encoding::percent_decode_str;
 use prost::Message as _;
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::redirect::Policy;
-use reqwest::{Certificate, Client, StatusCode, Url};
+use reqwest::{Client, StatusCode, Url};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 
 use crate::config::TracesConfig;
 use crate::{notices, read_file};
@@ -57,17 +61,16 @@ impl Collector {
             let message = format!("invalid `{variable}`: expected NAME=VALUE,NAME=VALUE");
             UserError::new(&codes::CONFIG_INVALID, message)
         });
-        // The first client of a process says what all of them encrypt with; a later one finds it said.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         // A redirect would lead the headers to a host that is not configured.
         let mut builder = Client::builder()
             .default_headers(headers?)
             .user_agent(concat!("anthill/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
             .timeout(options.timeout.unwrap_or(ANSWER_TIME));
+        let mut roots = Vec::new();
         if let Some(file) = options.certificate.as_ref().filter(|_| url.scheme() == "https") {
             match certificates(file) {
-                Ok(certificates) => builder = builder.tls_certs_merge(certificates),
+                Ok(certificates) => roots = certificates,
                 Err(why) => notices::warning(&format!("ignoring the trace collector's certificate: {why}")),
             }
         }
@@ -75,15 +78,16 @@ impl Collector {
             // A proxy knows nothing of this machine's own servers.
             builder = builder.no_proxy();
         }
-        let http = builder.build();
-        let http = http.map_err(|error| {
+        let failed = |error: &dyn Display| {
             UserError::new(
                 &codes::CONFIG_INVALID,
                 format!("cannot create the HTTP client: {error}"),
             )
-        });
+        };
+        let tls = client_tls(Roots::SystemAnd(roots)).map_err(|error| failed(&error))?;
+        let http = builder.tls_backend_preconfigured(tls).build();
         Ok(Some(Self {
-            http: http?,
+            http: http.map_err(|error| failed(&error))?,
             url,
             is_gzip: options.is_gzip,
         }))
@@ -128,11 +132,12 @@ fn gzipped(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Reads the certificates of a PEM file.
-fn certificates(file: &Path) -> Result<Vec<Certificate>, String> {
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read_file::text(file, CERTIFICATES_BYTES_MAX);
     let text = text.map_err(|error| error.of(file, &codes::CONFIG_INVALID).message)?;
-    let found = Certificate::from_pem_bundle(text.as_bytes()).ok();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     found
+        .ok()
         .filter(|found| !found.is_empty())
         .ok_or_else(|| format!("`{}` contains no PEM certificate", file.display()))
 }

@@ -1,0 +1,43 @@
+//! TLS settings for HTTP clients, without anything installed for the whole process.
+
+use std::sync::Arc;
+
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::Verifier;
+
+/// The certificate authorities that a client trusts.
+#[derive(Debug)]
+pub enum Roots {
+    /// Only these. Loading the system's fails on a machine that has none.
+    Only(Vec<CertificateDer<'static>>),
+    /// The system's and these.
+    SystemAnd(Vec<CertificateDer<'static>>),
+}
+
+/// Returns settings for reqwest's `tls_backend_preconfigured`. They use the cryptography that the application has installed, or else ring.
+pub fn client_tls(roots: Roots) -> Result<ClientConfig, rustls::Error> {
+    let installed = CryptoProvider::get_default().cloned();
+    let provider = installed.unwrap_or_else(|| Arc::new(ring::default_provider()));
+    let builder =
+        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    let builder = match roots {
+        Roots::Only(certificates) => {
+            let mut store = RootCertStore::empty();
+            for certificate in certificates {
+                store.add(certificate)?;
+            }
+            builder.with_root_certificates(store)
+        }
+        Roots::SystemAnd(certificates) => {
+            let verifier = Verifier::new_with_extra_roots(certificates, provider)?;
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier))
+        }
+    };
+    let mut config = builder.with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Ok(config)
+}
