@@ -1,7 +1,6 @@
 //! `bench idle`: what an agent costs that waits. It owns no task and no mailbox: it is a row of its job's state.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
@@ -37,9 +36,6 @@ pub struct IdleRow {
 
 /// The aim: two kibibytes.
 const AIM_BYTES: f64 = 2048.0;
-
-/// Time for the allocator to return memory that one thread has allocated and another has freed.
-const SETTLING_TIME: Duration = Duration::from_secs(3);
 
 /// Runs the bench for each number of agents, each measurement in a process of its own: memory that was used before
 /// and lies about would hide what is used now.
@@ -111,7 +107,6 @@ pub async fn parked(dir: &Path, agents: usize) -> Result<f64, UserError> {
     }
     // This read waits until the store has written the tasks to its tables. Until then, the node is not idle.
     rig.store.job(run.job_id).await?;
-    tokio::time::sleep(SETTLING_TIME).await;
     let grown = resident_bytes() - before;
     let end = rig.node.cancel(run.job_id).await?;
     rig.stop().await?;
