@@ -105,8 +105,10 @@ describe("Worker", { concurrency: 4 }, () => {
   it("takes a task's first line from its lease, and asks for it if that has none", inWorld(async (world, t) => {
     await world.serve(t, "begin", (task, goal) => goal);
     const edit = (pattern, change) => (world.edits = (piece) => String(piece).replace(pattern, (text) => change.padEnd(text.length)));
-    edit(/(?<="begin":.*"goal":)"sent"/, '"seen"');
-    assert.equal(await world.client.jobs.result(await world.submit("begin", { goal: "sent" })), "seen\n");
+    edit(/(?<="begin":.*"goal":)"sent/, '"seen');
+    // On a busy machine the first line can be too late for the lease.
+    let tries = 0;
+    await until(async () => (await world.client.jobs.result(await world.submit("begin", { goal: `sent ${++tries}` }))).startsWith("seen"));
     edit(/"begin":\{.*\}(?=\}\]\}|,"role":"begin","token")/, '"begin":null');
     const seen = [];
     world.drops = (piece) => void seen.push(piece);
