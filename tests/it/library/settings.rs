@@ -13,6 +13,7 @@ use anthill::contracts::ports::model::{
 };
 use anthill::{Context, Result, Tool};
 use anthill_kit::model_server::{ModelServer, Protocol};
+use anthill_models::tls::{Roots, client_tls};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -105,6 +106,12 @@ fn a_runtime_installs_nothing_global() {
 #[tokio::test]
 #[ignore = "run by `a_runtime_installs_nothing_global`, because other tests share the globals of this process"]
 async fn alone_in_its_process() {
+    let (panicked, panics) = std::sync::mpsc::channel();
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        panicked.send(()).ok();
+        report(panic);
+    }));
     let place = workplace();
     let model = ModelServer::start(|call| call.says("Yes."));
     let collector = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -120,6 +127,20 @@ async fn alone_in_its_process() {
     assert!(rustls::crypto::CryptoProvider::get_default().is_none());
     assert!(metrics::set_global_recorder(metrics::NoopRecorder).is_ok());
     assert!(tracing_subscriber::fmt().try_init().is_ok());
+    assert!(std::panic::catch_unwind(|| panic!("on purpose")).is_err());
+    assert_eq!(panics.try_iter().count(), 1);
+    if let Ok(status) = std::fs::read_to_string("/proc/self/status") {
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let caught = u64::from_str_radix(caught.expect("a mask").trim(), 16).expect("a number");
+        let [sigint, sigterm] = [2, 15].map(|signal| 1 << (signal - 1));
+        assert_eq!(caught & (sigint | sigterm), 0);
+    }
+
+    let mut own = rustls::crypto::ring::default_provider();
+    own.cipher_suites.truncate(1);
+    own.install_default().expect("none is installed");
+    let tls = client_tls(Roots::Only(Vec::new())).expect("settings");
+    assert_eq!(tls.crypto_provider().cipher_suites.len(), 1);
     drop(collector);
     runtime.shutdown().await.expect("it stops");
 }
