@@ -289,7 +289,8 @@ impl AgentState {
                 self.tell::<()>(None)
             }
             Word::Finish(value) => {
-                // A program or a worker may skip a write that it finds done. A Rust agent must repeat its calls.
+                // A program or a worker may skip a write that it finds done, and the lead checks that none is still
+                // unsent. A Rust agent must repeat its calls.
                 let is_local = running.inbox.as_ref().is_some_and(|inbox| inbox.is_local);
                 if let Some(tool) = running
                     .machine

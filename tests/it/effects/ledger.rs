@@ -411,6 +411,30 @@ fn a_program_whose_arguments_change_after_an_approval_fails() {
 }
 
 #[test]
+fn a_program_cannot_finish_without_its_approved_write() {
+    let shop = Shop::new(&agent_node("fickle"));
+    let script = r#"test -e "$skip" || { echo '{"tool":{"name":"mail","args":{"amount":1}}}'; read -r _; }
+echo '{"finish":1}'"#;
+    let skip = shop.place.path("flags/skip");
+    shop.add_program("fickle", "none", &format!("skip={}\n{script}", skip.display()));
+    shop.place.write("flags/other", "");
+    let role = shop.place.read("shop/roles/fickle.md");
+    let may = format!("], may: {{read: [{}]}}}}", shop.place.path("flags").display());
+    shop.place.write("shop/roles/fickle.md", role.replace("]}", &may));
+    shop.place.run(["run", "job.toml"]).refused(3, "AH0510");
+
+    shop.place.write("flags/skip", "");
+    let approved = shop.place.run(["approval", "approve", &waiting(&shop.place)]);
+    let error = approved.refused(1, "AH0501");
+    assert!(error.contains("diverged") && error.contains("`mail`"), "{error}");
+    assert_eq!(states(&shop.place), ["allowed"]);
+
+    std::fs::remove_file(skip).expect("it exists");
+    shop.place.run(["job", "resume", "job"]).ok();
+    assert_eq!(received(&shop.server), ["mail 1"]);
+}
+
+#[test]
 fn an_undo_that_fails_twice_is_passed_over() {
     let plan = tool_node("first", ("reserve", 1), "")
         + &tool_node("second", ("reserve", GARBLED), "after = [\"first\"]");

@@ -155,6 +155,12 @@ impl<B: Bugs> Lead<B> {
             .collect()
     }
 
+    /// Returns an approved write of a task's current run that has not been sent.
+    pub(super) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
+        let mut calls = self.record.job.calls.of_task(task_id);
+        calls.find(|entry| is_approved_write(entry) && self.is_of_run(entry))
+    }
+
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
         self.record.job.calls.of_task(task_id).any(|entry| {

@@ -130,6 +130,10 @@ impl<B: Bugs> Lead<B> {
         if self.record.job.calls.blocks(task_id) {
             return self.park(task_id);
         }
+        if let Some(write) = self.unsent_approved_write(task_id) {
+            let failure = AgentFailure::diverged(&write.tool, "it finished without it");
+            return self.on_failed(from, failure);
+        }
         let known = self
             .record
             .job
