@@ -26,8 +26,8 @@ pub(crate) const SEQ_BITS: u32 = 32;
 /// Readers of another process may hold a lock for a moment.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(crate) const WRITER_CACHE_KIB: i64 = 32 * 1024;
-const READER_CACHE_KIB: i64 = 8 * 1024;
+/// The page cache of one connection. The operating system caches the files too, so a larger one costs memory and gains no speed.
+pub(crate) const CACHE_KIB: i64 = 2 * 1024;
 const PAGE_BYTES: u64 = 4096;
 const READER_FLAGS: OpenFlags = OpenFlags::SQLITE_OPEN_READ_ONLY.union(OpenFlags::SQLITE_OPEN_NO_MUTEX);
 
@@ -125,7 +125,7 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
 pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connection, StoreError> {
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let mut conn = Connection::open_with_flags(dir.join(JOURNAL_FILE), writer_flags()).map_err(refused)?;
-    configure(&conn, WRITER_CACHE_KIB).map_err(refused)?;
+    configure(&conn, CACHE_KIB).map_err(refused)?;
     let found = user_version(&conn).map_err(refused)?;
     formats::JOURNAL.check(found)?;
     set_up_durable(&conn).map_err(refused)?;
@@ -138,7 +138,7 @@ pub(crate) fn open_journal(dir: &Path, options: &StoreOptions) -> Result<Connect
 /// Opens the projections for the projector, without tables.
 pub(crate) fn open_views(dir: &Path) -> rusqlite::Result<Connection> {
     let conn = Connection::open_with_flags(dir.join(VIEWS_FILE), writer_flags())?;
-    configure(&conn, READER_CACHE_KIB)?;
+    configure(&conn, CACHE_KIB)?;
     set_wal(&conn)?;
     conn.pragma_update(None, "synchronous", "NORMAL")?;
     Ok(conn)
@@ -181,7 +181,7 @@ pub(crate) fn open_to_read(path: &Path) -> rusqlite::Result<Connection> {
     if user_version(&conn).is_err() && !has_log(path) {
         conn = open_immutable(path)?;
     }
-    configure(&conn, READER_CACHE_KIB)?;
+    configure(&conn, CACHE_KIB)?;
     Ok(conn)
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn open_to_inspect(path: &Path) -> rusqlite::Result<Connection> {
         return open_to_read(path);
     }
     let conn = open_immutable(path)?;
-    configure(&conn, READER_CACHE_KIB).map(|()| conn)
+    configure(&conn, CACHE_KIB).map(|()| conn)
 }
 
 fn open_immutable(path: &Path) -> rusqlite::Result<Connection> {

@@ -49,7 +49,7 @@ pub(super) fn open(dir: &Path, options: &StoreOptions) -> Result<Connection, Sto
     let refused = |error: rusqlite::Error| open_failure(dir, &error);
     let path = dir.join(KNOWLEDGE_FILE);
     let mut conn = Connection::open_with_flags(path, schema::writer_flags()).map_err(refused)?;
-    schema::configure(&conn, schema::WRITER_CACHE_KIB).map_err(refused)?;
+    schema::configure(&conn, schema::CACHE_KIB).map_err(refused)?;
     let found = schema::user_version(&conn).map_err(refused)?;
     formats::KNOWLEDGE.check(found)?;
     schema::set_up_durable(&conn).map_err(refused)?;
