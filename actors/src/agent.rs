@@ -80,6 +80,8 @@ pub enum AgentEvent {
     /// The same for a step that only reads the job's documents within this process. It has no effect and no price, so it may be
     /// granted before its reservation is durable.
     ReserveRead(Reservation),
+    /// The same for a model call beside others of its task. If it does not fit whole and at once, it is refused without further effect.
+    ReserveBeside(Reservation),
     /// Its request for this step is about to go out to the model. It waits until that is on record.
     Asks(StepId),
     /// A tenant's budget has lowered the most that this step's request may cost. It precedes [`Self::Asks`].
@@ -182,6 +184,7 @@ impl AgentEvent {
         match self {
             Self::Reserve(_)
             | Self::ReserveRead(_)
+            | Self::ReserveBeside(_)
             | Self::Asks(_)
             | Self::Lowered(..)
             | Self::Claims(..)

@@ -1,11 +1,12 @@
-//! The queue through which the concurrent requests of one task reach its agent, which handles one at a time.
+//! The queue through which the concurrent requests of one task reach its agent. It handles one at a time, but detaches a model
+//! call and takes the next one meanwhile.
 //!
 //! They come from a worker, or from a sandboxed program and its calls of the model endpoint. To the agent the queue is a
 //! [`Process`](anthill_contracts::ports::program::Process). A worker's inbox is also its lease: it closes when the worker has been
 //! silent for too long, and whatever arrives later is refused.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anthill_contracts::codes;
@@ -51,6 +52,8 @@ pub enum Loss {
 pub struct Inbox {
     state: Mutex<State>,
     arrived: Notify,
+    /// Tells the agent of a model call that waits while others are detached.
+    on_ask: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The description of the task.
     begin: Slot,
     /// The longest silence of its worker; `None` for a program.
@@ -65,6 +68,8 @@ struct State {
     queue: VecDeque<Request>,
     /// The request that the agent is handling.
     current: Option<Request>,
+    /// The slots of the model calls that are open.
+    detached: Vec<Slot>,
     /// The id of the step that runs alone.
     exclusive: Option<String>,
     /// The number of requests that were answered.
@@ -85,8 +90,16 @@ struct Request {
     postponed: Option<(u64, Duration)>,
 }
 
+/// A model call that its agent answers later.
+pub(crate) struct Detached {
+    slot: Slot,
+    /// The sink for the stream of its response.
+    pub(crate) deltas: Option<DeltaSink>,
+}
+
 #[derive(PartialEq, Eq)]
 enum Kind {
+    Ask,
     Done(String),
     Progress,
     Fail,
@@ -98,9 +111,16 @@ impl State {
     fn admits(&self, kind: &Kind) -> bool {
         match (kind, &self.exclusive) {
             (Kind::Done(id), Some(open)) => id == open,
-            (Kind::Other, Some(_)) => false,
+            (Kind::Ask | Kind::Other, Some(_)) => false,
             _ => true,
         }
+    }
+
+    /// Returns the place of the first model call, unless another kind of request has waited longer.
+    fn next_ask(&self) -> Option<usize> {
+        let is_ready = |request: &Request| request.kind != Kind::Progress && self.ready_at(request).is_zero();
+        let place = self.queue.iter().position(is_ready)?;
+        (self.queue[place].kind == Kind::Ask).then_some(place)
     }
 
     /// Returns the time from which a request is ready.
@@ -134,6 +154,7 @@ impl Inbox {
         Self {
             state: Mutex::new(state),
             arrived: Notify::new(),
+            on_ask: OnceLock::new(),
             begin,
             lease_time,
             is_local: false,
@@ -186,6 +207,7 @@ impl Inbox {
     ) -> Result<Slot, UserError> {
         let kind = match word {
             Some(Word::Done(outcome)) => Kind::Done(outcome.id.clone()),
+            Some(Word::Ask(_)) => Kind::Ask,
             Some(Word::Progress(_)) => Kind::Progress,
             Some(Word::Fail(_)) => Kind::Fail,
             _ => Kind::Other,
@@ -213,6 +235,7 @@ impl Inbox {
             postponed: None,
         });
         self.arrived.notify_one();
+        self.announce_ask(&state);
         Ok(slot)
     }
 
@@ -222,9 +245,50 @@ impl Inbox {
         Box::pin(async move { reply_in(slot?.wait().await.clone()?.as_deref()) })
     }
 
-    /// Returns the sink for the text of the current request's response.
-    pub(crate) fn deltas(&self) -> Option<DeltaSink> {
-        self.lock().current.as_ref()?.deltas.clone()
+    /// Sets the function that tells the agent of a model call that it can take with [`Self::next_ask`].
+    pub(crate) fn on_ask(&self, tell: Box<dyn Fn() + Send + Sync>) {
+        // An inbox has one agent.
+        let _ = self.on_ask.set(tell);
+    }
+
+    fn announce_ask(&self, state: &State) {
+        if let Some(tell) = self.on_ask.get()
+            && !state.detached.is_empty()
+            && state.next_ask().is_some()
+        {
+            tell();
+        }
+    }
+
+    /// Whether the agent is handling a request that it has not detached.
+    pub(crate) fn has_current(&self) -> bool {
+        self.lock().current.is_some()
+    }
+
+    /// Takes the current request out of the way of the next ones.
+    pub(crate) fn detach(&self) -> Option<Detached> {
+        let mut state = self.lock();
+        let Request { slot, deltas, .. } = state.current.take()?;
+        state.detached.push(Arc::clone(&slot));
+        self.announce_ask(&state);
+        Some(Detached { slot, deltas })
+    }
+
+    /// Answers a detached request.
+    pub(crate) fn answer_detached(&self, request: &Detached, line: Line) {
+        let mut state = self.lock();
+        state.detached.retain(|slot| !Arc::ptr_eq(slot, &request.slot));
+        state.answered += 1;
+        // It is set already if the inbox has been closed.
+        let _ = request.slot.set(Ok(Some(Arc::new(line))));
+    }
+
+    /// Makes the next request the current one, if it is a model call.
+    pub(crate) fn next_ask(&self) -> Option<Vec<u8>> {
+        let mut state = self.lock_unexpired();
+        let place = state.next_ask()?;
+        let request = state.queue.remove(place)?;
+        Some(state.current.insert(request).line.clone())
     }
 
     /// Returns how its worker was lost, if it was.
@@ -277,19 +341,24 @@ impl Inbox {
         if let Some(request) = state.current.take_if(|request| request.kind == Kind::Fail) {
             let _ = request.slot.set(Ok(None));
         }
-        for request in state.current.take().into_iter().chain(state.queue.drain(..)) {
+        let requests = state.current.take().into_iter().chain(state.queue.drain(..));
+        for slot in requests
+            .map(|request| request.slot)
+            .chain(state.detached.drain(..))
+        {
             // Each slot is set once.
-            let _ = request.slot.set(Err(reason.clone()));
+            let _ = slot.set(Err(reason.clone()));
         }
         self.arrived.notify_one();
     }
 
     /// Answers the current request.
-    fn answer(&self, line: Option<Line>) {
+    pub(crate) fn answer(&self, line: Option<Line>) {
         let mut state = self.lock();
-        let Some(request) = state.current.take() else {
-            return;
-        };
+        let current = state.current.take();
+        state.answered += u64::from(current.is_some() && line.is_some());
+        self.announce_ask(&state);
+        let Some(request) = current else { return };
         match &line {
             Some(Line::Answer(Answer::Run {
                 id, exclusive: true, ..
@@ -297,7 +366,6 @@ impl Inbox {
             Some(_) => state.exclusive = None,
             None => {}
         }
-        state.answered += u64::from(line.is_some());
         let _ = request.slot.set(Ok(line.map(Arc::new)));
     }
 
@@ -314,9 +382,11 @@ impl Inbox {
                     .iter()
                     .enumerate()
                     .filter(|(_, request)| state.admits(&request.kind));
+                // Other requests go first, so that the model calls that they lead to can run together.
                 let first = admitted
-                    .map(|(place, request)| (state.ready_at(request), place))
-                    .min();
+                    .map(|(place, request)| (state.ready_at(request), request.kind == Kind::Ask, place))
+                    .min()
+                    .map(|(at, _, place)| (at, place));
                 if let Some(request) = first
                     .filter(|(at, _)| *at <= now)
                     .and_then(|(_, place)| state.queue.remove(place))

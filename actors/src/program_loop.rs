@@ -31,8 +31,10 @@ pub const KEYED_CALL: &str = "key:";
 pub struct Answered {
     /// The number of its step.
     pub seq: u32,
-    /// The digest of the request.
+    /// The digest of the whole request.
     pub request: Digest,
+    /// The digest of its recorded body, which may only add to another.
+    pub body: Digest,
     /// The answer.
     pub answer: Answer,
     /// The call, unless the request went to a model.
@@ -94,7 +96,7 @@ pub enum Reaction {
 /// A request that departs from the record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mismatch {
-    /// The number and the digest of the recorded request to compare it with.
+    /// The number and the body of the recorded request to compare it with.
     pub expected: Option<(u32, Digest)>,
     /// A recorded write that has not been replayed. Without one, the request runs live when it is made again.
     pub write: Option<String>,
@@ -117,8 +119,10 @@ pub struct ProgramLoop {
     /// The step after the latest that was replayed.
     replayed_to: u32,
     has_mismatched: bool,
-    /// The step under way.
-    step: Option<(StepId, Action)>,
+    /// The steps under way. Only model calls run beside each other.
+    steps: BTreeMap<StepId, Action>,
+    /// The number of this run's first step, and the count of the steps that it has begun beside others.
+    beside: (u32, u32),
     stalls: StallDetector,
 }
 
@@ -144,7 +148,8 @@ impl ProgramLoop {
             asked: BTreeSet::new(),
             replayed_to: 0,
             has_mismatched: false,
-            step: None,
+            steps: BTreeMap::new(),
+            beside: (next_seq, 0),
             stalls: StallDetector::default(),
         }
     }
@@ -237,7 +242,7 @@ impl ProgramLoop {
             calls.find_map(|call| self.writes.get(&call.id))
         };
         (write.is_some() || expected.is_some() && !self.has_mismatched).then(|| Mismatch {
-            expected: expected.map(|known| (known.seq, known.request)),
+            expected: expected.map(|known| (known.seq, known.body)),
             write: write.map(|(tool, _)| tool.clone()),
         })
     }
@@ -247,20 +252,41 @@ impl ProgramLoop {
         self.writes.values().next().map(|(tool, _)| tool.as_str())
     }
 
-    /// Makes an action the step under way, and returns the step's id.
+    /// Whether any recorded request has not been replayed.
+    pub fn has_past(&self) -> bool {
+        !self.past.is_empty()
+    }
+
+    /// Returns the recorded body of a request that would be replayed.
+    pub fn recorded_body(&self, request: Digest) -> Option<Digest> {
+        Some(self.past.get(self.by_request.get(&request)?.front()?)?.body)
+    }
+
+    /// Begins a step, and returns its id. It gets its number when it ends.
     pub fn begin(&mut self, action: Action) -> StepId {
-        self.step.insert((self.next_id(), action)).0
+        let step_id = if self.steps.is_empty() {
+            self.next_id()
+        } else {
+            self.beside.1 += 1;
+            StepId::beside(self.task_id, self.beside.0, self.beside.1)
+        };
+        self.steps.insert(step_id, action);
+        step_id
+    }
+
+    /// Forgets a step that is not taken.
+    pub fn withdraw(&mut self, step_id: StepId) {
+        self.steps.remove(&step_id);
     }
 
     /// Returns the step that may be taken now that it is reserved; `None` if another one was meant.
     pub fn granted(&self, step_id: StepId) -> Option<Action> {
-        let (wanted, action) = self.step.as_ref()?;
-        (*wanted == step_id).then(|| action.clone())
+        self.steps.get(&step_id).cloned()
     }
 
     /// Ends a step, and returns its number; `None` if another one was meant.
     pub fn ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
-        let (_, action) = self.step.take_if(|(wanted, _)| *wanted == step_id)?;
+        let action = self.steps.remove(&step_id)?;
         let seq = self.next_seq;
         self.next_seq += 1;
         Some((seq, action))

@@ -2,7 +2,7 @@
 //! Parent: `Lead`, temporary; a crash is an event for the lead, which starts the next attempt.
 //! Talks to: its lead, a `Provider`, the `Executor`; what it is for is its [`Behavior`].
 //! Survives a restart: nothing; the journal holds its steps, and the next attempt reads them back.
-//! Invariants: at most one step under way; no model, tool or disk is waited for in a handler; the last word of an
+//! Invariants: at most one step under way, except for a program's model calls; no model, tool or disk is waited for in a handler; the last word of an
 //! agent is a report, or the lead hears of its death.
 
 use std::sync::Arc;
@@ -44,11 +44,15 @@ use crate::workspace::JobWorkspace;
 mod asking;
 mod cache;
 mod calling;
+mod conversations;
+mod history;
 mod mismatch;
+mod open_calls;
 mod own_steps;
 mod paging;
 mod program;
 mod question;
+mod raw_calls;
 mod recording;
 mod shell;
 mod state;

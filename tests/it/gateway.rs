@@ -3,6 +3,8 @@
 mod cluster;
 mod endpoint;
 mod leases;
+mod parallel;
+mod passing;
 mod replay;
 mod sandbox;
 

@@ -65,6 +65,7 @@ impl Caller {
                 past.answers.push(Answered {
                     seq: step.seq,
                     request: step.request,
+                    body: step.request,
                     answer: told(&output),
                     call: None,
                 });

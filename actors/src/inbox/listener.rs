@@ -7,8 +7,9 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::protocol::{Failure, Word};
 use anthill_contracts::ports::clock::Clock;
+use anthill_contracts::ports::model::ModelApi;
 use anthill_contracts::ports::program::{Exit, Heard, ModelEndpoint, Process, Told};
-use anthill_endpoint::{CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
+use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
 use futures::future::{BoxFuture, pending};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -90,17 +91,28 @@ impl Listener {
 
 /// Returns the model endpoint whose calls are steps of an inbox's task.
 fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
-    let memory = Memory::default();
     Arc::new(move |path, body| {
-        let message = || format!("no such route: expected {CHAT_PATH} or {RESPONSES_PATH}");
+        let message = || {
+            format!(
+                "no such route: expected one of {}",
+                PATHS.map(|(path, _)| path).join(", ")
+            )
+        };
         let api = api_at(path).ok_or_else(|| UserError::new(&codes::REQUEST_INVALID, message()));
-        match api.and_then(|api| anthill_endpoint::read(api, body, memory.of(""))) {
-            Ok((call, mut question)) => {
-                let (text, deltas) = LiveText::new();
-                question.lessons = true;
-                Box::pin(call.respond(inbox.ask(question, deltas), text, inbox.clock.now()))
+        match api
+            .clone()
+            .and_then(|api| anthill_endpoint::read(api, body, inbox.clock.now()))
+        {
+            Ok(mut call) => {
+                let (events, deltas) = LiveEvents::new();
+                let responder = call.responder();
+                call.lessons = true;
+                let reply = inbox.ask(call.into(), deltas);
+                Box::pin(async move { responder.respond(reply, events).await.0 })
             }
-            Err(error) => Box::pin(std::future::ready(refusal(&error))),
+            Err(error) => Box::pin(std::future::ready(
+                CallError::from(error).response(api.unwrap_or(ModelApi::Chat)),
+            )),
         }
     })
 }

@@ -73,6 +73,7 @@ fn record(requests: &[Wanted]) -> Record {
         record.answers.push(Answered {
             seq,
             request: digest(wanted),
+            body: digest(wanted),
             answer: said(seq),
             call,
         });

@@ -374,6 +374,7 @@ impl<'a> Draft<'a> {
             turns::recount(&message, &mut first);
         }
         ModelRequest {
+            raw: None,
             model: order.model.clone(),
             system: prompts.system.clone(),
             messages: std::iter::once(Message::user(first)).chain(later).collect(),

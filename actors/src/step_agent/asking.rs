@@ -7,11 +7,13 @@ use anthill_contracts::id::{ModelName, StepId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::step::CallDetails;
 use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::model::{
     AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ModelWarning,
     RequestTurn, RequestTurns, Retry, StopReason, WorstCase,
 };
 use anthill_contracts::trace::TraceParent;
+use anthill_endpoint::references::names_of;
 use anthill_otp::mailbox::Mail;
 use futures::future::BoxFuture;
 use ractor::ActorProcessingErr;
@@ -25,24 +27,13 @@ use crate::agent::{AgentEvent, AgentFailure};
 use crate::gate::BrokenOff;
 use crate::step_loop::{LoopInput, LoopStep, is_at_limit};
 
-impl ModelCall {
-    /// Lowers the call to the amount that the lead reserved.
-    pub(super) const fn lower(&mut self, amount: Amount) {
-        self.lowered = Some(amount);
-    }
-
-    /// Lets the request of a step go out.
-    pub(super) fn may_ask(&mut self, step_id: StepId) {
-        if let Some((_, recorded)) = self.asking.take_if(|(asking, _)| *asking == step_id) {
-            // It is set here alone, and once.
-            let _ = recorded.set(());
-        }
-    }
-}
-
 impl AgentState {
     /// Returns the most that a request can cost, and remembers it for the call.
-    pub(super) fn worst_case_of_asking(&mut self, request: &ModelRequest) -> Result<WorstCase, AgentFailure> {
+    pub(super) fn worst_case_of_asking(
+        &mut self,
+        step_id: StepId,
+        request: &ModelRequest,
+    ) -> Result<WorstCase, AgentFailure> {
         let provider = self.arguments.ports.models.provider(&request.model);
         let mut worst = provider.map_err(|error| failure_of(&error))?.worst_case(request);
         if !worst.priced && self.arguments.spec.budget.usd.is_some() {
@@ -52,12 +43,17 @@ impl AgentState {
                 concerns_job: true,
             });
         }
-        self.arguments.needs_full_limit |=
-            self.call.previous.as_deref() == Some(&AfterFailure::RetryAtFullLimit);
+        let previous = self.previous_try.take();
+        self.arguments.needs_full_limit |= previous.as_deref() == Some(&AfterFailure::RetryAtFullLimit);
         if self.arguments.needs_full_limit {
             worst.floor = None;
         }
-        (self.call.worst, self.call.lowered) = (worst, None);
+        let call = ModelCall {
+            worst,
+            previous,
+            ..ModelCall::default()
+        };
+        self.calls.insert(step_id, call);
         Ok(worst)
     }
 
@@ -71,14 +67,13 @@ impl AgentState {
         let provider = ports.models.provider(&request.model)?;
         let (live, task_id) = (Arc::clone(&ports.live), self.arguments.key.task_id);
         let client = match &self.stage {
-            Stage::Running(running) => running.inbox.as_ref().and_then(|inbox| inbox.deltas()),
+            Stage::Running(running) => running.calls.deltas(step_id),
             Stage::Preparing | Stage::Working(_) => None,
         };
-        let deltas: DeltaSink = Arc::new(move |delta| {
-            if let Some(client) = &client {
-                client(delta.clone());
-            }
-            live(task_id, delta);
+        let deltas: DeltaSink = Arc::new(move |delta| match (&delta, &client) {
+            (ModelDelta::Relayed(_), Some(client)) => client(delta),
+            (ModelDelta::Relayed(_), None) => {}
+            _ => live(task_id, delta),
         });
         let span =
             debug_span!(parent: &self.arguments.span, "chat", %task_id, %step_id, model = %request.model);
@@ -87,12 +82,16 @@ impl AgentState {
             Arc::clone(&self.arguments.origin),
             ports.recording.clone(),
         );
-        let full = self.call.worst;
+        let call = self
+            .calls
+            .get(&step_id)
+            .ok_or("a model call was granted that was never reserved")?;
+        let full = call.worst;
         let worst = WorstCase {
-            amount: self.call.lowered.unwrap_or(full.amount),
+            amount: call.lowered.unwrap_or(full.amount),
             ..full
         };
-        let step = self.step_of(step_id, &request.model);
+        let step = self.step_of((step_id, call), &request.model);
         let (cache, is_summary) = (CacheSlot::of(&self.arguments, &request), request.hints.is_summary);
         let replied = move |reply: Result<ModelReply, ModelError>| AgentMessage::Replied {
             step_id,
@@ -132,7 +131,7 @@ impl AgentState {
                 }
                 Err(BrokenOff { obstacle, lost }) => AgentMessage::Held {
                     obstacle,
-                    lost: lost.map(|reply| (step_id, reply)),
+                    lost: Some((step_id, lost)),
                 },
             }
         };
@@ -152,12 +151,11 @@ impl AgentState {
         self.say(AgentEvent::Asks(step_id))
     }
 
-    fn step_of(&mut self, step_id: StepId, model: &ModelName) -> Step {
-        let (recorded, agent) = (Arc::new(SetOnce::new()), self.myself.clone());
-        self.call.asking = Some((step_id, Arc::clone(&recorded)));
+    fn step_of(&self, (step_id, call): (StepId, &ModelCall), model: &ModelName) -> Step {
+        let agent = self.myself.clone();
         Step {
             span: self.trace().step(step_id),
-            retry: match self.call.previous.as_deref() {
+            retry: match call.previous.as_deref() {
                 Some(AfterFailure::Retry(retry)) => *retry,
                 _ => Retry::default(),
             },
@@ -167,7 +165,7 @@ impl AgentState {
                 let _ = agent.send_message(Mail::own(AgentMessage::Asks { step_id, lowered }));
             }),
             is_announced: Once::new(),
-            recorded,
+            recorded: Arc::clone(&call.is_on_record),
         }
     }
 
@@ -202,23 +200,27 @@ impl AgentState {
         step_id: StepId,
         reply: Result<ModelReply, ModelError>,
     ) -> Result<Option<LoopStep>, ActorProcessingErr> {
+        self.calls.remove(&step_id);
         let reply = match reply {
             Ok(reply) => Arc::new(reply),
-            Err(error) => return self.give_up(&error).map(|()| None),
+            Err(error) => {
+                self.withdraw_call(step_id);
+                return self.give_up(&error).map(|()| None);
+            }
         };
         if let Some(error) = reply.error() {
             self.record_lost(step_id, Arc::clone(&reply))?;
             return self.give_up(error).map(|()| None);
         }
-        self.call.previous.clone_from(&reply.after_failure);
         if let Stage::Running(_) = self.stage {
             return self.on_program_replied(step_id, &reply).map(|()| None);
         }
+        self.previous_try.clone_from(&reply.after_failure);
         Ok(self.advance(LoopInput::Replied(step_id, reply)))
     }
 
-    fn give_up(&self, error: &ModelError) -> Result<(), ActorProcessingErr> {
-        self.say_last(match error.clone() {
+    fn give_up(&mut self, error: &ModelError) -> Result<(), ActorProcessingErr> {
+        let news = match error.clone() {
             ModelError::FallBack { from, to } => AgentEvent::FallsBack { from, to },
             error => {
                 let mut failure = failure_of(&error);
@@ -229,7 +231,8 @@ impl AgentState {
                 }
                 AgentEvent::Failed { failure }
             }
-        })
+        };
+        self.say_last(news)
     }
 
     /// Records a failed try as a step that the next attempt takes again.
@@ -239,7 +242,7 @@ impl AgentState {
         reply: Arc<ModelReply>,
     ) -> Result<(), ActorProcessingErr> {
         if let Stage::Running(_) = self.stage {
-            return self.record_reply(step_id, &reply).map(|_| ());
+            return self.record_lost_call(step_id, &reply);
         }
         match self.advance(LoopInput::Replied(step_id, reply)) {
             Some(LoopStep::Record(taken)) => self.keep((taken.step_id, taken.seq), &taken.outcome, None),
@@ -277,6 +280,7 @@ fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> 
         stop: StopReason::Failed,
         cost: reply.cost.of_models(),
         state: None,
+        raw: None,
         after_failure: Some(Box::new(AfterFailure::RetryAtFullLimit)),
         ..reply
     }
@@ -290,7 +294,11 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         new_conversation: request.starts_new_conversation(),
         mismatch: None,
         of_program: false,
-        failure: None,
+        failure: (reply.stop == StopReason::Failed).then(|| Trouble::message(&reply.text)),
+        names: request
+            .raw
+            .as_ref()
+            .map_or_else(Vec::new, |raw| names_of(raw.api, reply)),
         summary: reply.is_summary,
         cached: reply.cache.as_deref() == Some(&CacheUse::Served),
         cache_key: match reply.cache.as_deref() {

@@ -81,6 +81,7 @@ pub(super) fn served(stored: ModelReply) -> ModelReply {
         stop: stored.stop,
         model: stored.model,
         state: stored.state,
+        raw: stored.raw,
         cost: Amount {
             steps: 1,
             ..Amount::ZERO

@@ -8,6 +8,7 @@ use anthill_contracts::ports::model::{Message, ModelRequest};
 use ractor::ActorProcessingErr;
 use serde_json::Value;
 
+use super::history::RequestReader;
 use super::state::{AgentMessage, AgentState, Compared, Stage, json_blob};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::program_loop::{Mismatch, Wanted};
@@ -15,7 +16,7 @@ use crate::program_loop::{Mismatch, Wanted};
 /// Characters of a value that are shown before and after the place where it differs.
 const CONTEXT_CHARS: usize = 30;
 
-/// Returns the body under which a request is recorded.
+/// Returns the whole of a request, by whose digest it is replayed.
 pub(super) fn body_of(wanted: &Wanted) -> Result<Blob, ActorProcessingErr> {
     match wanted {
         Wanted::Model(request) => Ok(Blob::new(KeptRequest::body(&without_state(request), None)?)),
@@ -57,8 +58,17 @@ impl AgentState {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
                     let parse = |blob: &Blob| serde_json::from_slice(blob.bytes()).unwrap_or_default();
-                    let old = store.blob(digest).await.map(|blob| parse(&blob));
-                    let place = old.ok().map(|old| difference("", &old, &parse(&request)));
+                    let mut old = store.blob(digest).await.ok().map(|blob| parse(&blob));
+                    if old.as_ref().is_some_and(|old: &Value| old.get("after").is_some()) {
+                        let mut reader = RequestReader::new(store);
+                        let whole = reader
+                            .read(digest)
+                            .await
+                            .ok()
+                            .and_then(|old| KeptRequest::body(old, None).ok());
+                        old = whole.map(|whole| parse(&Blob::new(whole)));
+                    }
+                    let place = old.map(|old| difference("", &old, &parse(&request)));
                     format!("the request differs from step {seq}{}", place.unwrap_or_default())
                 }
             };

@@ -8,23 +8,24 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::StepId;
-use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::protocol::{Answer, Begin, Call, Word};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::PROPOSALS_PER_RUN_MAX;
-use anthill_contracts::ports::model::{ModelDelta, ModelReply, ModelRequest, StopReason};
+use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_otp::mailbox::Mail;
 use ractor::ActorProcessingErr;
 use serde::Serialize;
 
 use super::mismatch::{body_of, without_state};
+use super::open_calls::OpenCalls;
 use super::state::{AgentMessage, AgentState, Listened, OwnSteps, Running, Stage, json_blob};
 use super::{Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::inbox::{Loss, NOT_UTF8, filtered};
 use crate::program_loop::{KEYED_CALL, ProgramLoop, Reaction, Wanted};
-use crate::step_loop::{Action, Ending, Outcome};
+use crate::step_loop::{Action, Outcome};
 use crate::worker::program::result;
 
 /// How long a program may take to end once its work is done.
@@ -42,7 +43,7 @@ const SAYS_NOTHING: &str = "if it printed something, flush its stdout; if it wai
 
 impl Running {
     /// Remembers what later requests need of an answer.
-    fn note(&mut self, answer: &Answer) {
+    pub(super) fn note(&mut self, answer: &Answer) {
         let Answer::Reply(reply) = answer else { return };
         self.has_reply = true;
         self.states
@@ -70,12 +71,20 @@ impl AgentState {
             silence_max,
         } = started;
         let seconds_max = begin.limits.seconds_max;
+        if let Some(inbox) = &inbox {
+            let agent = self.myself.clone();
+            // An agent that has stopped meanwhile takes nothing more.
+            inbox.on_ask(Box::new(move || {
+                drop(agent.send_message(Mail::own(AgentMessage::AskQueued)));
+            }));
+        }
         self.stage = Stage::Running(Box::new(Running {
             machine: ProgramLoop::new(self.arguments.key.task_id, self.arguments.next_seq, past),
             process: Some(process),
             inbox,
             told_lessons: begin.lessons.clone(),
             states: Vec::new(),
+            calls: OpenCalls::default(),
             own: OwnSteps::default(),
             mismatch: None,
             tools: begin.tools.iter().map(|tool| tool.name.clone()).collect(),
@@ -166,14 +175,19 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        let Some(mut process) = running.process.take() else {
-            return Ok(());
-        };
         let mut bytes = Vec::new();
         if let Some(word) = word {
             serde_json::to_writer(&mut bytes, word)?;
             bytes.push(b'\n');
         }
+        // While a program waits for a model, it is not listened to, and its time stands still.
+        if let Some(inbox) = running.inbox.as_ref().filter(|_| !running.calls.is_empty()) {
+            inbox.answer(serde_json::from_slice(&bytes).ok());
+            return Ok(());
+        }
+        let Some(mut process) = running.process.take() else {
+            return Ok(());
+        };
         let (time_left, seconds) = (running.time_left, running.seconds_max);
         let is_first = running.inbox.is_none() && time_left == Duration::from_secs(u64::from(seconds));
         let silence_max = running.silence_max.filter(|silence| *silence < time_left);
@@ -250,9 +264,13 @@ impl AgentState {
                 return self.fail(&format!("it exited before finishing, with {}{why}", exit.words()));
             }
         };
-        match serde_json::from_slice::<Word>(&line) {
+        self.on_line(&line)
+    }
+
+    pub(super) fn on_line(&mut self, line: &[u8]) -> Result<(), ActorProcessingErr> {
+        match serde_json::from_slice::<Word>(line) {
             Ok(word) => self.on_word(word),
-            Err(error) => self.fail(&no_word(&line, &error)),
+            Err(error) => self.fail(&no_word(line, &error)),
         }
     }
 
@@ -341,11 +359,16 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
+        let recorded = running.machine.recorded_body(request.digest());
         match running.machine.want(&wanted, request.digest()) {
             Reaction::Tell(answer) => {
                 running.note(&answer);
+                if let (Wanted::Model(request), Some(body)) = (&wanted, recorded) {
+                    self.note_recorded(body, without_state(request));
+                }
                 self.tell(Some(&answer))
             }
+            Reaction::Take(Action::Ask(request)) => self.open_call(request),
             Reaction::Take(action) if running.own.effect.is_some() => self.begin_step(action),
             Reaction::Take(action) => {
                 let is_free = self.is_local_read(&action);
@@ -374,6 +397,10 @@ impl AgentState {
             return Ok(());
         };
         match running.machine.granted(step_id) {
+            Some(Action::Ask(_)) if running.calls.is_ending() => {
+                self.withdraw_call(step_id);
+                self.go_on()
+            }
             Some(Action::Ask(request)) => self.take_ask(step_id, request),
             Some(Action::Run(call, call_id)) => match running.own.outcome.take() {
                 Some(output) => self.on_program_tool(step_id, &Arc::new(output)),
@@ -381,49 +408,6 @@ impl AgentState {
             },
             None => Ok(()),
         }
-    }
-
-    pub(super) fn on_program_refused(&self, dimension: Dimension) -> Result<(), ActorProcessingErr> {
-        self.say_last(AgentEvent::Failed {
-            failure: self.exhausted(dimension),
-        })
-    }
-
-    pub(super) fn on_program_replied(
-        &mut self,
-        step_id: StepId,
-        replied: &Arc<ModelReply>,
-    ) -> Result<(), ActorProcessingErr> {
-        let Some(request) = self.record_reply(step_id, replied)? else {
-            return Ok(());
-        };
-        if replied.is_retried() {
-            return self.want(Wanted::Model(request));
-        }
-        if replied.stop == StopReason::Failed {
-            // It was paid for and is no answer; the same is asked again when the job goes on.
-            let failure = Ending::of(replied).failure(self.arguments.spec.work.answer_tokens_max);
-            let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
-            return self.say_last(AgentEvent::Failed { failure });
-        }
-        self.answer_when_durable(step_id, Answer::from(&**replied));
-        Ok(())
-    }
-
-    /// Records the reply to a program's request, and returns that request; `None` if another step is in flight.
-    pub(super) fn record_reply(
-        &mut self,
-        step_id: StepId,
-        replied: &Arc<ModelReply>,
-    ) -> Result<Option<Arc<ModelRequest>>, ActorProcessingErr> {
-        let Some((seq, Action::Ask(request))) = self.step_ended(step_id) else {
-            return Ok(None);
-        };
-        // The whole request is kept: what a program asks next need not begin with it.
-        self.recorded = None;
-        let outcome = Outcome::Replied(without_state(&request), Arc::clone(replied));
-        self.keep((step_id, seq), &outcome, None)?;
-        Ok(Some(request))
     }
 
     pub(super) fn on_program_tool(
@@ -457,6 +441,9 @@ impl AgentState {
 
     /// Tells the program what it waits for. It may act on it outside, so nothing may be forgotten of it any more.
     pub(super) fn on_program_durable(&mut self, step_id: StepId) -> Result<(), ActorProcessingErr> {
+        if self.on_call_durable(step_id)? {
+            return Ok(());
+        }
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };

@@ -7,11 +7,10 @@ use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::protocol::{Answer, Earlier, Question, RequestedCall};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{
     AnswerSchema, Image, Message, ModelRequest, ModelSettings, ProviderState, RequestHints,
 };
-use anthill_contracts::ports::tool::{EffectClass, ToolCall, ToolSpec, is_tool_name};
+use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
 use serde_json::json;
 
@@ -22,23 +21,30 @@ use crate::program_loop::Wanted;
 const PASSED_BYTES_MAX: usize = 4096;
 
 impl AgentState {
-    pub(super) fn on_question(&mut self, question: Question) -> Result<(), ActorProcessingErr> {
+    pub(super) fn on_question(&mut self, mut question: Question) -> Result<(), ActorProcessingErr> {
         if self.arguments.spec.model == ModelName::default() {
             return self.fail(
                 "it requests a model call, but the job has no language model: set `model` or `--model`",
             );
         }
+        if let Some(raw) = question.raw.take() {
+            return self.on_raw_call(&question, *raw);
+        }
         if question.prompt.is_none() && question.before.is_empty() {
             return self.fail("invalid `ask`: missing field `prompt`");
         }
         if let Some(detail) = self.flaw_of(&question) {
-            let reason = ReasonCode::ContractViolation;
-            return self.tell(Some(&Answer::Rejected(vec![Violation { reason, detail }])));
+            return self.reject_question(detail);
         }
         let Stage::Running(running) = &self.stage else {
             return Ok(());
         };
         self.want(Wanted::Model(Arc::new(self.request(question, running))))
+    }
+
+    pub(super) fn reject_question(&mut self, detail: String) -> Result<(), ActorProcessingErr> {
+        let reason = ReasonCode::ContractViolation;
+        self.tell(Some(&Answer::Rejected(vec![Violation { reason, detail }])))
     }
 
     fn flaw_of(&self, question: &Question) -> Option<String> {
@@ -61,7 +67,7 @@ impl AgentState {
         ))
     }
 
-    fn request(&self, mut question: Question, running: &Running) -> ModelRequest {
+    pub(super) fn request(&self, mut question: Question, running: &Running) -> ModelRequest {
         let spec = &self.arguments.spec;
         let data = json!({ "kind": "question", "question": question.latest_prompt() });
         let hints = RequestHints {
@@ -100,11 +106,7 @@ impl AgentState {
         ModelRequest {
             model: spec.model.clone(),
             system: question.system,
-            messages: messages(
-                question.before,
-                &running.states,
-                self.arguments.ports.roles.bundle().name == CALL_BUNDLE,
-            ),
+            messages: messages(question.before, &running.states),
             tools: tools.collect(),
             answer_schema: question.schema.map(|schema| AnswerSchema {
                 name: "answer".to_owned(),
@@ -115,45 +117,28 @@ impl AgentState {
                 .map_or(limit, |own| own.clamp(1, limit)),
             data,
             settings: settings.or(usual),
+            raw: None,
             hints,
         }
     }
 }
 
-/// A provider receives state verbatim, so that of a turn counts only if the daemon itself has supplied it.
-fn messages(
-    turns: Vec<Earlier>,
-    states: &[(Vec<RequestedCall>, ProviderState)],
-    trusts_state: bool,
-) -> Vec<Message> {
+/// A provider receives state verbatim, so a turn gets only what the runtime has recorded for it.
+fn messages(turns: Vec<Earlier>, states: &[(Vec<RequestedCall>, ProviderState)]) -> Vec<Message> {
     let mut names = BTreeMap::new();
-    let message = |turn| match turn {
-        Earlier::Asked(text) => Message::user(text),
-        Earlier::Shown { text, images } => Message::User {
-            text,
-            images: images.into_iter().map(bare).collect(),
-        },
-        Earlier::Replied(text) => Message::Assistant {
-            text,
-            tool_calls: Vec::new(),
-            state: None,
-        },
-        Earlier::Called { text, calls, state } => {
+    let message = |turn: Earlier| {
+        let mut known = None;
+        if let Earlier::Called { calls, .. } = &turn {
             names.extend(calls.iter().map(|call| (call.id.clone(), call.name.clone())));
-            let known = states.iter().rfind(|(known, _)| *known == calls);
-            Message::Assistant {
-                text,
-                state: known
-                    .map(|(_, state)| state.clone())
-                    .or(state.filter(|_| trusts_state)),
-                tool_calls: calls.into_iter().map(ToolCall::from).collect(),
-            }
+            known = states.iter().rfind(|(known, _)| known == calls);
         }
-        Earlier::Returned { id, text } => Message::Tool {
-            tool: names.get(&id).cloned().unwrap_or_default(),
-            call: id,
-            text,
-        },
+        let mut message = Message::from(turn);
+        match &mut message {
+            Message::User { images, .. } => *images = std::mem::take(images).into_iter().map(bare).collect(),
+            Message::Assistant { state, .. } => *state = known.map(|(_, state)| state.clone()),
+            Message::Tool { call, tool, .. } => *tool = names.get(call).cloned().unwrap_or_default(),
+        }
+        message
     };
     turns.into_iter().map(message).collect()
 }

@@ -7,13 +7,14 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::TaskId;
 use anthill_contracts::job::request::KeptRequest;
 use anthill_contracts::job::step::{StepKind, StepRecord};
-use anthill_contracts::ports::model::{ModelReply, ModelRequest, StopReason};
+use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
 use super::cache::served;
+use super::history::RequestReader;
 use super::mismatch::without_state;
 
 /// The steps of a parent, by the ids that its tasks have in the fork.
@@ -65,7 +66,7 @@ impl Recording {
         let asked = hash(request)?;
         loop {
             let reply: ModelReply = self.take(task_id, asked).await?;
-            if reply.stop != StopReason::Failed {
+            if !reply.is_lost() {
                 return Some(served(reply));
             }
         }
@@ -102,20 +103,15 @@ impl Recording {
     }
 
     async fn requests(&self, steps: &[StepRecord]) -> Vec<Option<Digest>> {
-        let (mut hashes, mut last) = (Vec::new(), None::<Arc<ModelRequest>>);
+        let mut reader = RequestReader::new(Arc::clone(&self.store));
+        let mut hashes = Vec::new();
         for step in steps {
-            if !is_model(step) {
-                hashes.push(Some(step.request));
-                continue;
-            }
-            last = match self.body(step.request).await {
-                Some(KeptRequest::Whole(request)) => Some(request.into()),
-                Some(KeptRequest::Added { kept, messages, .. }) => last
-                    .and_then(|last| KeptRequest::added_to(Arc::unwrap_or_clone(last), (kept, messages)))
-                    .map(Arc::new),
-                None => None,
-            };
-            hashes.push(last.as_ref().and_then(hash));
+            hashes.push(if is_model(step) {
+                let request = reader.read(step.request).await.ok();
+                request.and_then(|request| hash(&Arc::new(request.clone())))
+            } else {
+                Some(step.request)
+            });
         }
         hashes
     }

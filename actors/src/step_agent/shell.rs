@@ -3,13 +3,13 @@
 //! Models, tools and disk are waited for in tasks that the actor owns; they are aborted with it. A panic in one of them
 //! is the agent's own crash: the lead hears of it, and what it said.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anthill_contracts::digest::Blob;
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::{Amount, Dimension};
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::request::KeptRequest;
 use anthill_contracts::job::step::{CallDetails, Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::trouble::Trouble;
@@ -23,7 +23,6 @@ use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 
 use super::asking::details_of;
-use super::state::ModelCall;
 use super::state::{AgentMessage, AgentState, Stage, json_blob};
 use super::{AgentArguments, Answer, Composed, Prepared};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
@@ -54,8 +53,9 @@ impl Actor for StepAgent {
             myself,
             arguments,
             stage: Stage::Preparing,
-            recorded: None,
-            call: ModelCall::default(),
+            recorded: Vec::new(),
+            calls: BTreeMap::new(),
+            previous_try: None,
             tasks: JoinSet::new(),
             turn: None,
             call_orders: None,
@@ -125,6 +125,8 @@ impl Actor for StepAgent {
                 }
                 AgentMessage::Concluded { composed, ending } => state.on_concluded(*composed, &ending)?,
                 AgentMessage::Listened(listened) => state.on_listened(*listened).map(|()| None)?,
+                AgentMessage::AskQueued => state.go_on().map(|()| None)?,
+                AgentMessage::Resolved(resolved) => state.on_resolved(*resolved).map(|()| None)?,
                 AgentMessage::Filtered {
                     written,
                     heard,
@@ -161,7 +163,10 @@ impl AgentState {
         let runs_program = matches!(self.stage, Stage::Running(_));
         let input = match order {
             AgentCommand::MayAsk(step_id) => {
-                self.call.may_ask(step_id);
+                if let Some(call) = self.calls.get(&step_id) {
+                    // It is set here alone.
+                    let _ = call.is_on_record.set(());
+                }
                 return Ok(None);
             }
             AgentCommand::Call(order) => {
@@ -170,7 +175,9 @@ impl AgentState {
                 return Ok(None);
             }
             AgentCommand::GrantedLess(step_id, amount) => {
-                self.call.lower(amount);
+                if let Some(call) = self.calls.get_mut(&step_id) {
+                    call.lowered = Some(amount);
+                }
                 return self.on_ordered(AgentCommand::Granted(step_id));
             }
             AgentCommand::Claimed(step_id, is_won) => {
@@ -179,8 +186,8 @@ impl AgentState {
             AgentCommand::Granted(step_id) if runs_program => {
                 return self.on_program_granted(step_id).map(|()| None);
             }
-            AgentCommand::Refused(_, dimension) if runs_program => {
-                return self.on_program_refused(dimension).map(|()| None);
+            AgentCommand::Refused(step_id, dimension) if runs_program => {
+                return self.on_program_refused(step_id, dimension).map(|()| None);
             }
             AgentCommand::Durable(step_id) if runs_program => {
                 return self.on_program_durable(step_id).map(|()| None);
@@ -231,10 +238,12 @@ impl AgentState {
     fn on_held(
         &mut self,
         obstacle: Box<Obstacle>,
-        lost: Option<(StepId, Box<ModelReply>)>,
+        lost: Option<(StepId, Option<Box<ModelReply>>)>,
     ) -> Result<(), ActorProcessingErr> {
-        if let Some((step_id, reply)) = lost {
-            self.record_lost(step_id, Arc::new(*reply))?;
+        match lost {
+            Some((step_id, Some(reply))) => self.record_lost(step_id, Arc::new(*reply))?,
+            Some((step_id, None)) => self.withdraw_call(step_id),
+            None => {}
         }
         self.say_last(AgentEvent::Held(obstacle))
     }
@@ -318,7 +327,7 @@ impl AgentState {
     ) -> Result<Reservation, AgentFailure> {
         let (amount, floor) = match action {
             Action::Ask(request) => {
-                let worst = self.worst_case_of_asking(request)?;
+                let worst = self.worst_case_of_asking(step_id, request)?;
                 (worst.amount, worst.floor)
             }
             Action::Run(call, _) => (self.cost_of_calling(&call.tool), None),
@@ -391,25 +400,43 @@ impl AgentState {
     /// Tells the lead of a step that was taken, and of the next one where that is known.
     pub(super) fn keep(
         &mut self,
-        (step_id, seq): (StepId, u32),
+        step: (StepId, u32),
         outcome: &Outcome,
         next: Option<Reservation>,
     ) -> Result<(), ActorProcessingErr> {
+        let mismatch = match &mut self.stage {
+            Stage::Running(running) => running.mismatch.take(),
+            Stage::Preparing | Stage::Working(_) => None,
+        };
+        self.keep_with(step, outcome, next, mismatch)
+    }
+
+    /// The same, with how its request differs from the one that a restarted program was expected to repeat.
+    pub(super) fn keep_with(
+        &mut self,
+        (step_id, seq): (StepId, u32),
+        outcome: &Outcome,
+        next: Option<Reservation>,
+        mismatch: Option<String>,
+    ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
-                let before = self
-                    .recorded
-                    .as_ref()
-                    .map(|(digest, before)| (*digest, &**before));
-                let asked = Blob::new(KeptRequest::body(request, before)?);
-                self.recorded = Some((asked.digest(), Arc::clone(request)));
+                let asked = self.request_body(request)?;
+                let mut reply = Cow::Borrowed(&**reply);
+                if reply.raw.is_some() {
+                    reply.to_mut().raw.get_or_insert_default().request = Some(asked.digest());
+                }
+                // A refusal has not come from a model.
+                if reply.model.is_empty() {
+                    request.model.name().clone_into(&mut reply.to_mut().model);
+                }
                 let name = request.model.name();
                 let kind = StepKind::Model {
                     model: format!("{}/{}", request.model.provider(), reply.model),
                     counted: reply.counted,
                     alias: (name != reply.model).then(|| name.to_owned()),
                 };
-                (kind, asked, json_blob(&**reply)?, reply.cost)
+                (kind, asked, json_blob(&*reply)?, reply.cost)
             }
             Outcome::Returned(call, call_id, output) => {
                 self.arguments.craft.observe(call, output);
@@ -445,10 +472,8 @@ impl AgentState {
         if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
             details.of_program = matches!(self.stage, Stage::Running(_));
         }
-        if let Stage::Running(running) = &mut self.stage
-            && let Some(mismatch) = running.mismatch.take()
-        {
-            details.get_or_insert_default().mismatch = Some(mismatch);
+        if mismatch.is_some() {
+            details.get_or_insert_default().mismatch = mismatch;
         }
         let step = StepRecord {
             step_id,
@@ -477,8 +502,13 @@ impl AgentState {
         .map_err(Into::into)
     }
 
-    /// Reports for the last time, and stops.
-    pub(super) fn say_last(&self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
+    /// Reports for the last time, and stops. A program's model calls that are in flight end first.
+    pub(super) fn say_last(&mut self, news: AgentEvent) -> Result<(), ActorProcessingErr> {
+        let news = match &mut self.stage {
+            Stage::Running(running) => running.calls.defer(news),
+            Stage::Preparing | Stage::Working(_) => Some(news),
+        };
+        let Some(news) = news else { return Ok(()) };
         let outcome = match &news {
             AgentEvent::Failed { failure } if failure.reason == ReasonCode::Stalled => "stalled",
             AgentEvent::Failed { .. } | AgentEvent::Held(_) => "failed",

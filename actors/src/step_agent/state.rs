@@ -22,6 +22,8 @@ use serde_json::Value;
 use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
+use super::history::Unresolved;
+use super::open_calls::OpenCalls;
 use crate::agent::AgentFailure;
 use crate::dispatch::CallOrder;
 use crate::gate::AgentTurn;
@@ -41,10 +43,10 @@ pub(super) enum AgentMessage {
         prepared: Box<Result<Prepared, AgentFailure>>,
         turn: Option<AgentTurn>,
     },
-    /// Own mail: it may not go on now. Tries of its request may have cost something and brought no answer.
+    /// Own mail: it may not go on now. If a step's request was broken off, its tries may have cost something.
     Held {
         obstacle: Box<Obstacle>,
-        lost: Option<(StepId, Box<ModelReply>)>,
+        lost: Option<(StepId, Option<Box<ModelReply>>)>,
     },
     /// Own mail: its job has paused before its turn came.
     NotBegun,
@@ -69,6 +71,10 @@ pub(super) enum AgentMessage {
     Concluded { composed: Box<Composed>, ending: Ending },
     /// Own mail: the program has said something.
     Listened(Box<Listened>),
+    /// Own mail: a model call waits in the inbox, while others are open.
+    AskQueued,
+    /// Own mail: the references in a call of the model endpoint have been looked up.
+    Resolved(Box<Result<ModelRequest, Unresolved>>),
     /// Own mail: a program that speaks plain text has written this, and come to its end.
     Filtered {
         written: Vec<u8>,
@@ -98,7 +104,7 @@ impl AgentMessage {
     }
 }
 
-/// The state of an agent's next or current model call.
+/// The state of a model call that is being reserved or is in flight.
 #[derive(Default)]
 pub(super) struct ModelCall {
     /// Its worst case at the full output limit.
@@ -107,8 +113,8 @@ pub(super) struct ModelCall {
     pub(super) lowered: Option<Amount>,
     /// The sequel to the previous try of the same request.
     pub(super) previous: Option<Box<AfterFailure>>,
-    /// Its step, and a signal that is set when the journal says that the request goes out.
-    pub(super) asking: Option<(StepId, Arc<SetOnce<()>>)>,
+    /// Set when the journal says that the request goes out.
+    pub(super) is_on_record: Arc<SetOnce<()>>,
 }
 
 /// What an agent knows.
@@ -116,10 +122,12 @@ pub(super) struct AgentState {
     pub(super) myself: ActorRef<Mail<AgentMessage>>,
     pub(super) arguments: AgentArguments,
     pub(super) stage: Stage,
-    /// The last request that is on record, with the address of its body.
-    pub(super) recorded: Option<(Digest, Arc<ModelRequest>)>,
-    /// Its next or current model call.
-    pub(super) call: ModelCall,
+    /// The latest recorded request of each of its conversations, with the address of its body.
+    pub(super) recorded: Vec<(Digest, Arc<ModelRequest>)>,
+    /// Its model calls.
+    pub(super) calls: BTreeMap<StepId, ModelCall>,
+    /// The sequel to the previous try of the request that is reserved next.
+    pub(super) previous_try: Option<Box<AfterFailure>>,
     /// Passes the lead's orders to its current tool call.
     pub(super) call_orders: Option<mpsc::Sender<CallOrder>>,
     pub(super) tasks: JoinSet<()>,
@@ -150,6 +158,8 @@ pub(super) struct Running {
     pub(super) told_lessons: Vec<String>,
     /// What providers want back with their responses, with each response's calls. Ids alone may repeat.
     pub(super) states: Vec<(Vec<RequestedCall>, ProviderState)>,
+    /// Its open model calls.
+    pub(super) calls: OpenCalls,
     /// Its own steps.
     pub(super) own: OwnSteps,
     /// A mismatch, to be recorded with its next step.
@@ -158,7 +168,7 @@ pub(super) struct Running {
     pub(super) tools: BTreeSet<String>,
     /// Its reason for its latest tool call.
     pub(super) reason: String,
-    /// An answer that it is told when its step is durable.
+    /// A tool's result that it is told when its step is durable.
     pub(super) answer: Option<(StepId, Answer)>,
     /// How long it may still be listened to. What it waits for itself costs it no time.
     pub(super) time_left: Duration,

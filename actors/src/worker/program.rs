@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_bundle::roles::ReadyRole;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::plan::PlanNode;
 use anthill_contracts::job::protocol::{Answer, Begin, BeginLimits, BeginTask, BeginTool, PROTOCOL};
@@ -11,7 +12,7 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::model::{ModelReply, StopReason};
+use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{
     GOAL_VARIABLE, ITEM_VARIABLE, Program, Speech, TASK_VARIABLE, Variables,
@@ -197,6 +198,12 @@ fn round(task: &WorkerTask) -> u32 {
     u32::try_from(task.past.rejected.len()).unwrap_or(u32::MAX)
 }
 
+/// The part of a recorded request by which it is replayed, if it only adds to another.
+#[derive(serde::Deserialize)]
+struct Replayed {
+    whole: Option<Digest>,
+}
+
 /// Reads back the steps of this round. A program of another round was told other things, and asks otherwise.
 pub(super) async fn past(
     ports: &AgentPorts,
@@ -210,13 +217,17 @@ pub(super) async fn past(
         .collect();
     let (first_seq, mut answers) = (steps.first().map(|step| step.seq), Vec::new());
     for step in steps {
+        let mut request = step.request;
         let (answer, call) = match step.kind {
             StepKind::Model { .. } => {
                 let replied: ModelReply = load(ports, step.answer).await?;
-                if replied.stop == StopReason::Failed {
-                    // It was paid for and is no answer.
+                if replied.is_lost() {
                     continue;
                 }
+                request = load::<Replayed>(ports, step.request)
+                    .await?
+                    .whole
+                    .unwrap_or(request);
                 (Answer::from(&replied), None)
             }
             StepKind::Tool { call_id: id, .. } => {
@@ -235,7 +246,8 @@ pub(super) async fn past(
         };
         answers.push(Answered {
             seq: step.seq,
-            request: step.request,
+            request,
+            body: step.request,
             answer,
             call,
         });

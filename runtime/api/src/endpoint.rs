@@ -4,28 +4,30 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::Question;
 use anthill_contracts::knowledge::external::{RecallQuery, TEXT_BYTES_MAX};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::ColonyGate;
-use anthill_contracts::ports::gateway::TASK_HEADER;
+use anthill_contracts::ports::gateway::{PlainCall, TASK_HEADER};
 use anthill_contracts::ports::identity::Role;
-use anthill_contracts::ports::model::{DeltaSink, ModelApi};
+use anthill_contracts::ports::model::{DeltaSink, ModelApi, RawRequest};
 use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse};
-use anthill_endpoint::{CHAT_PATH, LiveText, Memory, RESPONSES_PATH, api_at, refusal};
-use axum::Extension;
+use anthill_contracts::trace::TRACEPARENT;
+use anthill_endpoint::{CallError, LiveEvents, PATHS, api_at};
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Json};
 use futures::StreamExt as _;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use serde_json::{Map, Value, json};
 
 use crate::extract::{BodyShare, InBytes, Session, header};
-use crate::problem::{PROBLEM_JSON, outwards};
+use crate::jobs::asked_by;
+use crate::problem::{PROBLEM_JSON, Problem, outwards};
 use crate::route::Route;
-use crate::wire::EVENT_STREAM;
+use crate::wire::{EVENT_STREAM, IDEMPOTENCY_KEY};
 
 /// The request header that asks for lessons.
 const LESSONS_HEADER: &str = "anthill-lessons";
@@ -33,24 +35,35 @@ const LESSONS_HEADER: &str = "anthill-lessons";
 /// The response header that names the job of a call.
 const JOB_HEADER: &str = "anthill-job";
 
+/// The response header that names the hints for which the provider's protocol has no place.
+const IGNORED_HEADER: &str = "anthill-ignored";
+
+/// The most names in that header.
+const IGNORED_NAMES_MAX: usize = 20;
+
+/// The request header that turns on features of Anthropic's API.
+const BETA_HEADER: &str = "anthropic-beta";
+
+/// The path of the list of models.
+pub(crate) const MODELS_PATH: &str = "/v1/models";
+
 /// What the handlers share. The server puts it into each request.
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) gate: Arc<dyn ColonyGate>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) memory: Memory,
 }
 
 /// The routes of this file.
 pub(crate) fn routes() -> Vec<Route> {
-    let summaries = [
-        (
-            CHAT_PATH,
-            "Call a model in the format of OpenAI's chat completions",
-        ),
-        (RESPONSES_PATH, "Call a model in the format of OpenAI's responses"),
-    ];
-    let routes = summaries.map(|(path, summary)| {
+    let calls = PATHS.map(|(path, api)| {
+        let summary = match api {
+            ModelApi::Chat => "Call a model in the format of OpenAI's chat completions",
+            ModelApi::Responses => "Call a model in the format of OpenAI's responses",
+            ModelApi::Messages => "Call a model in the format of Anthropic's messages",
+            ModelApi::TokenCount => "Count the tokens of a request in the format of Anthropic's messages",
+            ModelApi::Embeddings => "Get embeddings in OpenAI's format",
+        };
         Route::post(path, Role::Developer, summary, respond)
             .header(
                 TASK_HEADER,
@@ -60,10 +73,39 @@ pub(crate) fn routes() -> Vec<Route> {
                 LESSONS_HEADER,
                 "A kind of task, whose lessons are added. The response's id is then their receipt.",
             )
+            .header(
+                IDEMPOTENCY_KEY,
+                "A key chosen by the caller. While the call's job is kept, a retry with the same key gets the same response.",
+            )
+            .header(TRACEPARENT, "The caller's span, in whose trace the call's job appears.")
             .takes_bytes("application/json", ENDPOINT_BYTES_MAX)
             .answers::<Map<String, Value>>()
     });
-    routes.into()
+    let models = Route::get(
+        MODELS_PATH,
+        Role::Developer,
+        "List the models that the caller may use",
+        models,
+    );
+    calls
+        .into_iter()
+        .chain([models.answers::<Map<String, Value>>()])
+        .collect()
+}
+
+/// Lists models with the fields that the clients of `OpenAI` and of Anthropic each read.
+async fn models(session: Session, Extension(endpoint): Extension<Endpoint>) -> Result<Json<Value>, Problem> {
+    let names = endpoint.gate.gateway(&session.caller)?.models();
+    let models = names.iter().map(|name| {
+        json!({
+            "id": name, "object": "model", "created": 0, "owned_by": name.provider(),
+            "type": "model", "display_name": name, "created_at": "1970-01-01T00:00:00Z",
+        })
+    });
+    let data: Vec<Value> = models.collect();
+    Ok(Json(
+        json!({ "object": "list", "data": data, "has_more": false, "first_id": names.first(), "last_id": names.last() }),
+    ))
 }
 
 async fn respond(
@@ -74,7 +116,7 @@ async fn respond(
 ) -> Response {
     let api = api_at(uri.path()).unwrap_or(ModelApi::Chat);
     let called = call(&session, &endpoint, (api, &headers), (body, share)).await;
-    called.unwrap_or_else(|error| in_http(refusal(&outwards(&error))))
+    called.unwrap_or_else(|error| in_http(CallError::from(outwards(&error)).response(api)))
 }
 
 async fn call(
@@ -83,51 +125,90 @@ async fn call(
     (api, headers): (ModelApi, &HeaderMap),
     (body, share): (Bytes, BodyShare),
 ) -> Result<Response, UserError> {
-    let memory = endpoint.memory.of(session.caller.acting_tenant().as_str());
-    let (mut call, mut question) = anthill_endpoint::read(api, &body, memory)?;
+    let header = |name| header(headers, name).map_err(|problem| problem.0);
+    let mut call = anthill_endpoint::read(api, &body, endpoint.clock.now())?;
+    let key = header(IDEMPOTENCY_KEY)?.map(|key| {
+        (
+            key.to_owned(),
+            Digest::of_parts([format!("{api:?}").as_bytes(), &body]),
+        )
+    });
     drop(body);
-    let (gateway, (text, deltas)) = (endpoint.gate.gateway(&session.caller)?, LiveText::new());
+    let betas = headers
+        .get_all(BETA_HEADER)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    call.request.betas = betas.collect::<Vec<_>>().join(",");
+    let (gateway, (events, deltas)) = (endpoint.gate.gateway(&session.caller)?, LiveEvents::new());
     // The sink lives as long as the call, which may outlive this request.
     let deltas: DeltaSink = Arc::new(move |delta| {
         let _held = &share;
         deltas(delta);
     });
-    let header = |name| header(headers, name).map_err(|problem| problem.0);
-    let (job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
-        question.lessons = true;
-        (None, gateway.ask_in_task(token.to_owned(), question, deltas))
+    let (responder, job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
+        call.lessons = true;
+        (
+            call.responder(),
+            None,
+            gateway.ask_in_task(token.to_owned(), call.into(), deltas),
+        )
     } else {
-        if let Some(kind) = header(LESSONS_HEADER)? {
-            call.id = add_lessons(session, kind, &mut question).await?;
+        let prompt = anthill_endpoint::latest_prompt(&call.request);
+        if let Some(kind) = header(LESSONS_HEADER)?.filter(|_| api.generates()) {
+            add_lessons(session, (kind, &prompt), &mut call.request).await?;
         }
-        let (job_id, reply) = gateway.ask(call.model.clone(), question, deltas).await?;
-        (HeaderValue::try_from(job_id.to_string()).ok(), reply)
+        let responder = call.responder();
+        let plain = PlainCall {
+            model: call.request.delivery.model.clone(),
+            prompt,
+            question: call.into(),
+            key,
+            trace: asked_by(headers),
+        };
+        let (job_id, reply) = gateway.ask(plain, deltas).await?;
+        (responder, Some(job_id), reply)
     };
     let reply = Box::pin(async { reply.await.map_err(|error| outwards(&error)) });
-    let mut response = in_http(call.respond(reply, text, endpoint.clock.now()).await);
-    if let Some(job_id) = job_id {
-        response.headers_mut().insert(JOB_HEADER, job_id);
+    let (response, ignored) = responder.respond(reply, events).await;
+    let mut response = in_http(response);
+    let ignored = ignored
+        .iter()
+        .take(IGNORED_NAMES_MAX)
+        .map(|name| format!("{:.40}", name.escape_default().to_string()));
+    let ignored = Some(ignored.collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty());
+    for (name, value) in [
+        (JOB_HEADER, job_id.map(|job_id| job_id.to_string())),
+        (IGNORED_HEADER, ignored),
+    ] {
+        if let Some(value) = value.and_then(|value| HeaderValue::try_from(value).ok()) {
+            response.headers_mut().insert(name, value);
+        }
     }
     Ok(response)
 }
 
-/// Appends the lessons for a question's latest prompt to its system prompt, and returns their receipt.
-async fn add_lessons(session: &Session, kind: &str, question: &mut Question) -> Result<String, UserError> {
+/// Appends the lessons for a prompt to a request's system prompt, and makes their receipt the id of its response.
+async fn add_lessons(
+    session: &Session,
+    (kind, task): (&str, &str),
+    request: &mut RawRequest,
+) -> Result<(), UserError> {
     let invalid = |error| {
         UserError::new(
             &codes::REQUEST_INVALID,
             format!("invalid header `{LESSONS_HEADER}`: {error}"),
         )
     };
-    let task = question.latest_prompt();
     let query = RecallQuery {
         task: task[..task.floor_char_boundary(TEXT_BYTES_MAX)].to_owned(),
         kind: Some(kind.parse().map_err(invalid)?),
         ..RecallQuery::default()
     };
     let recalled = session.colony.teaching.recall(query).await?;
-    question.add_lessons(&recalled.text);
-    Ok(recalled.receipt.to_string())
+    anthill_endpoint::add_lessons(request, &recalled.text);
+    request.delivery.id = recalled.receipt.to_string();
+    request.delivery.is_receipt = true;
+    Ok(())
 }
 
 /// Adds the field in which `OpenAI`'s clients look for the reason to a problem document, such as that of a wrong key.
@@ -168,7 +249,12 @@ fn in_http(response: EndpointResponse) -> Response {
             response
         }
         EndpointResponse::Events(events) => (
-            [(CONTENT_TYPE, EVENT_STREAM)],
+            // Without the last, nginx holds events back until its buffer is full.
+            [
+                ("content-type", EVENT_STREAM),
+                ("cache-control", "no-cache"),
+                ("x-accel-buffering", "no"),
+            ],
             Body::from_stream(events.map(Ok::<_, Infallible>)),
         )
             .into_response(),

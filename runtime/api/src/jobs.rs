@@ -372,7 +372,7 @@ fn check_sender(spec: &JobSpec, caller: &Caller) -> Result<(), Problem> {
 }
 
 /// The span that sends a request. The standard has one ignored that is sent twice or in another form.
-fn asked_by(headers: &HeaderMap) -> Option<TraceParent> {
+pub(crate) fn asked_by(headers: &HeaderMap) -> Option<TraceParent> {
     let mut sent = headers.get_all(TRACEPARENT).iter();
     let only = sent.next().filter(|_| sent.next().is_none())?;
     only.to_str().ok()?.parse().ok()

@@ -45,10 +45,9 @@ pub(crate) const KEY: (&str, &str) = (
 );
 
 /// The `POST` requests whose answers are not kept, each with the reason.
-pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
+pub(crate) const NOT_KEPT: [(&str, &str); 14] = [
     ("/mcp", "a tool that needs a key takes it as an argument"),
     ("/v1/bundles", "an identical bundle yields the same version"),
-    ("/v1/chat/completions", "every request is a new model call"),
     ("/v1/forecasts", "the request is read-only"),
     ("/v1/knowledge/export", "the request is read-only"),
     ("/v1/knowledge/import", "importing known signals changes nothing"),
@@ -62,7 +61,6 @@ pub(crate) const NOT_KEPT: [(&str, &str); 16] = [
         "/v1/knowledge/recall",
         "the same `episode` yields the same receipt",
     ),
-    ("/v1/responses", "every request is a new model call"),
     ("/v1/uploads", "identical documents yield the same upload name"),
     ("/v1/worker/heartbeat", "a second heartbeat is harmless"),
     ("/v1/worker/lease", "a lease whose response is lost expires"),

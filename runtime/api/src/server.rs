@@ -20,7 +20,7 @@ use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{ColonyGate, TENANT_HEADER, speaking_for};
 use anthill_contracts::ports::identity::{Caller, Credential, Identities, Role};
 use anthill_contracts::ports::program::ENDPOINT_BYTES_MAX;
-use anthill_endpoint::{Memory, api_at};
+use anthill_endpoint::api_at;
 use anthill_otp::tasks::{TaskSupervisor, Tasks};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::{Request, State};
@@ -244,7 +244,6 @@ fn service_over(arguments: &ServerArguments) -> Router {
         .layer(Extension(endpoint::Endpoint {
             gate: Arc::clone(&arguments.gate),
             clock: Arc::clone(&arguments.clock),
-            memory: Memory::default(),
         }))
         .layer(middleware::from_fn_with_state(authentication, authenticate))
         .layer(middleware::from_fn_with_state(
@@ -308,6 +307,7 @@ fn shown(uri: &Uri) -> String {
 async fn answer_in_time(State(time_max): State<Duration>, request: Request, next: Next) -> Response {
     // A model call ends within its provider's timeout.
     let is_model_call = api_at(request.uri().path()).is_some();
+    let is_of_endpoint = is_model_call || request.uri().path() == endpoint::MODELS_PATH;
     let may_take_long = request.uri().path() == UPLOADS || is_model_call;
     let answering = async {
         if may_take_long {
@@ -336,7 +336,7 @@ async fn answer_in_time(State(time_max): State<Duration>, request: Request, next
         });
     let status = response.status().as_str().to_owned();
     ::metrics::counter!(metrics::REQUESTS, "status" => status).increment(1);
-    if is_model_call {
+    if is_of_endpoint {
         return endpoint::for_openai_clients(response).await;
     }
     response
@@ -580,8 +580,11 @@ fn while_known(body: Body, known: Known, place: Option<OwnedSemaphorePermit>) ->
 fn credential_of(headers: &HeaderMap, user: Option<u32>) -> Result<Credential, Problem> {
     let refused = |message: &str| Problem(UserError::new(&codes::CALLER_UNKNOWN, message));
     let Some(value) = headers.get(AUTHORIZATION) else {
-        return user
-            .map(Credential::User)
+        // Anthropic's clients send their key in this header.
+        let key = headers.get("x-api-key").and_then(|key| key.to_str().ok());
+        return key
+            .map(|key| Credential::Key(key.trim().to_owned()))
+            .or_else(|| user.map(Credential::User))
             .ok_or_else(|| refused("the request has no API key"));
     };
     let value = value.to_str().unwrap_or_default().trim();

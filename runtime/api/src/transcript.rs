@@ -2,7 +2,7 @@
 //!
 //! A step's record stores only what its request adds to the previous one. Here each request is assembled as it was sent.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
@@ -23,6 +23,9 @@ use serde_json::{Value, json};
 
 /// Maximum number of steps on a page.
 const PAGE_STEPS: usize = 50;
+
+/// Number of earlier requests that a step is compared with. A task may have several conversations at once.
+const CONVERSATIONS_MAX: usize = 64;
 
 /// Number of frames that are in memory at once.
 const READ_FRAMES: usize = 512;
@@ -52,7 +55,7 @@ pub struct Transcript {
     pub next: Option<usize>,
 }
 
-/// One step, without the messages that the previous step's request already had.
+/// One step, without the messages that an earlier step's request already had.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TranscriptStep {
     /// The step.
@@ -77,8 +80,8 @@ pub struct StepReader<'a> {
     jobs: &'a dyn JobReads,
     job_id: JobId,
     requests: HashMap<Digest, ModelRequest>,
-    /// Number of messages that earlier steps have covered.
-    covered: usize,
+    /// The latest requests that it has returned.
+    shown: VecDeque<ModelRequest>,
 }
 
 impl<'a> StepReader<'a> {
@@ -88,7 +91,7 @@ impl<'a> StepReader<'a> {
             jobs,
             job_id,
             requests: HashMap::new(),
-            covered: 0,
+            shown: VecDeque::new(),
         }
     }
 
@@ -106,16 +109,17 @@ impl<'a> StepReader<'a> {
         let (mut parts, answer) = (Parts::default(), self.body::<Value>(step.answer).await?);
         let title = match &step.kind {
             StepKind::Model { model, .. } => {
-                if step
-                    .details
-                    .as_ref()
-                    .is_some_and(|details| details.new_conversation)
-                {
-                    self.covered = 0;
-                }
                 let request = self.request(step.request).await?;
-                parts.add_request(&request, self.covered);
-                self.covered = request.messages.len();
+                let shared = |earlier: &ModelRequest| {
+                    let pairs = earlier.messages.iter().zip(&request.messages);
+                    (earlier.system == request.system)
+                        .then(|| pairs.take_while(|(then, now)| then == now).count())
+                };
+                parts.add_request(&request, self.shown.iter().filter_map(shared).max());
+                if self.shown.len() >= CONVERSATIONS_MAX {
+                    self.shown.pop_front();
+                }
+                self.shown.push_back(request);
                 if let Ok(reply) = serde_json::from_value(answer) {
                     parts.add_reply(&reply);
                 }
@@ -147,21 +151,18 @@ impl<'a> StepReader<'a> {
             }
             match self.body::<KeptRequest>(at).await? {
                 KeptRequest::Whole(request) => break *request,
-                KeptRequest::Added {
-                    after,
-                    kept,
-                    messages,
-                } => {
-                    added.push((kept, messages));
-                    at = after;
+                KeptRequest::Added(addition) => {
+                    at = addition.after;
+                    added.push(addition);
                 }
             }
         };
         for addition in added.into_iter().rev() {
-            let fits = KeptRequest::added_to(request, addition);
+            let fits = addition.added_to(request);
             request = fits.ok_or_else(|| damaged(body, "it extends more messages than exist"))?;
         }
         self.requests.insert(body, request.clone());
+        anthill_endpoint::view::make_readable(&mut request);
         Ok(request)
     }
 
@@ -191,11 +192,12 @@ impl Parts {
         }
     }
 
-    fn add_request(&mut self, request: &ModelRequest, covered: usize) {
-        if covered == 0 {
+    /// `covered` is the number of its messages that have been shown, if its system prompt has.
+    fn add_request(&mut self, request: &ModelRequest, covered: Option<usize>) {
+        if covered.is_none() {
             self.add("system", &request.system);
         }
-        for message in request.messages.iter().skip(covered) {
+        for message in request.messages.iter().skip(covered.unwrap_or(0)) {
             match message {
                 Message::User { text, images } => match images.len() {
                     0 => self.add("user", text),
@@ -212,7 +214,9 @@ impl Parts {
     }
 
     fn add_reply(&mut self, reply: &ModelReply) {
-        let name = if reply.stop == StopReason::Failed {
+        let name = if reply.is_refusal() {
+            "refused"
+        } else if reply.stop == StopReason::Failed {
             "failed try"
         } else {
             "response"

@@ -214,6 +214,15 @@ impl StepId {
     pub fn derive(task_id: TaskId, seq: u32) -> Self {
         Self(derive("step", task_id.as_bytes(), &[&seq.to_le_bytes()]))
     }
+
+    /// The `nth` step that began beside another one, in the run of a task that started at step number `seq`.
+    pub fn beside(task_id: TaskId, seq: u32, nth: u32) -> Self {
+        Self(derive(
+            "step beside",
+            task_id.as_bytes(),
+            &[&seq.to_le_bytes(), &nth.to_le_bytes()],
+        ))
+    }
 }
 
 impl ToolCallId {

@@ -1,155 +1,188 @@
-//! The model endpoint: requests in `OpenAI`'s two formats as questions, and their replies as responses.
+//! The model endpoint: clients' requests and responses in `OpenAI`'s and Anthropic's protocols. They pass through to a provider of
+//! the same protocol as the JSON that was written, and are translated for any other.
 //!
-//! It opens no socket. The daemon's server and the agent of a sandboxed program both serve it.
+//! It opens no socket. The daemon's server and the agent of a sandboxed program both serve it, and providers send what it writes.
 //!
 //! It may depend on `contracts`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::Question;
+use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::gateway::PendingReply;
-use anthill_contracts::ports::model::ModelApi;
+use anthill_contracts::ports::model::{ModelApi, RawRequest, Resolved};
 use anthill_contracts::ports::program::EndpointResponse as Response;
 use futures::StreamExt as _;
 use futures::stream;
-use serde_json::json;
 
-use self::form::{Form, Head};
-use self::live::Piece;
-
-mod chat;
-mod form;
+mod errors;
+pub mod json;
 mod live;
-mod memory;
+pub mod output;
+mod prompt;
+pub mod references;
 mod request;
-mod responses;
+pub mod survey;
+pub mod upstream;
+pub mod view;
 
-pub use live::LiveText;
-pub use memory::{Memory, ScopedMemory};
+pub use errors::{CallError, refused};
+pub use live::LiveEvents;
+pub use prompt::ToolUse;
+pub use request::{add_lessons, latest_prompt, own_items};
 
-/// The path of chat completions.
-pub const CHAT_PATH: &str = "/v1/chat/completions";
+/// The paths of model calls.
+pub const PATHS: [(&str, ModelApi); 5] = [
+    ("/v1/chat/completions", ModelApi::Chat),
+    ("/v1/responses", ModelApi::Responses),
+    ("/v1/messages", ModelApi::Messages),
+    ("/v1/messages/count_tokens", ModelApi::TokenCount),
+    ("/v1/embeddings", ModelApi::Embeddings),
+];
 
-/// The path of responses.
-pub const RESPONSES_PATH: &str = "/v1/responses";
+/// The longest silence of a stream. Proxies end a response after 60 s of it.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Returns the API that is served at a path.
 pub fn api_at(path: &str) -> Option<ModelApi> {
-    match path {
-        CHAT_PATH => Some(ModelApi::Chat),
-        RESPONSES_PATH => Some(ModelApi::Responses),
-        _ => None,
-    }
+    PATHS.iter().find(|(own, _)| *own == path).map(|(_, api)| *api)
 }
 
-/// A request that has been read, without its question.
+/// A client's call.
 pub struct Call {
-    /// The id of its response.
-    pub id: String,
-    /// The model that it names.
-    pub model: String,
-    api: ModelApi,
-    streams: bool,
-    streams_usage: bool,
-    memory: ScopedMemory,
+    /// Its request.
+    pub request: RawRequest,
+    /// Its output limit.
+    pub limit: Option<u32>,
+    /// Whether its task's lessons are added to it.
+    pub lessons: bool,
 }
 
-/// Reads a request. A field that cannot be honoured is rejected by name.
-pub fn read(api: ModelApi, body: &[u8], memory: ScopedMemory) -> Result<(Call, Question), UserError> {
-    let invalid = |message| UserError::new(&codes::REQUEST_INVALID, message);
-    let mut request = request::Request::new(api, body).map_err(invalid)?;
-    let model = request
-        .take::<String>("model")
-        .map_err(invalid)?
-        .unwrap_or_default();
-    let streams = request.take("stream").map_err(invalid)?.unwrap_or(false);
-    let streams_usage = request.remove("stream_options")["include_usage"] == true;
-    let (read, prefix) = match api {
-        ModelApi::Chat => (chat::read(&mut request), "chatcmpl-"),
-        ModelApi::Responses => (responses::read(&mut request, &memory), "resp_"),
-    };
-    let mut question = read.and_then(|()| request.finish()).map_err(invalid)?;
-    memory.restore_states(&mut question);
-    let call = Call {
-        id: format!("{prefix}{}", memory::new_id()),
-        model,
-        api,
-        streams,
-        streams_usage,
-        memory,
-    };
-    Ok((call, question))
+impl From<Call> for Question {
+    fn from(call: Call) -> Self {
+        Self {
+            raw: Some(Box::new(call.request)),
+            answer_tokens_max: call.limit,
+            lessons: call.lessons,
+            ..Self::default()
+        }
+    }
 }
 
 impl Call {
-    /// Waits until the status is known: for the reply, or for the first text of a stream. Tool calls and the end of a stream are
-    /// sent only once the reply is durable.
-    pub async fn respond(self, reply: PendingReply, text: Arc<LiveText>, now: Timestamp) -> Response {
-        let head = Head {
-            id: self.id,
-            model: self.model,
-            created: now.0 / 1000,
-        };
-        let mut form: Box<dyn Form> = match self.api {
-            ModelApi::Chat => Box::new(chat::Completion::new(head, self.streams_usage)),
-            ModelApi::Responses => Box::new(responses::Output::new(head, self.memory.clone())),
-        };
-        let memory = self.memory;
-        let reply: PendingReply =
-            Box::pin(async move { reply.await.inspect(|reply| memory.keep_state(reply)) });
-        if !self.streams {
-            let body = reply.await.map(|reply| form.whole(&reply).to_string());
-            return body.map_or_else(|error| refusal(&error), |body| Response::Json(200, body));
-        }
-        let mut pieces = text.pieces(reply);
-        let first = pieces.next().await;
-        if let Some(Piece::End(Err(error))) = &first {
-            return refusal(error);
-        }
-        let events = stream::iter(first).chain(pieces).map(move |piece| match piece {
-            Piece::Text(text) => form.text(&text),
-            Piece::End(Ok(reply)) => form.end(&reply),
-            Piece::End(Err(error)) => form.failure(&error_of(&error)),
-        });
-        Response::Events(events.boxed())
+    /// Returns the writer of its response, which keeps no more of the request than it needs.
+    pub fn responder(&self) -> Responder {
+        let request = &self.request;
+        Responder(RawRequest {
+            api: request.api,
+            fields: if request.api == ModelApi::Responses {
+                request.fields.clone()
+            } else {
+                String::new()
+            },
+            items: Vec::new(),
+            betas: String::new(),
+            delivery: request.delivery.clone(),
+            resolved: Resolved::default(),
+        })
     }
 }
 
-/// Returns the response to a call that failed, as a problem document with the field that `OpenAI`'s clients read.
-pub fn refusal(error: &UserError) -> Response {
-    let is = |others: &[&codes::Code]| others.contains(&error.code);
-    let status = match error.code.exit {
-        _ if is(&[&codes::BUDGET_SPENT]) => 402,
-        _ if is(&[&codes::CALLER_REFUSED]) => 403,
-        _ if is(&[&codes::LEASE_ENDED]) => 409,
-        _ if is(&[&codes::FILE_TOO_LARGE]) => 413,
-        _ if is(&[&codes::TENANT_LIMIT]) => 429,
-        _ if is(&[&codes::MODEL_UNAVAILABLE, &codes::MODEL_MALFORMED]) => 502,
-        2 | 5 | 6 => 400,
-        _ => 503,
-    };
-    let body = json!({
-        "error": error_of(error),
-        "type": format!("urn:anthill:{}", error.code.id),
-        "title": error.code.title,
-        "status": status,
-        "source": match (error.code.exit, status) {
-            (5, _) => "provider",
-            (_, ..500) => "request",
-            _ => "anthill",
-        },
-        "code": error.code.id,
-        "detail": error.message,
-        "remedy": error.code.remedy,
-    });
-    Response::Json(status, body.to_string())
+/// Reads a request.
+pub fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Result<Call, UserError> {
+    request::read(api, body, now).map_err(|message| UserError::new(&codes::REQUEST_INVALID, message))
 }
 
-fn error_of(error: &UserError) -> serde_json::Value {
-    json!({ "message": error.to_string(), "type": "anthill_error", "code": error.code.id, "param": null })
+/// Writes the response to one request.
+pub struct Responder(RawRequest);
+
+/// The next thing that a stream has to send.
+enum Next {
+    Events(String),
+    End(Result<Reply, UserError>),
+}
+
+async fn next(live: &LiveEvents, reply: &mut PendingReply) -> Next {
+    tokio::select! {
+        biased;
+        reply = reply => Next::End(reply),
+        events = live.next() => Next::Events(events),
+        () = tokio::time::sleep(KEEP_ALIVE) => Next::Events(": keep-alive\n\n".to_owned()),
+    }
+}
+
+impl Responder {
+    /// Returns the response, and the hints that its provider was not sent. A stream begins with its first output or its first
+    /// keep-alive, so an error before that has its own status.
+    pub async fn respond(self, mut reply: PendingReply, live: Arc<LiveEvents>) -> (Response, Vec<String>) {
+        let streams = self.0.delivery.streams;
+        let first = if streams {
+            next(&live, &mut reply).await
+        } else {
+            Next::End((&mut reply).await)
+        };
+        let first = match first {
+            Next::Events(events) => events,
+            Next::End(reply) => {
+                let raw = reply.as_ref().ok().and_then(|reply| reply.raw.as_ref());
+                let ignored = raw.map(|raw| raw.ignored.clone()).unwrap_or_default();
+                let response = if streams {
+                    self.rest(reply, &live)
+                        .map(|events| Response::Events(stream::iter([events]).boxed()))
+                } else {
+                    self.whole(reply).map(|body| Response::Json(200, body))
+                };
+                return (
+                    response.unwrap_or_else(|error| error.response(self.0.api)),
+                    ignored,
+                );
+            }
+        };
+        let ignored = live.ignored();
+        let rest = stream::unfold(Some((self, live, reply)), |open| async move {
+            let (responder, live, mut reply) = open?;
+            Some(match next(&live, &mut reply).await {
+                Next::Events(events) => (events, Some((responder, live, reply))),
+                Next::End(reply) => {
+                    let events = responder.rest(reply, &live);
+                    (
+                        events.unwrap_or_else(|error| error.event(responder.0.api, live.sent())),
+                        None,
+                    )
+                }
+            })
+        });
+        (
+            Response::Events(stream::iter([first]).chain(rest).boxed()),
+            ignored,
+        )
+    }
+
+    fn whole(&self, reply: Result<Reply, UserError>) -> Result<String, CallError> {
+        let mut reply = reply?;
+        match reply.raw.take() {
+            Some(raw) => CallError::of_refusal(&raw, &reply.text).map_or(Ok(raw.body), Err),
+            None => Ok(output::Output::of(reply).response(&self.0)),
+        }
+    }
+
+    /// Returns the events that end a stream. If none was relayed, as on replay, they are written from the whole response.
+    fn rest(&self, reply: Result<Reply, UserError>, live: &LiveEvents) -> Result<String, CallError> {
+        let whole = self.whole(reply)?;
+        match live.rest() {
+            Some(events) if events.is_empty() && live.sent() == 0 => {
+                Ok(output::EventWriter::new(&self.0).end(&whole))
+            }
+            Some(events) if !events.is_empty() => Ok(events),
+            _ => {
+                let message = "the provider failed within the stream, and its retry gave another response";
+                Err(UserError::new(&codes::MODEL_UNAVAILABLE, message).into())
+            }
+        }
+    }
 }
 
 #[cfg(test)]

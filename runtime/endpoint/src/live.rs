@@ -1,40 +1,30 @@
-//! The text of a response while it arrives.
+//! The events of a streamed response while they arrive.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anthill_contracts::codes;
-use anthill_contracts::fault::UserError;
-use anthill_contracts::job::protocol::Reply;
-use anthill_contracts::ports::gateway::PendingReply;
-use anthill_contracts::ports::model::{DeltaSink, ModelDelta};
-use futures::StreamExt as _;
-use futures::stream::{self, BoxStream};
+use anthill_contracts::ports::model::{DeltaSink, ModelDelta, Relayed};
 use tokio::sync::Notify;
 
-/// Collects text until its client reads it, so that a slow client delays no model.
+/// Collects events until their client reads them, so that a slow client delays no model.
 #[derive(Default)]
-pub struct LiveText {
+pub struct LiveEvents {
     state: Mutex<State>,
     grown: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    text: String,
-    /// The bytes of it that were passed on.
+    unsent: String,
+    held: String,
+    ignored: Vec<String>,
+    /// The number of events that the client has got.
     sent: usize,
-    /// Whether the request was retried after that, so that more text would not continue it.
+    /// Whether the request was sent again after that, so that further events would not continue the stream.
     is_broken: bool,
 }
 
-/// A part of a streamed response.
-pub(crate) enum Piece {
-    Text(String),
-    End(Result<Reply, UserError>),
-}
-
-impl LiveText {
-    /// Returns an empty text, and the sink that fills it.
+impl LiveEvents {
+    /// Returns an empty stream, and the sink that fills it.
     pub fn new() -> (Arc<Self>, DeltaSink) {
         let live = Arc::new(Self::default());
         let filled = Arc::clone(&live);
@@ -42,64 +32,61 @@ impl LiveText {
     }
 
     fn add(&self, delta: ModelDelta) {
+        let ModelDelta::Relayed(relayed) = delta else {
+            return;
+        };
         let mut state = self.lock();
-        match delta {
-            ModelDelta::Text(text) if !state.is_broken => state.text.push_str(&text),
-            ModelDelta::Text(_) => {}
-            ModelDelta::Retry { .. } => {
-                let sent = state.sent;
-                state.text.truncate(sent);
-                state.is_broken = sent > 0;
+        match relayed {
+            Relayed::Begin(ignored) => {
+                *state = State {
+                    ignored,
+                    sent: state.sent,
+                    is_broken: state.sent > 0,
+                    ..State::default()
+                };
             }
-        }
-        self.grown.notify_one();
-    }
-
-    fn take(&self) -> Option<Piece> {
-        let mut state = self.lock();
-        let new = state.text[state.sent..].to_owned();
-        state.sent = state.text.len();
-        (!new.is_empty()).then_some(Piece::Text(new))
-    }
-
-    /// Returns the rest of a reply's text, and its end.
-    fn rest(&self, reply: Result<Reply, UserError>) -> Vec<Piece> {
-        let state = self.lock();
-        let rest = reply
-            .as_ref()
-            .map(|reply| reply.text.strip_prefix(&state.text[..state.sent]));
-        match rest {
-            Ok(Some("")) | Err(_) => vec![Piece::End(reply)],
-            Ok(Some(rest)) => vec![Piece::Text(rest.to_owned()), Piece::End(reply)],
-            Ok(None) => {
-                let message = "the provider failed within the stream, and its retry gave another response";
-                vec![Piece::End(Err(UserError::new(
-                    &codes::MODEL_UNAVAILABLE,
-                    message,
-                )))]
+            _ if state.is_broken => {}
+            Relayed::Events(events) => {
+                state.unsent += &events;
+                self.grown.notify_one();
             }
+            Relayed::Held(events) => state.held += &events,
         }
     }
 
-    /// Returns the text as it arrives, and then the end.
-    pub(crate) fn pieces(self: Arc<Self>, reply: PendingReply) -> BoxStream<'static, Piece> {
-        let batches = stream::unfold(Some((self, reply)), |open| async move {
-            let (live, mut reply) = open?;
-            loop {
-                tokio::select! {
-                    biased;
-                    reply = &mut reply => return Some((live.rest(reply), None)),
-                    () = live.grown.notified() => {}
-                }
-                if let Some(piece) = live.take() {
-                    return Some((vec![piece], Some((live, reply))));
-                }
+    /// Waits for events that the client may have at once.
+    pub(crate) async fn next(&self) -> String {
+        loop {
+            let events = self.lock().take_unsent();
+            if !events.is_empty() {
+                return events;
             }
-        });
-        batches.flat_map(stream::iter).boxed()
+            self.grown.notified().await;
+        }
+    }
+
+    /// Returns the remaining events of a response that is in the journal; `None` if they would not continue the stream.
+    pub(crate) fn rest(&self) -> Option<String> {
+        let mut state = self.lock();
+        (!state.is_broken).then(|| state.take_unsent() + &state.held)
+    }
+
+    pub(crate) fn sent(&self) -> usize {
+        self.lock().sent
+    }
+
+    pub(crate) fn ignored(&self) -> Vec<String> {
+        self.lock().ignored.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn take_unsent(&mut self) -> String {
+        self.sent += self.unsent.matches("\n\n").count();
+        std::mem::take(&mut self.unsent)
     }
 }

@@ -1,57 +1,455 @@
-//! Both formats read as the same question, nothing is lost in silence, and streams are consistent.
+//! Seeded requests and responses, compared between what one side sent and what the other receives.
 
-use anthill_contracts::job::protocol::{Reply, RequestedCall};
-use anthill_contracts::ports::model::{ModelDelta, ProviderState};
-use serde_json::Value;
+use std::collections::BTreeMap;
 
+use anthill_contracts::ports::model::{ModelDelta, Relayed, StopReason, Usage};
+use serde_json::{Value, json};
+
+use super::json::Object;
+use super::output::{EventWriter, Gatherer, Output};
+use super::upstream::Upstream;
 use super::*;
 
-const PNG: &str = "data:image/png;base64,AAAA";
+use ModelApi::{Chat, Messages, Responses};
 
-fn question(api: ModelApi, body: &Value, memory: &Memory) -> Result<Question, String> {
-    let read = read(api, body.to_string().as_bytes(), memory.of("web"));
-    read.map(|(_, question)| question).map_err(|error| error.message)
-}
+const APIS: [ModelApi; 3] = [Chat, Responses, Messages];
 
-fn with(api: ModelApi, more: &Value) -> Value {
-    let mut body = match api {
-        ModelApi::Chat => json!({ "messages": [{ "role": "user", "content": "Hi" }] }),
-        ModelApi::Responses => json!({ "input": "Hi" }),
-    };
-    for (name, value) in more.as_object().expect("fields") {
-        body[name] = value.clone();
-    }
-    body
-}
+/// Its order is not that of its names, nor of `required`.
+const SCHEMA: &str = r#"{"type":"object","properties":{"why":{"type":"string"},"answer":{"const":1.10}},"required":["answer"],"additionalProperties":false}"#;
 
-fn call(api: ModelApi, more: &Value, memory: &Memory) -> Call {
-    let body = with(api, more).to_string();
-    read(api, body.as_bytes(), memory.of("web"))
+/// Arguments that a double would change.
+const ARGUMENTS: &str = r#"{"z":123456789012345678901,"a":1.10}"#;
+
+fn request(api: ModelApi, body: &str) -> RawRequest {
+    let mut request = read(api, body.as_bytes(), Timestamp(0))
         .expect("a valid request")
-        .0
+        .request;
+    survey::survey(&mut request);
+    request
+}
+
+fn sent(client: ModelApi, provider: ModelApi, body: &str) -> Result<Upstream, String> {
+    Upstream::new(&request(client, body), provider, BTreeMap::new())
+}
+
+/// Writes a conversation in one protocol. Each text, image and id is a mark of its own, and marks are numbered in order.
+struct Conversation {
+    api: ModelApi,
+    dice: fastrand::Rng,
+    marks: usize,
+}
+
+impl Conversation {
+    fn mark(&mut self) -> String {
+        self.marks += 1;
+        format!("M{:03}M", self.marks)
+    }
+
+    fn part(&mut self) -> String {
+        let mark = self.mark();
+        let part = match (self.dice.bool(), self.api) {
+            (true, Responses) => json!({ "type": "input_text", "text": format!("{mark}\n\u{1b}\"é") }),
+            (true, _) => json!({ "type": "text", "text": format!("{mark}\n\u{1b}\"é") }),
+            (false, Chat) => {
+                json!({ "type": "image_url", "image_url": { "url": format!("data:image/png;base64,{mark}") } })
+            }
+            (false, Responses) => {
+                json!({ "type": "input_image", "image_url": format!("data:image/png;base64,{mark}") })
+            }
+            (false, _) => {
+                json!({ "type": "image", "source": { "type": "base64", "media_type": "image/png", "data": mark } })
+            }
+        };
+        part.to_string()
+    }
+
+    fn turn(&mut self) -> String {
+        let parts: Vec<String> = (0..self.dice.usize(1..5)).map(|_| self.part()).collect();
+        let user = format!(r#"{{"role":"user","content":[{}]}}"#, parts.join(","));
+        let text = self.mark();
+        if self.dice.bool() {
+            return format!(r#"{user},{{"role":"assistant","content":"{text}"}}"#);
+        }
+        let id = self.mark();
+        let result = self.mark();
+        let quoted = json!(ARGUMENTS);
+        let rest = match self.api {
+            Chat => format!(
+                r#"{{"role":"assistant","content":"{text}","tool_calls":[{{"id":"{id}","type":"function","function":{{"name":"look","arguments":{quoted}}}}}]}},
+                {{"role":"tool","tool_call_id":"{id}","content":"{result}"}}"#
+            ),
+            Responses => format!(
+                r#"{{"role":"assistant","content":"{text}"}},{{"type":"function_call","call_id":"{id}","name":"look","arguments":{quoted}}},
+                {{"type":"function_call_output","call_id":"{id}","output":"{result}"}}"#
+            ),
+            _ => format!(
+                r#"{{"role":"assistant","content":[{{"type":"text","text":"{text}"}},{{"type":"tool_use","id":"{id}","name":"look","input":{ARGUMENTS}}}]}},
+                {{"role":"user","content":[{{"type":"tool_result","tool_use_id":"{id}","content":"{result}"}}]}}"#
+            ),
+        };
+        format!("{user},{rest}")
+    }
+
+    fn body(&mut self, more: &str) -> String {
+        let system = self.mark();
+        let turns: Vec<String> = (0..self.dice.usize(1..6)).map(|_| self.turn()).collect();
+        let turns = turns.join(",");
+        let fields = match self.api {
+            Chat => format!(
+                r#""messages":[{{"role":"system","content":"{system}"}},{turns}],"tools":[{{"type":"function","function":{{"name":"look","parameters":{SCHEMA}}}}}],
+                "response_format":{{"type":"json_schema","json_schema":{{"name":"a","schema":{SCHEMA}}}}}"#
+            ),
+            Responses => format!(
+                r#""instructions":"{system}","input":[{turns}],"tools":[{{"type":"function","name":"look","parameters":{SCHEMA}}}],
+                "text":{{"format":{{"type":"json_schema","name":"a","schema":{SCHEMA}}}}}"#
+            ),
+            _ => format!(
+                r#""system":"{system}","messages":[{turns}],"tools":[{{"name":"look","input_schema":{SCHEMA}}}],
+                "output_config":{{"format":{{"type":"json_schema","schema":{SCHEMA}}}}}"#
+            ),
+        };
+        format!(r#"{{{fields},"temperature":0.12345{more}}}"#)
+    }
 }
 
 #[test]
-fn both_formats_of_a_conversation_are_the_same_question() {
+fn a_request_reaches_its_own_protocol_as_written_and_any_other_in_order() {
+    for (seed, client) in (0..300).zip(APIS.into_iter().cycle()) {
+        let conversation = || Conversation {
+            api: client,
+            dice: fastrand::Rng::with_seed(seed),
+            marks: 0,
+        };
+        let unknown = conversation().body(r#","x_new":{"b":1e400,"a":[null]},"user":"u""#);
+        let received = sent(client, client, &unknown).expect("it passes").body;
+        let fields = |body: &Object| -> BTreeMap<String, String> {
+            body.fields()
+                .map(|(name, value)| (name.to_owned(), value.get().replace([' ', '\n'], "")))
+                .collect()
+        };
+        assert_eq!(fields(&received), fields(&Object::of(&unknown)), "seed {seed}");
+
+        let mut written = conversation();
+        let body = written.body("");
+        for provider in APIS.into_iter().filter(|api| *api != client) {
+            assert!(
+                sent(client, provider, &unknown).is_err_and(|why| why.contains("`x_new`")),
+                "seed {seed}"
+            );
+            let upstream = sent(client, provider, &body).expect("it is translated");
+            let text = upstream.body.to_string();
+            let places: Vec<_> = (1..=written.marks)
+                .map(|mark| text.find(&format!("M{mark:03}M")))
+                .collect();
+            assert!(places[0].is_some() && places.is_sorted(), "seed {seed}: {text}");
+            let count = |json: &str, part: &str| json.replace('\\', "").matches(part).count();
+            for part in [SCHEMA, ARGUMENTS, "0.12345", "image/png"] {
+                assert_eq!(
+                    count(&text, part),
+                    count(&body, part),
+                    "seed {seed}: {part} in {text}"
+                );
+            }
+            assert_eq!(upstream.ignored, [""; 0], "seed {seed}");
+        }
+    }
+}
+
+fn with(api: ModelApi, more: &Value) -> String {
+    let field = if api == Responses { "input" } else { "messages" };
+    let tool = match api {
+        Chat => json!({ "type": "function", "function": { "name": "f" } }),
+        Responses => json!({ "type": "function", "name": "f" }),
+        _ => json!({ "name": "f" }),
+    };
+    let body = json!({ field: [{ "role": "user", "content": "Hi" }], "tools": [tool] });
+    Object::of(&body.to_string())
+        .overlaid(&Object::of(&more.to_string()))
+        .to_string()
+}
+
+fn custom_tool() -> Value {
+    json!({ "tools": [{ "type": "custom", "name": "patch", "format": { "type": "grammar", "syntax": "lark", "definition": "x" } }] })
+}
+
+#[test]
+fn a_setting_gets_its_equivalent() {
+    let translated = [
+        (
+            Chat,
+            json!({ "stop": "End" }),
+            Messages,
+            "/stop_sequences",
+            json!(["End"]),
+        ),
+        (
+            Chat,
+            json!({ "parallel_tool_calls": false }),
+            Messages,
+            "/tool_choice/disable_parallel_tool_use",
+            json!(true),
+        ),
+        (
+            Chat,
+            json!({ "tool_choice": "required" }),
+            Messages,
+            "/tool_choice/type",
+            json!("any"),
+        ),
+        (
+            Chat,
+            json!({ "verbosity": "low" }),
+            Responses,
+            "/text/verbosity",
+            json!("low"),
+        ),
+        (
+            Chat,
+            json!({ "response_format": { "type": "json_object" } }),
+            Responses,
+            "/text/format/type",
+            json!("json_object"),
+        ),
+        (Chat, json!({}), Responses, "/tools/0/strict", json!(false)),
+        (
+            Responses,
+            json!({ "reasoning": { "effort": "high" } }),
+            Chat,
+            "/reasoning_effort",
+            json!("high"),
+        ),
+        (
+            Responses,
+            custom_tool(),
+            Chat,
+            "/tools/0/custom/format/grammar/syntax",
+            json!("lark"),
+        ),
+        (
+            Messages,
+            json!({ "thinking": { "type": "enabled", "budget_tokens": 2000 } }),
+            Responses,
+            "/reasoning/effort",
+            json!("low"),
+        ),
+        (
+            Messages,
+            json!({ "tool_choice": { "type": "tool", "name": "f", "disable_parallel_tool_use": true } }),
+            Chat,
+            "/parallel_tool_calls",
+            json!(false),
+        ),
+    ];
+    for (client, more, provider, pointer, expected) in translated {
+        let body = sent(client, provider, &with(client, &more)).expect(pointer).body;
+        assert_eq!(json!(body).pointer(pointer), Some(&expected), "{body}");
+    }
+}
+
+#[test]
+fn what_has_no_equivalent_is_refused_by_name_and_a_hint_is_named() {
+    let audio = json!({ "messages": [{ "role": "user", "content": [{ "type": "input_audio" }] }] });
+    for (client, more, provider, name) in [
+        (Chat, json!({ "seed": 1 }), Responses, "`seed`"),
+        (Chat, json!({ "stop": ["End"] }), Responses, "`stop`"),
+        (
+            Chat,
+            json!({ "response_format": { "type": "json_object" } }),
+            Messages,
+            "`json_object`",
+        ),
+        (Chat, audio, Messages, "`input_audio`"),
+        (
+            Responses,
+            json!({ "reasoning": { "context": "all_turns" } }),
+            Chat,
+            "`reasoning.context`",
+        ),
+        (Responses, custom_tool(), Messages, "custom tool"),
+    ] {
+        assert!(
+            sent(client, provider, &with(client, &more)).is_err_and(|why| why.contains(name)),
+            "{name}"
+        );
+    }
+    let hints = json!({ "user": "u", "messages": [{ "role": "user", "content": "Hi", "name": "Ann" }] });
+    assert_eq!(
+        sent(Chat, Messages, &with(Chat, &hints))
+            .expect("hints pass")
+            .ignored,
+        ["name", "user"]
+    );
+}
+
+#[test]
+fn what_changes_the_price_or_reaches_stored_objects_is_found_by_name() {
+    let user = |field: &str, part: Value| json!({ field: [{ "role": "user", "content": [part] }] });
+    let linked = json!({ "type": "image", "source": { "type": "url", "url": "https://a.example/b.png" } });
+    for (api, more, expected) in [
+        (
+            Chat,
+            json!({ "n": 1, "service_tier": "auto", "modalities": ["text"] }),
+            vec![],
+        ),
+        (
+            Chat,
+            json!({ "n": 2, "service_tier": "priority", "web_search_options": {} }),
+            vec!["n", "service_tier", "web_search_options"],
+        ),
+        (
+            Chat,
+            user(
+                "messages",
+                json!({ "type": "image_url", "image_url": { "url": "https://a.example/b.png" } }),
+            ),
+            vec!["image_url"],
+        ),
+        (
+            Chat,
+            user(
+                "messages",
+                json!({ "type": "file", "file": { "file_id": "file-1" } }),
+            ),
+            vec!["file_id"],
+        ),
+        (
+            Responses,
+            json!({ "tools": [{ "type": "web_search" }, { "type": "custom" }, { "type": "namespace", "tools": [{ "type": "mcp" }] }] }),
+            vec!["mcp", "web_search"],
+        ),
+        (
+            Responses,
+            json!({ "conversation": "conv_1", "prompt": { "id": "p" } }),
+            vec!["conversation", "prompt"],
+        ),
+        (
+            Responses,
+            user(
+                "input",
+                json!({ "type": "input_file", "file_url": "https://a.example/b.pdf" }),
+            ),
+            vec!["file_url"],
+        ),
+        (
+            Messages,
+            json!({ "tools": [{ "type": "code_execution_20250825" }, { "type": "bash_20250124" }] }),
+            vec!["code_execution"],
+        ),
+        (
+            Messages,
+            user("messages", json!({ "type": "tool_result", "content": [linked] })),
+            vec!["image_url"],
+        ),
+    ] {
+        assert_eq!(
+            Vec::from_iter(request(api, &with(api, &more)).resolved.guarded),
+            expected,
+            "{more}"
+        );
+    }
+    let twice = r#"{"n":50,"messages":[{"role":"user","content":"Hi"}],"n":1}"#;
+    assert!(
+        !sent(Chat, Chat, twice)
+            .expect("it passes")
+            .body
+            .to_string()
+            .contains("50")
+    );
+}
+
+#[test]
+fn a_stream_adds_up_to_the_response_that_it_was_written_from() {
+    for (seed, api) in (0..300).zip(APIS.into_iter().cycle()) {
+        let mut dice = fastrand::Rng::with_seed(seed);
+        let pieces: Vec<String> = (0..dice.usize(..4))
+            .map(|piece| format!("{piece} \"é\n\n"))
+            .collect();
+        let calls = (0..dice.usize(..3)).map(|index| ToolUse {
+            id: format!("call_{index}"),
+            name: "look".to_owned(),
+            arguments: ARGUMENTS.to_owned(),
+            is_custom: api != Messages && dice.bool(),
+        });
+        let output = Output {
+            text: pieces.concat(),
+            calls: calls.collect(),
+            refusal: (dice.u8(..4) == 0).then(|| "No.".to_owned()),
+            stop: [StopReason::End, StopReason::Length][dice.usize(..2)],
+            usage: Usage {
+                tokens_in: 9,
+                cached_in: 2,
+                cache_written: 3,
+                tokens_out: 7,
+            },
+            reasoning_tokens: 1,
+        };
+        let request = request(
+            api,
+            &with(
+                api,
+                &json!({ "stream": true, "stream_options": { "include_usage": true } }),
+            ),
+        );
+        let whole = output.response(&request);
+        let mut writer = EventWriter::new(&request);
+        let early: String = pieces[..dice.usize(..=pieces.len())]
+            .iter()
+            .map(|piece| writer.text(piece))
+            .collect();
+        let events = early + &writer.end(&whole);
+        let mut gatherer = Gatherer::new(api);
+        for data in events.lines().filter_map(|line| line.strip_prefix("data: ")) {
+            gatherer.take(data);
+        }
+        let sum = gatherer.finish().to_string();
+        assert_eq!(
+            without_nulls(&sum),
+            without_nulls(&whole),
+            "seed {seed}: {events}"
+        );
+        assert_eq!(sum.matches("123456789012345678901").count(), output.calls.len());
+    }
+}
+
+fn without_nulls(json: &str) -> Value {
+    fn strip(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.retain(|_, field| !field.is_null() && field != "");
+                fields.values_mut().for_each(strip);
+            }
+            Value::Array(items) => items.iter_mut().for_each(strip),
+            _ => {}
+        }
+    }
+    let mut value = serde_json::from_str(json).expect("JSON");
+    strip(&mut value);
+    value
+}
+
+/// Journals up to format 11 recorded calls in this form, and are replayed by it.
+#[test]
+fn both_of_openais_formats_are_the_same_question() {
+    let png = "data:image/png;base64,AAAA";
     let function = json!({ "name": "look", "description": "Looks.", "parameters": { "type": "object" }, "strict": true });
     let mut flat = function.clone();
     flat["type"] = "function".into();
     let chat = json!({
         "messages": [
             { "role": "developer", "content": "Be brief." },
-            { "role": "user", "content": [{ "type": "text", "text": "What?" }, { "type": "image_url", "image_url": { "url": PNG } }] },
+            { "role": "user", "content": [{ "type": "text", "text": "What?" }, { "type": "image_url", "image_url": { "url": png } }] },
             { "role": "assistant", "content": "Looking.", "tool_calls": [{ "id": "c1", "type": "function", "function": { "name": "look", "arguments": "{\"at\": 1}" } }] },
             { "role": "tool", "tool_call_id": "c1", "content": "An ant." },
         ],
         "tools": [{ "type": "function", "function": function }],
         "tool_choice": { "type": "function", "function": { "name": "look" } },
         "response_format": { "type": "json_schema", "json_schema": { "name": "a", "schema": { "type": "string" } } },
-        "max_completion_tokens": 50, "reasoning_effort": "low", "temperature": 0.5, "top_p": 0.9, "n": 1, "user": "u", "stop": null,
+        "reasoning_effort": "low", "temperature": 0.5, "top_p": 0.9, "n": 1, "user": "u", "stop": null,
     });
     let responses = json!({
         "instructions": "Be brief.",
         "input": [
-            { "role": "user", "content": [{ "type": "input_text", "text": "What?" }, { "type": "input_image", "image_url": PNG }] },
+            { "role": "user", "content": [{ "type": "input_text", "text": "What?" }, { "type": "input_image", "image_url": png }] },
             { "type": "message", "role": "assistant", "content": [{ "type": "output_text", "text": "Looking." }] },
             { "type": "function_call", "call_id": "c1", "name": "look", "arguments": "{\"at\":1}" },
             { "type": "function_call_output", "call_id": "c1", "output": "An ant." },
@@ -59,7 +457,7 @@ fn both_formats_of_a_conversation_are_the_same_question() {
         "tools": [flat],
         "tool_choice": { "type": "function", "name": "look" },
         "text": { "format": { "type": "json_schema", "name": "a", "schema": { "type": "string" } } },
-        "max_output_tokens": 50, "reasoning": { "effort": "low" }, "temperature": 0.5, "top_p": 0.9, "include": [], "store": false,
+        "reasoning": { "effort": "low" }, "temperature": 0.5, "top_p": 0.9, "include": [], "store": false,
     });
     let expected = json!({
         "system": "Be brief.",
@@ -70,137 +468,43 @@ fn both_formats_of_a_conversation_are_the_same_question() {
         ],
         "schema": { "type": "string" },
         "tools": [{ "name": "look", "description": "Looks.", "args": { "type": "object" } }],
-        "tool_choice": "look", "temperature": 0.5, "reasoning_effort": "low", "answer_tokens_max": 50,
+        "tool_choice": "look", "temperature": 0.5, "reasoning_effort": "low",
         "passed": { "fields": { "top_p": 0.9 }, "strict": ["look"] },
     });
-    for (api, body) in [(ModelApi::Chat, chat), (ModelApi::Responses, responses)] {
-        assert_eq!(
-            question(api, &body, &Memory::default()).map(|read| json!(read)),
-            Ok(expected.clone())
-        );
+    for (api, body) in [(Chat, chat), (Responses, responses)] {
+        let (question, _) = view::question_of(&request(api, &body.to_string())).expect("a question");
+        assert_eq!(json!(question), expected);
     }
 }
 
-#[test]
-fn what_would_be_lost_or_escape_the_budget_is_refused_by_name() {
-    let user = |part: Value| json!({ "messages": [{ "role": "user", "content": [part] }] });
-    let cases = [
-        (ModelApi::Chat, json!({ "n": 2 }), "`n`"),
-        (
-            ModelApi::Chat,
-            json!({ "service_tier": "priority" }),
-            "`service_tier`",
-        ),
-        (
-            ModelApi::Chat,
-            json!({ "web_search_options": {} }),
-            "`web_search_options`",
-        ),
-        (ModelApi::Chat, json!({ "logprobs": true }), "`logprobs`"),
-        (ModelApi::Chat, json!({ "max_tokens": 0 }), "`max_tokens`"),
-        (ModelApi::Chat, json!({ "temperature": 3 }), "`temperature`"),
-        (ModelApi::Chat, json!({ "messages": [] }), "at least one message"),
-        (ModelApi::Chat, json!({ "messages": [7] }), "`role`"),
-        (
-            ModelApi::Chat,
-            user(json!({ "type": "input_audio" })),
-            "`input_audio`",
-        ),
-        (
-            ModelApi::Chat,
-            user(json!({ "type": "image_url", "image_url": { "url": "https://a.example/b.png" } })),
-            "`image_url`",
-        ),
-        (ModelApi::Responses, json!({ "background": true }), "`background`"),
-        (
-            ModelApi::Responses,
-            json!({ "tools": [{ "type": "web_search" }] }),
-            "web_search",
-        ),
-        (
-            ModelApi::Responses,
-            json!({ "previous_response_id": "resp_1" }),
-            "`previous_response_id`",
-        ),
-        (ModelApi::Responses, json!({ "seed": 1 }), "`seed`"),
-        (
-            ModelApi::Responses,
-            json!({ "input": [{ "type": "item_reference", "id": "msg_1" }] }),
-            "`item_reference`",
-        ),
-    ];
-    for (api, more, name) in cases {
-        let refusal = question(api, &with(api, &more), &Memory::default()).expect_err(name);
-        assert!(refusal.contains(name), "{refusal}");
-    }
-}
-
-#[tokio::test]
-async fn items_and_provider_state_are_found_again_by_their_tenant_alone() {
-    let (memory, api) = (Memory::default(), ModelApi::Responses);
-    let reply = Reply {
-        calls: vec![RequestedCall {
-            id: "c1".to_owned(),
-            name: "look".to_owned(),
-            args: json!({}),
-        }],
-        state: Some(ProviderState {
-            provider: "p".to_owned(),
-            value: "thoughts".into(),
-        }),
-        ..Reply::default()
-    };
-    let responding = call(api, &json!({}), &memory).respond(
-        Box::pin(async { Ok(reply) }),
-        LiveText::new().0,
+#[tokio::test(start_paused = true)]
+async fn a_silent_stream_is_kept_alive_and_a_retry_after_output_ends_it_with_an_error() {
+    let (live, sink) = LiveEvents::new();
+    let (finish, finished) = tokio::sync::oneshot::channel();
+    let call = read(
+        Chat,
+        with(Chat, &json!({ "stream": true })).as_bytes(),
         Timestamp(0),
     );
-    let Response::Json(200, body) = responding.await else {
-        panic!("expected a whole response");
-    };
-    let id = serde_json::from_str::<Value>(&body).expect("JSON")["output"][0]["id"].clone();
-    let next = json!({ "input": [{ "type": "item_reference", "id": id }] });
-    let turn = json!(question(api, &next, &memory).expect("the item is known").before[0]);
-    assert_eq!(turn["called"]["state"]["value"], "thoughts");
-    let flood = json!({ "input": vec![next["input"][0].clone(); 50_000] });
-    assert!(question(api, &flood, &memory).is_err_and(|refusal| refusal.contains("exceed")));
-    assert!(read(api, next.to_string().as_bytes(), memory.of("other")).is_err());
-}
-
-/// Streams "Hel", retries, and ends with this text.
-async fn stream_with_a_retry(text: &'static str) -> String {
-    let ((live, sink), (finish, finished)) = (LiveText::new(), tokio::sync::oneshot::channel());
-    sink(ModelDelta::Text("Hel".to_owned()));
     let reply = Box::pin(async { Ok(finished.await.expect("it is sent")) });
-    let call = call(ModelApi::Chat, &json!({ "stream": true }), &Memory::default());
-    let Response::Events(mut events) = call.respond(reply, live, Timestamp(0)).await else {
+    let (Response::Events(mut events), _) = call.expect("a call").responder().respond(reply, live).await
+    else {
         panic!("expected a stream");
     };
+    for _ in 0..5 {
+        let event = tokio::time::timeout(Duration::from_secs(20), events.next()).await;
+        assert_eq!(event.ok().flatten().as_deref(), Some(": keep-alive\n\n"));
+    }
+    let relay = |relayed| sink(ModelDelta::Relayed(relayed));
+    relay(Relayed::Events("data: Hel\n\n".to_owned()));
+    relay(Relayed::Held("data: [DONE]\n\n".to_owned()));
+    assert_eq!(events.next().await.as_deref(), Some("data: Hel\n\n"));
+    relay(Relayed::Begin(Vec::new()));
+    relay(Relayed::Events("data: Goodbye\n\n".to_owned()));
+    finish.send(Reply::default()).expect("it is awaited");
+    let rest: String = events.collect().await;
     assert!(
-        events.next().await.is_some_and(|first| first.contains("Hel")),
-        "text precedes the reply"
-    );
-    let wait = std::time::Duration::ZERO;
-    sink(ModelDelta::Retry { attempt: 1, wait });
-    sink(ModelDelta::Text(text.to_owned()));
-    let reply = Reply {
-        text: text.to_owned(),
-        ..Reply::default()
-    };
-    finish.send(reply).expect("it is awaited");
-    events.collect().await
-}
-
-#[tokio::test]
-async fn a_retry_within_a_stream_continues_it_or_ends_it_with_an_error() {
-    let same = stream_with_a_retry("Hello").await;
-    assert!(
-        same.contains(r#""content":"lo""#) && same.ends_with("data: [DONE]\n\n"),
-        "{same}"
-    );
-    let other = stream_with_a_retry("Goodbye").await;
-    assert!(
-        other.contains("AH0305") && !other.contains("Goodbye") && !other.contains("[DONE]"),
-        "{other}"
+        rest.contains("AH0305") && !rest.contains("Goodbye") && !rest.contains("[DONE]"),
+        "{rest}"
     );
 }

@@ -3,6 +3,7 @@
 mod litellm;
 mod table;
 
+use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 use anthill_contracts::id::ModelName;
@@ -56,6 +57,18 @@ impl Catalog {
     pub(crate) fn dates(&self) -> (&'static str, Option<String>) {
         let imported = self.read().imported.as_ref().map(|table| table.date.clone());
         (&PriceTable::built_in().date, imported)
+    }
+
+    /// Returns the names of the models that have a price or options.
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        let sources = self.read();
+        let listed = sources.tables().flat_map(|(table, _)| table.models.keys());
+        let configured = sources.config.prices.keys().chain(sources.config.options.keys());
+        listed
+            .chain(configured)
+            .filter(|name| !name.ends_with('*'))
+            .cloned()
+            .collect()
     }
 
     /// Returns the facts about a model.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, is_provider_name};
-use anthill_contracts::job::budget::Millis;
+use anthill_contracts::job::budget::{Millis, Usd};
 use anthill_contracts::ports::model::ModelError;
 use reqwest::Url;
 use schemars::JsonSchema;
@@ -94,6 +94,13 @@ pub struct ProviderConfig {
     /// Query parameters added to every request. Default: none.
     #[serde(default)]
     pub query: BTreeMap<String, String>,
+    /// Features that clients of the model endpoint may use, such as `web_search` or `service_tier`, each with the dollars that a
+    /// call is charged for it beside its tokens. Default: none.
+    #[serde(default)]
+    pub allow: BTreeMap<String, Usd>,
+    /// Whether the model endpoint refuses top-level fields that anthill does not know, instead of passing them on. Default: false.
+    #[serde(default)]
+    pub refuse_unknown_fields: bool,
     /// Whether to request prompt caching for tool loops and maps. Default: true.
     #[serde(default = "yes")]
     pub prompt_caching: bool,
@@ -173,6 +180,8 @@ impl ProviderConfig {
             body: Map::new(),
             headers: BTreeMap::new(),
             query: BTreeMap::new(),
+            allow: BTreeMap::new(),
+            refuse_unknown_fields: false,
             prompt_caching: yes(),
             timeout: ten_minutes(),
             connect_timeout: ten_seconds(),

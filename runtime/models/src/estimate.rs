@@ -3,12 +3,16 @@
 //! No tokenizer: there is one per model family, and a wrong one is worse than a bound. Two bytes a token is above what
 //! common tokenizers need for prose, code and JSON (about four), and near it for dense text such as long numbers.
 
+use std::time::Duration;
+
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, Message, ModelRequest, Price, Usage, WorstCase};
 use anthill_contracts::ports::tool::json_bytes;
 
 const BYTES_PER_TOKEN_MIN: u64 = 2;
 const BYTES_PER_TOKEN_USUAL: u64 = 4;
+/// Above the speed of the models that hide their reasoning.
+const HIDDEN_TOKENS_PER_SECOND_MAX: u32 = 1000;
 const TOKENS_PER_MESSAGE: u64 = 16;
 /// Shorter prompts fit every context.
 const TRUNCATED_BYTES_MIN: u64 = 8 * 1024;
@@ -55,8 +59,13 @@ pub(crate) fn cost(usage: &Usage, price: Option<Price>) -> Amount {
 
 /// A bound on the tokens of the prompt.
 pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
-    let messages = count(request.messages.len()) + 1;
-    prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_MIN)
+    let messages = count(request.turns()) + 1;
+    // The tokens of a file do not follow from its size. They are usually fewer than this, and an overrun is booked.
+    let files = request
+        .raw
+        .as_ref()
+        .map_or(0, |raw| count(raw.resolved.file_bytes));
+    (prompt_bytes(request) + files).div_ceil(BYTES_PER_TOKEN_MIN)
         + TOKENS_PER_MESSAGE * messages
         + TOKENS_PER_IMAGE_MAX * images(request)
 }
@@ -64,6 +73,13 @@ pub(crate) fn prompt_tokens_max(request: &ModelRequest) -> u64 {
 /// Usual tokens of a prompt, for providers that do not count any.
 pub(crate) fn prompt_tokens_usual(request: &ModelRequest) -> u64 {
     prompt_bytes(request).div_ceil(BYTES_PER_TOKEN_USUAL) + TOKENS_PER_IMAGE_USUAL * images(request)
+}
+
+/// Returns the most tokens that a model can have produced in a try that lasted so long and showed so many bytes. The time bounds its
+/// hidden reasoning.
+pub(crate) fn produced_tokens_max(shown_bytes: u64, lasted: Duration) -> u64 {
+    let hidden = (lasted * HIDDEN_TOKENS_PER_SECOND_MAX).as_secs();
+    shown_bytes.div_ceil(BYTES_PER_TOKEN_MIN) + hidden + 1
 }
 
 /// Whether a server that counted this many prompt tokens has probably dropped part of the prompt, as Ollama does beyond its
@@ -104,10 +120,18 @@ fn images(request: &ModelRequest) -> u64 {
         Message::User { images, .. } => images.len(),
         Message::Assistant { .. } | Message::Tool { .. } => 0,
     });
-    count(images.sum())
+    count(
+        request
+            .raw
+            .as_ref()
+            .map_or_else(|| images.sum(), |raw| raw.resolved.images),
+    )
 }
 
 fn prompt_bytes(request: &ModelRequest) -> u64 {
+    if let Some(raw) = &request.raw {
+        return count(raw.resolved.text_bytes);
+    }
     let messages: usize = request.messages.iter().map(message_bytes).sum();
     let tools: usize = request
         .tools

@@ -211,6 +211,19 @@ impl Registry {
         with_keys.clone()
     }
 
+    /// Returns the models that have a price or options, at the providers that have their key.
+    pub fn known_models(&self) -> Vec<ModelName> {
+        let providers = self.providers_with_keys();
+        let models = self
+            .catalog
+            .names()
+            .into_iter()
+            .filter_map(|name| name.parse().ok());
+        models
+            .filter(|model: &ModelName| providers.contains(model.provider()))
+            .collect()
+    }
+
     /// Returns the names of the configured scripts.
     pub fn script_names(&self) -> BTreeSet<String> {
         self.known().config.scripts.keys().cloned().collect()

@@ -4,7 +4,7 @@
 //! finished one. The types of `async-openai` reject what compatible servers really send, and have no place for the fields that
 //! those want back.
 //!
-//! Always streaming, also where no caller listens: silence is then told apart from slowness. An answer counts only when
+//! It streams also where no caller listens, unless a client's request passes through: silence is then told apart from slowness. An answer counts only when
 //! the model has said why it stopped; everything else is a failure.
 
 mod affinity;
@@ -25,9 +25,11 @@ mod negotiation;
 mod openai;
 mod ordered;
 mod pace;
+mod passing;
 pub(crate) mod peers;
 mod protocol;
 mod redact;
+mod relay;
 mod responses;
 mod retries;
 mod schema;
@@ -47,7 +49,8 @@ use alike::Alike;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::model::{
-    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RequestTurns, WorstCase,
+    DeltaSink, ModelApi, ModelError, ModelReply, ModelRequest, Price, Provider, RawReply, RequestTurns,
+    Usage, WorstCase,
 };
 use backoff::Backoff;
 use credentials::Credentials;
@@ -61,7 +64,7 @@ use retries::RetryBudget;
 use tries::Tries;
 
 use crate::catalog::Catalog;
-use crate::config::{ConfigError, KeyResolver, ModelOptions, ProviderConfig};
+use crate::config::{ConfigError, KeyResolver, ModelOptions, ProviderConfig, ProviderKind};
 use crate::estimate;
 
 /// The lowest output limit that a nearly full context window leads to. The estimate of the prompt is rough, so the server
@@ -150,6 +153,38 @@ impl Remote {
     pub(crate) fn credentials(&self) -> Arc<Credentials> {
         self.exchange.credentials()
     }
+
+    /// Refuses a client's request, or estimates its tokens where the provider has no way to count them.
+    fn answer_without_provider(&self, request: &ModelRequest) -> Option<ModelReply> {
+        if let Some(objection) = passing::objection((&self.name, &self.config), request.raw.as_ref()?) {
+            return Some(passing::invalid(&objection));
+        }
+        (counts_tokens(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
+            raw: Some(Box::new(RawReply {
+                body: serde_json::json!({ "input_tokens": estimate::prompt_tokens_usual(request) })
+                    .to_string(),
+                ..RawReply::default()
+            })),
+            ..free_step(request)
+        })
+    }
+}
+
+/// Whether a request only asks for the number of its tokens, which costs nothing.
+fn counts_tokens(request: &ModelRequest) -> bool {
+    request
+        .raw
+        .as_ref()
+        .is_some_and(|raw| raw.api == ModelApi::TokenCount)
+}
+
+/// Returns an empty reply that costs only a step.
+fn free_step(request: &ModelRequest) -> ModelReply {
+    ModelReply {
+        cost: estimate::cost(&Usage::default(), None),
+        model: request.model.name().to_owned(),
+        ..ModelReply::default()
+    }
 }
 
 /// Returns the output limit of a request, capped by what is known of its model.
@@ -167,11 +202,20 @@ fn capped_limit(request: &ModelRequest, options: &ModelOptions) -> u32 {
 impl Provider for Remote {
     fn worst_case(&self, request: &ModelRequest) -> WorstCase {
         let facts = self.catalog.facts(&request.model);
-        estimate::worst_case_at(
+        let mut worst = estimate::worst_case_at(
             request,
             capped_limit(request, &facts.options),
             facts.price.map(Price::from),
-        )
+        );
+        for amount in worst.floor.iter_mut().chain([&mut worst.amount]) {
+            amount.usd_micro = amount
+                .usd_micro
+                .saturating_add(passing::surcharge(&self.config, request));
+            if counts_tokens(request) {
+                *amount = amount.minus(amount.of_models());
+            }
+        }
+        worst
     }
 
     fn price(&self, model: &ModelName) -> Option<Price> {
@@ -180,7 +224,7 @@ impl Provider for Remote {
 
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         let (name, config, facts) = (&self.name, &self.config, &self.catalog.facts(model));
-        target::Target { name, config, facts }.api()
+        Some(target::Target { name, config, facts }.api())
     }
 
     fn complete(
@@ -190,6 +234,9 @@ impl Provider for Remote {
         turns: Arc<dyn RequestTurns>,
     ) -> BoxFuture<'_, Result<ModelReply, ModelError>> {
         async move {
+            if let Some(reply) = self.answer_without_provider(&request) {
+                return Ok(reply);
+            }
             let facts = self.catalog.facts(&request.model);
             let (wanted, limit) = (request.answer_tokens_max, capped_limit(&request, &facts.options));
             if limit < wanted {

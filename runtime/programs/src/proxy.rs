@@ -131,11 +131,13 @@ pub(crate) fn announce(command: &mut Command) {
     command.env("NODE_USE_ENV_PROXY", "1");
 }
 
-/// Points the `OpenAI` clients of a program at the model endpoint.
+/// Points the `OpenAI` and Anthropic clients of a program at the model endpoint.
 pub(crate) fn announce_endpoint(command: &mut Command) {
     command
         .env("OPENAI_BASE_URL", format!("http://{ADDRESS}/v1"))
         .env("OPENAI_API_KEY", "unused")
+        .env("ANTHROPIC_BASE_URL", format!("http://{ADDRESS}"))
+        .env("ANTHROPIC_API_KEY", "unused")
         .env("OPENAI_AGENTS_DISABLE_TRACING", "1");
 }
 

@@ -334,7 +334,13 @@ impl JobFold {
                 self.held.remove(&step_id);
             }
             JobEvent::StepRecorded { task_id, step } => {
-                let answer = self.cached_answer(&step, at);
+                let details = step.details.as_deref();
+                let entry = |key: Digest, id: [u8; 16]| self.answer_entry(&step, (key, id), at);
+                let names = details.into_iter().flat_map(|details| &details.names);
+                delta
+                    .memos
+                    .extend(names.filter_map(|name| entry(*name, *name.as_bytes().first_chunk()?)));
+                let answer = details.and_then(|details| entry(details.cache_key?, *step.step_id.as_bytes()));
                 delta.memos.extend(self.unjudged.follow(task_id, &step, answer));
                 self.record(task_id, step, at, delta);
             }
@@ -434,15 +440,20 @@ impl JobFold {
         entry.reviews += 1;
     }
 
-    /// Returns a model's answer as an entry of the answer cache. A task has many, so the step's id takes the place of the task's.
-    fn cached_answer(&self, step: &StepRecord, at: Timestamp) -> Option<MemoEntry> {
+    /// Returns a model's answer under a key. A task has many such entries, so `id` takes the place of the task's.
+    fn answer_entry(
+        &self,
+        step: &StepRecord,
+        (key, id): (Digest, [u8; 16]),
+        at: Timestamp,
+    ) -> Option<MemoEntry> {
         Some(MemoEntry {
-            key: step.details.as_ref()?.cache_key?,
+            key,
             tenant: self.state.spec.as_ref()?.tenant.clone(),
             at,
             memo: Memo {
                 job_id: self.state.job_id,
-                task_id: TaskId::from_bytes(*step.step_id.as_bytes()),
+                task_id: TaskId::from_bytes(id),
                 output: step.answer,
                 cost: step.cost,
                 score: None,

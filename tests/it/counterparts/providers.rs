@@ -105,7 +105,7 @@ impl Heard {
         let heard = self.0.lock().expect("no panic while heard");
         let texts = heard.iter().filter_map(|delta| match delta {
             ModelDelta::Text(text) => Some(text.as_str()),
-            ModelDelta::Retry { .. } => None,
+            ModelDelta::Retry { .. } | ModelDelta::Relayed(_) => None,
         });
         texts.collect()
     }
@@ -114,7 +114,7 @@ impl Heard {
         let heard = self.0.lock().expect("no panic while heard");
         let waits = heard.iter().filter_map(|delta| match delta {
             ModelDelta::Retry { wait, .. } => Some(*wait),
-            ModelDelta::Text(_) => None,
+            ModelDelta::Text(_) | ModelDelta::Relayed(_) => None,
         });
         waits.collect()
     }

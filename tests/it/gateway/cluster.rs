@@ -28,13 +28,23 @@ fn a_worker_at_one_node_runs_the_task_of_another_and_outlives_it() {
     wait_for("the lease to end", || task.is_lost().then_some(()));
     assert_eq!(task.refused(&finish()), ended());
     let task = worker.lease(NONE);
-    assert_eq!(
-        (task.say(&ask("Hi"))["reply"]["text"].clone(), task.say(&write)),
-        (json!("Hello."), written)
-    );
+    let header = format!("anthill-task: {}\r\n", task.token);
+    let replayed = worker.post_with("/v1/responses", &header, &json!({ "input": "Hi" }));
+    assert_eq!((replayed.json(), task.say(&write)), (reply, written));
     task.say(&finish());
     nodes[1].wait_until(&job, "succeeded");
     assert_eq!(model.calls().len(), 1);
+}
+
+#[test]
+fn a_conversation_continues_at_another_node() {
+    let Some(database) = Postgres::start() else { return };
+    let model = passing::thinker();
+    let mut nodes = Cluster::start(&database.url(), 0, "");
+    let config = model.config(Protocol::Responses, "");
+    let client = Worker::of(nodes.add(anthill_kit::cli::Workplace::default(), &config), "web");
+    let other = nodes.add(anthill_kit::cli::Workplace::default(), &config);
+    passing::continue_a_conversation(&model, &client, || [client.at(other), Worker::of(other, "other")]);
 }
 
 #[test]

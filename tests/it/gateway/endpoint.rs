@@ -1,24 +1,25 @@
-//! Model calls in `OpenAI`'s formats, with an ordinary key and with a task's token.
+//! Model calls in the vendors' formats, with an ordinary key and with a task's token.
 
 use std::io::Read as _;
 use std::net::TcpStream;
 use std::time::Duration;
 
+use anthill_kit::counterparts::{environment, missing};
 use anthill_kit::model_server::{DONE, Response, USAGE_IN, chunk, events};
 
 use super::*;
 
-const CHAT: &str = "/v1/chat/completions";
-const RESPONSES: &str = "/v1/responses";
+pub(super) const CHAT: &str = "/v1/chat/completions";
+pub(super) const RESPONSES: &str = "/v1/responses";
 
-fn chat(more: &Value) -> Value {
+pub(super) fn chat(more: &Value) -> Value {
     merged(
         json!({ "model": "m", "messages": [{ "role": "user", "content": "Hi" }] }),
         more,
     )
 }
 
-fn job_of(reply: &Reply) -> &str {
+pub(super) fn job_of(reply: &Reply) -> &str {
     let header = reply.headers.iter().find(|(name, _)| name == "anthill-job");
     &header.unwrap_or_else(|| panic!("no job: {}", reply.text())).1
 }
@@ -83,7 +84,7 @@ fn both_formats_reach_every_kind_of_provider_and_leave_a_record() {
                 "{}",
                 passed.text()
             );
-            served.wait_until(job_of(&passed), "cancelled");
+            served.wait_until(job_of(&passed), "failed");
         }
         let other = client.post_with(CHAT, "", &chat(&json!({ "model": "openai/gpt-5" })));
         assert!(
@@ -92,6 +93,53 @@ fn both_formats_reach_every_kind_of_provider_and_leave_a_record() {
             other.text()
         );
     }
+}
+
+#[test]
+fn the_vendors_clients_use_tools_with_every_kind_of_provider() {
+    let python = environment().with_file_name("sdks").join("bin/python");
+    if !python.is_file() {
+        return missing("the vendors' SDKs");
+    }
+    for protocol in Protocol::ALL {
+        let model = model();
+        let served = Served::start(&format!(
+            "[serve.tenants.web]\nmodels = [\"fake/m\"]\n{}",
+            model.config(protocol, "")
+        ));
+        let output = std::process::Command::new(&python)
+            .arg(concat!(
+                env!("CARGO_MANIFEST_DIR"),
+                "/tests/counterparts/endpoint_clients.py"
+            ))
+            .args([format!("http://{}", served.http), Worker::of(&served, "web").key])
+            .arg("fake/m")
+            .args((protocol != Protocol::Responses).then_some("translated"))
+            .output()
+            .expect("it runs");
+        assert!(
+            output.status.success(),
+            "{protocol:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+}
+
+#[test]
+fn a_call_that_an_earlier_format_recorded_as_a_question_is_replayed() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, NONE);
+    let first = worker.lease(NONE);
+    first.say(&ask("Hi"));
+    first.say(&json!({ "fail": { "message": "crashed", "again": true } }));
+    let header = format!("anthill-task: {}\r\n", worker.lease(NONE).token);
+    let reply = worker.post_with(CHAT, &header, &chat(NONE)).json();
+    assert_eq!(
+        (&reply["choices"][0]["message"]["content"], model.calls().len()),
+        (&json!("Hello."), 1)
+    );
 }
 
 #[test]
@@ -172,13 +220,8 @@ fn calls_with_a_token_are_steps_of_the_task() {
     first.say(&json!({ "fail": { "message": "crashed", "again": true } }));
     let second = worker.lease(NONE);
     assert_eq!(call(&first, CHAT, &chat(NONE)).status, 409);
-    let replayed = call(
-        &second,
-        RESPONSES,
-        &json!({ "input": "Hi", "stream": true, "user": "two" }),
-    )
-    .text();
-    assert!(replayed.contains(r#""delta":"Hello.""#), "{replayed}");
+    let replayed = call(&second, CHAT, &chat(&json!({ "stream": true, "user": "two" }))).text();
+    assert!(replayed.contains(r#""content":"Hello.""#), "{replayed}");
     assert_eq!((model.calls().len(), rows(&served, "/v1/jobs").len()), (1, 1));
     assert_eq!(rows(&served, &format!("/v1/jobs/{job}/steps")).len(), 1);
 }

@@ -19,13 +19,9 @@ fn read(colony: &Colony, body: Digest) -> BoxFuture<'_, ModelRequest> {
         let blob = colony.store.blob(body).await.expect("it is kept");
         match serde_json::from_slice(blob.bytes()).expect("a kept request") {
             KeptRequest::Whole(request) => *request,
-            KeptRequest::Added {
-                after,
-                kept,
-                messages,
-            } => {
-                let earlier = read(colony, after).await;
-                KeptRequest::added_to(earlier, (kept, messages)).expect("it fits")
+            KeptRequest::Added(addition) => {
+                let earlier = read(colony, addition.after).await;
+                addition.added_to(earlier).expect("it fits")
             }
         }
     }

@@ -125,7 +125,7 @@ impl Live {
     /// Shows which task hears from its model, or waits for it.
     pub(super) fn delta(&self, progress: &Progress, task_id: TaskId, delta: &ModelDelta) {
         match delta {
-            ModelDelta::Text(_) => self.foot.tick(),
+            ModelDelta::Text(_) | ModelDelta::Relayed(_) => self.foot.tick(),
             ModelDelta::Retry { attempt, wait } => {
                 let wait = words::time(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX));
                 let task = progress.name_of(task_id);

@@ -589,12 +589,16 @@ impl JobEvent {
         )
     }
 
-    /// Returns the key under which later jobs can reuse a task's work or a model's answer.
-    pub fn memo_key(&self) -> Option<Digest> {
+    /// Returns the keys under which later jobs can find a task's work or a model's answer.
+    pub fn memo_keys(&self) -> Vec<Digest> {
         match self {
-            Self::TaskSucceeded { memo, .. } => *memo,
-            Self::StepRecorded { step, .. } => step.details.as_ref()?.cache_key,
-            _ => None,
+            Self::TaskSucceeded { memo, .. } => memo.iter().copied().collect(),
+            Self::StepRecorded { step, .. } => {
+                let details = step.details.iter();
+                let keys = details.flat_map(|details| details.cache_key.iter().chain(&details.names));
+                keys.copied().collect()
+            }
+            _ => Vec::new(),
         }
     }
 

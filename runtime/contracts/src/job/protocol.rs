@@ -9,12 +9,16 @@ use serde_json::{Map, Value};
 
 use crate::job::artifact::Violation;
 use crate::ports::model::{
-    Effort, Image, LessonAnswer, ModelReply, PassedFields, ProviderState, StopReason, Temperature, ToolChoice,
+    Effort, Image, LessonAnswer, Message, ModelReply, PassedFields, ProviderState, RawReply, RawRequest,
+    StopReason, Temperature, ToolChoice,
 };
 use crate::ports::tool::ToolCall;
 
 /// The version of this protocol.
 pub const PROTOCOL: u32 = 1;
+
+/// The line before the lessons in a system prompt.
+pub const LESSONS_HEADING: &str = "Lessons from similar tasks:\n";
 
 /// The first line that a program reads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -159,6 +163,10 @@ pub struct Question {
     /// Fields that are sent to the provider unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<Box<PassedFields>>,
+    /// The request of a client of the model endpoint, in place of all but the output limit and `lessons`.
+    #[schemars(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raw: Option<Box<RawRequest>>,
 }
 
 impl Question {
@@ -174,7 +182,7 @@ impl Question {
     /// Appends lessons, one on each line, to its system prompt.
     pub fn add_lessons(&mut self, lessons: &str) {
         if !lessons.is_empty() {
-            self.system.extend(["\n\nLessons from similar tasks:\n", lessons]);
+            self.system.extend(["\n\n", LESSONS_HEADING, lessons]);
         }
     }
 }
@@ -201,7 +209,7 @@ pub enum Earlier {
         text: String,
         /// Its calls.
         calls: Vec<RequestedCall>,
-        /// Its state, which only the model endpoint may supply.
+        /// Its state. It is ignored: a provider gets back only what the runtime has recorded.
         #[schemars(skip)]
         #[serde(default, skip_serializing_if = "Option::is_none")]
         state: Option<ProviderState>,
@@ -213,6 +221,28 @@ pub enum Earlier {
         /// The result.
         text: String,
     },
+}
+
+impl From<Earlier> for Message {
+    /// The message has no provider's state, and a result no tool's name.
+    fn from(turn: Earlier) -> Self {
+        let assistant = |text, calls: Vec<RequestedCall>| Self::Assistant {
+            text,
+            tool_calls: calls.into_iter().map(ToolCall::from).collect(),
+            state: None,
+        };
+        match turn {
+            Earlier::Asked(text) => Self::user(text),
+            Earlier::Shown { text, images } => Self::User { text, images },
+            Earlier::Replied(text) => assistant(text, Vec::new()),
+            Earlier::Called { text, calls, .. } => assistant(text, calls),
+            Earlier::Returned { id, text } => Self::Tool {
+                call: id,
+                tool: String::new(),
+                text,
+            },
+        }
+    }
 }
 
 /// A tool call that a model asks for.
@@ -361,10 +391,14 @@ pub struct Reply {
     pub calls: Vec<RequestedCall>,
     /// The tokens that were charged.
     pub tokens: Tokens,
-    /// What the provider wants back with these calls, for the model endpoint.
+    /// What the provider wants back with these calls.
     #[schemars(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<ProviderState>,
+    /// The response for a client of the model endpoint.
+    #[schemars(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raw: Option<Box<RawReply>>,
 }
 
 /// The tokens of a model call.
@@ -383,12 +417,18 @@ pub struct Tokens {
 
 impl From<&ModelReply> for Answer {
     fn from(reply: &ModelReply) -> Self {
+        Self::Reply(Box::new(reply.into()))
+    }
+}
+
+impl From<&ModelReply> for Reply {
+    fn from(reply: &ModelReply) -> Self {
         let calls = reply.tool_calls.iter().map(|call| RequestedCall {
             id: call.call.clone(),
             name: call.tool.clone(),
             args: call.args.clone(),
         });
-        Self::Reply(Box::new(Reply {
+        Self {
             text: reply.text.clone(),
             whole: matches!(reply.stop, StopReason::End | StopReason::ToolCalls),
             stop: reply.stop,
@@ -399,7 +439,8 @@ impl From<&ModelReply> for Answer {
                 output: reply.usage.tokens_out,
             },
             state: reply.state.clone().filter(|_| !reply.tool_calls.is_empty()),
-        }))
+            raw: reply.raw.clone(),
+        }
     }
 }
 

@@ -4,11 +4,15 @@
 //! would write n conversations; kept like this it writes one. The matter of a request is not kept: it says the same as
 //! the prompt, for providers that read no words.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::id::ModelName;
-use crate::ports::model::{AnswerSchema, Message, ModelRequest, ModelSettings};
+use crate::ports::model::{
+    AnswerSchema, Delivery, Message, ModelApi, ModelRequest, ModelSettings, RawRequest, Resolved,
+};
 use crate::ports::tool::ToolSpec;
 
 /// The body of a recorded request.
@@ -16,23 +20,26 @@ use crate::ports::tool::ToolSpec;
 #[serde(untagged)]
 pub enum KeptRequest {
     /// What it adds to an earlier one.
-    Added {
-        /// The body of that one.
-        after: Digest,
-        /// How many of its messages stand, from the first on.
-        kept: usize,
-        /// What follows them.
-        messages: Vec<Message>,
-    },
+    Added(Addition),
     /// All of it.
     Whole(Box<ModelRequest>),
 }
 
-#[derive(Serialize)]
-struct Added<'a> {
-    after: Digest,
-    kept: usize,
-    messages: &'a [Message],
+/// What a request adds to an earlier one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Addition {
+    /// The body of that one.
+    pub after: Digest,
+    /// How many of its messages or items stand, from the first on.
+    pub kept: usize,
+    /// The messages that follow them.
+    pub messages: Vec<Message>,
+    /// The protocol and the items that follow them, in a call of the model endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raw: Option<(ModelApi, Vec<String>)>,
+    /// The digest of the whole request, by which a program's is replayed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole: Option<Digest>,
 }
 
 #[derive(Serialize)]
@@ -45,6 +52,16 @@ struct Whole<'a> {
     answer_tokens_max: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     settings: Option<&'a ModelSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    raw: Option<WholeRaw<'a>>,
+}
+
+#[derive(Serialize)]
+struct WholeRaw<'a> {
+    api: ModelApi,
+    fields: &'a str,
+    items: &'a [String],
+    betas: &'a str,
 }
 
 impl KeptRequest {
@@ -53,15 +70,8 @@ impl KeptRequest {
         request: &ModelRequest,
         before: Option<(Digest, &ModelRequest)>,
     ) -> Result<Vec<u8>, serde_json::Error> {
-        if let Some((after, before)) = before.filter(|(_, before)| differs_in_messages_only(request, before))
-        {
-            let pairs = request.messages.iter().zip(&before.messages);
-            let kept = pairs.take_while(|(now, then)| now == then).count();
-            return serde_json::to_vec(&Added {
-                after,
-                kept,
-                messages: &request.messages[kept..],
-            });
+        if let Some(addition) = before.and_then(|before| Addition::of(request, before)) {
+            return serde_json::to_vec(&addition);
         }
         serde_json::to_vec(&Whole {
             model: &request.model,
@@ -71,30 +81,87 @@ impl KeptRequest {
             answer_schema: request.answer_schema.as_ref(),
             answer_tokens_max: request.answer_tokens_max,
             settings: Some(&request.settings).filter(|settings| !settings.is_empty()),
+            raw: request.raw.as_ref().map(|raw| WholeRaw {
+                api: raw.api,
+                fields: &raw.fields,
+                items: &raw.items,
+                betas: &raw.betas,
+            }),
+        })
+    }
+}
+
+impl Addition {
+    /// Returns what a request adds to an earlier one, if nothing but their conversations differ.
+    pub fn of(request: &ModelRequest, (after, before): (Digest, &ModelRequest)) -> Option<Self> {
+        let kept = shared_turns(request, before)?;
+        let raw = request.raw.as_ref();
+        Some(Self {
+            after,
+            kept,
+            messages: request.messages.get(kept..).unwrap_or_default().to_vec(),
+            raw: raw.map(|raw| (raw.api, raw.items[kept..].to_vec())),
+            whole: None,
         })
     }
 
-    /// The request behind [`Self::Added`], from the one that it adds to; nothing where that has too few messages.
-    pub fn added_to(
-        mut earlier: ModelRequest,
-        (kept, messages): (usize, Vec<Message>),
-    ) -> Option<ModelRequest> {
-        if kept > earlier.messages.len() {
+    /// Returns a request that has nothing but the added turns.
+    pub fn alone(self) -> ModelRequest {
+        let raw = self.raw.map(|(api, items)| RawRequest {
+            api,
+            fields: "{}".to_owned(),
+            items,
+            betas: String::new(),
+            delivery: Delivery::default(),
+            resolved: Resolved::default(),
+        });
+        ModelRequest {
+            messages: self.messages,
+            raw: raw.map(Arc::new),
+            ..ModelRequest::default()
+        }
+    }
+
+    /// Returns the whole request, from the one that it adds to; nothing where that has too few turns.
+    pub fn added_to(self, mut earlier: ModelRequest) -> Option<ModelRequest> {
+        if self.kept > earlier.turns() {
             return None;
         }
-        earlier.messages.truncate(kept);
-        earlier.messages.extend(messages);
+        earlier.messages.truncate(self.kept);
+        earlier.messages.extend(self.messages);
+        if let Some((_, items)) = self.raw {
+            let raw = Arc::make_mut(earlier.raw.as_mut()?);
+            raw.items.truncate(self.kept);
+            raw.items.extend(items);
+        }
         Some(earlier)
     }
 }
 
-fn differs_in_messages_only(one: &ModelRequest, other: &ModelRequest) -> bool {
-    one.model == other.model
+/// Returns the number of turns with which two requests begin alike, if nothing but their conversations differ.
+pub fn shared_turns(one: &ModelRequest, other: &ModelRequest) -> Option<usize> {
+    fn shared<T: PartialEq>(one: &[T], other: &[T]) -> usize {
+        one.iter()
+            .zip(other)
+            .take_while(|(one, other)| one == other)
+            .count()
+    }
+    let is_alike = one.model == other.model
         && one.system == other.system
         && one.tools == other.tools
         && one.answer_schema == other.answer_schema
         && one.answer_tokens_max == other.answer_tokens_max
-        && one.settings == other.settings
+        && one.settings == other.settings;
+    match (&one.raw, &other.raw) {
+        _ if !is_alike => None,
+        (None, None) => Some(shared(&one.messages, &other.messages)),
+        (Some(one), Some(other))
+            if (one.api, &one.fields, &one.betas) == (other.api, &other.fields, &other.betas) =>
+        {
+            Some(shared(&one.items, &other.items))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

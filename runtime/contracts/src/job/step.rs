@@ -14,6 +14,9 @@ use crate::ports::model::{Billing, Counted, ModelWarning};
 /// The tool whose argument is the answer itself.
 pub const POST_ARTIFACT: &str = "post_artifact";
 
+/// The words in the detail of a pause that come before the error of a provider whose failed tries have used up the budget.
+pub const FAILED_TRIES: &str = "failed tries were charged";
+
 /// The phase of a task that a step belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -27,7 +30,7 @@ pub enum Phase {
 /// One recorded step of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StepRecord {
-    /// The step's id, derived from the task and `seq`.
+    /// The step's id. It is derived from the task and `seq`, unless the task had several model calls in flight.
     pub step_id: StepId,
     /// Sequence number within the task, starting at 0, without gaps.
     pub seq: u32,
@@ -94,9 +97,12 @@ pub struct CallDetails {
     /// Whether that answer went to a program, whose next request does not mean that it was rejected.
     #[serde(default)]
     pub of_program: bool,
-    /// The message with which a call of one of the bundle's tools has failed, shortened.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The message with which a model call, or a call of one of the bundle's tools, has failed, shortened.
+    #[serde(default)]
     pub failure: Option<String>,
+    /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<Digest>,
 }
 
 /// Kind of step.

@@ -1,4 +1,4 @@
-//! The gateway: tasks that workers lease over HTTP, and model calls in `OpenAI`'s formats.
+//! The gateway: tasks that workers lease over HTTP, and the calls of the model endpoint.
 
 use std::sync::Arc;
 
@@ -6,12 +6,14 @@ use futures::future::BoxFuture;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::digest::Digest;
 use crate::fault::UserError;
 use crate::id::{JobId, ModelName, TenantId};
 use crate::job::bundle::RoleSpec;
 use crate::job::protocol::{Line, Question, Reply, Word};
 use crate::job::shape::Card;
 use crate::ports::model::DeltaSink;
+use crate::trace::TraceParent;
 
 /// The header that makes a model call a step of a leased task.
 pub const TASK_HEADER: &str = "anthill-task";
@@ -152,6 +154,21 @@ pub struct LostLeases {
 /// The reply to a model call. The call is made even if this is dropped.
 pub type PendingReply = BoxFuture<'static, Result<Reply, UserError>>;
 
+/// A model call that belongs to no task.
+#[derive(Debug, Clone)]
+pub struct PlainCall {
+    /// Its model, which may omit the provider.
+    pub model: String,
+    /// Its latest prompt.
+    pub prompt: String,
+    /// The request.
+    pub question: Question,
+    /// Its idempotency key, with the digest of its body.
+    pub key: Option<(String, Digest)>,
+    /// The client's span.
+    pub trace: Option<TraceParent>,
+}
+
 /// The gateway as one caller may use it.
 pub trait Gateway: Send + Sync {
     /// Stores a bundle with one role that workers run.
@@ -169,11 +186,13 @@ pub trait Gateway: Send + Sync {
     /// Makes a model call as a step of a leased task.
     fn ask_in_task(&self, token: String, question: Question, deltas: DeltaSink) -> PendingReply;
 
-    /// Makes a model call as a job of its own. `model` may omit the provider.
+    /// Makes a model call as a job of its own.
     fn ask(
         &self,
-        model: String,
-        question: Question,
+        call: PlainCall,
         deltas: DeltaSink,
     ) -> BoxFuture<'_, Result<(JobId, PendingReply), UserError>>;
+
+    /// Returns the known models that the caller may use.
+    fn models(&self) -> Vec<ModelName>;
 }

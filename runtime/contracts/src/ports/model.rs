@@ -22,12 +22,14 @@ use crate::trace::TraceParent;
 mod billing;
 mod error;
 mod passed;
+mod raw;
 mod settings;
 mod warning;
 
 pub use billing::{Billing, Counted, Price, Rates, Usage};
 pub use error::ModelError;
 pub use passed::{ModelApi, PassedFields};
+pub use raw::{Delivery, RawReply, RawRequest, Relayed, Resolved};
 pub use settings::{Effort, ModelSettings, Temperature, ToolChoice};
 pub use warning::ModelWarning;
 
@@ -55,12 +57,22 @@ pub struct ModelRequest {
     /// Reasoning effort, temperature and tool choice.
     #[serde(default, skip_serializing_if = "ModelSettings::is_empty")]
     pub settings: ModelSettings,
+    /// The request of a client of the model endpoint, which takes the place of the prompt, the tools and the schema.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raw: Option<Arc<RawRequest>>,
     /// The request's relation to others. Never recorded.
     #[serde(skip)]
     pub hints: RequestHints,
 }
 
 impl ModelRequest {
+    /// Returns the number of its messages, or of its client's items.
+    pub fn turns(&self) -> usize {
+        self.raw
+            .as_ref()
+            .map_or(self.messages.len(), |raw| raw.items.len())
+    }
+
     /// Whether the model may call a tool in its response.
     pub fn offers_tools(&self) -> bool {
         !self.tools.is_empty() && self.settings.tool_choice != Some(ToolChoice::None)
@@ -264,6 +276,9 @@ pub struct ModelReply {
     /// Its relation to the answer cache, if its job uses that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cache: Option<Box<CacheUse>>,
+    /// The response for a client of the model endpoint.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raw: Option<Box<RawReply>>,
 }
 
 /// The relation of a reply to the answer cache.
@@ -290,6 +305,16 @@ impl ModelReply {
             AfterFailure::Stop(error) => Some(error),
             AfterFailure::Retry(_) | AfterFailure::RetryAtFullLimit => None,
         }
+    }
+
+    /// Whether it is a refusal that goes to a client of the model endpoint, which may act on it.
+    pub fn is_refusal(&self) -> bool {
+        self.raw.as_ref().is_some_and(|raw| raw.refusal.is_some())
+    }
+
+    /// Whether it is a failed try that its asker never saw, and that is therefore not replayed.
+    pub fn is_lost(&self) -> bool {
+        self.stop == StopReason::Failed && !self.is_refusal()
     }
 
     /// Whether it is a failed try whose request is to be sent again.
@@ -385,6 +410,9 @@ pub enum ModelDelta {
         /// Delay before the retry.
         wait: Duration,
     },
+    /// A part of the response for a client of the model endpoint. No live view gets it.
+    #[serde(skip)]
+    Relayed(Relayed),
 }
 
 /// Hears the pieces of an answer; must not block.
@@ -460,7 +488,7 @@ pub trait Provider: Send + Sync {
     /// What a model of this provider costs; `None` where it is not written down.
     fn price(&self, model: &ModelName) -> Option<Price>;
 
-    /// Returns the API in which it sends requests to a model, if that is one of `OpenAI`'s.
+    /// Returns the API in which it sends requests to a model. Only a provider that has one gets a [`RawRequest`].
     fn api(&self, _model: &ModelName) -> Option<ModelApi> {
         None
     }

@@ -9,12 +9,12 @@ use std::time::Duration;
 use anthill_actors::gate::workers::WorkerQueues;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, is_name};
+use anthill_contracts::id::{JobId, ModelName, is_name};
 use anthill_contracts::job::protocol::Question;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::{Answer, BundleControl};
 use anthill_contracts::ports::gateway::{
-    Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply,
+    Declared, Gateway, Heartbeat, LeaseRequest, Leased, LostLeases, MessageResponse, PendingReply, PlainCall,
     RoleDeclaration, TaskMessage, WorkerDirectory,
 };
 use anthill_contracts::ports::identity::Caller;
@@ -207,15 +207,17 @@ impl Gateway for Desk {
         Box::pin(async move { shared.ask(&caller, token, question, deltas).await })
     }
 
-    fn ask(&self, model: String, question: Question, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
+    fn models(&self) -> Vec<ModelName> {
+        self.service.shared.models_of(&self.caller)
+    }
+
+    fn ask(&self, call: PlainCall, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
         Box::pin(async move {
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
-            let job_id = shared.submit_call(&caller, &model, &question).await?;
+            let job_id = shared.submit_call(&caller, &call).await?;
             let (replied, reply) = tokio::sync::oneshot::channel();
             let call = async move {
-                shared
-                    .make_call((&caller, job_id), question, (deltas, replied))
-                    .await;
+                shared.make_call((&caller, job_id), call, (deltas, replied)).await;
             };
             lock(&self.service.calls).spawn(call);
             let stopped = |_| UserError::new(&codes::SERVER_BUSY, "the daemon stopped during the call");

@@ -202,6 +202,10 @@ fn the_built_in_table_is_plausible() {
         providers.push(name.parse::<ModelName>().expect("a name").provider().to_owned());
         let price = Price::from(entry.price);
         let (short, long) = (price.rates, price.at(u64::MAX));
+        if name.contains("embedding") {
+            assert!(short.input > 0 && short.output == 0, "{name}");
+            continue;
+        }
         for rates in [short, long] {
             let ascending = [
                 1,

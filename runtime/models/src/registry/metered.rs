@@ -37,7 +37,11 @@ impl Metered {
     fn record(&self, result: &Result<ModelReply, ModelError>, took: Duration) {
         let provider = || self.name.clone();
         if !result.as_ref().is_ok_and(ModelReply::is_retried) {
-            let outcome = outcome(result.as_ref().map_or_else(Some, ModelReply::error));
+            let outcome = if result.as_ref().is_ok_and(ModelReply::is_refusal) {
+                "refused"
+            } else {
+                outcome(result.as_ref().map_or_else(Some, ModelReply::error))
+            };
             counter!(REQUESTS_TOTAL, "provider" => provider(), "outcome" => outcome).increment(1);
             histogram!(REQUEST_SECONDS, "provider" => provider()).record(took);
         }

@@ -110,7 +110,12 @@ impl Drop for Seat<'_> {
 /// Returns the hash of the start of a prompt, if that is long.
 fn prefix_of(request: &ModelRequest) -> Option<Digest> {
     let tools = request.tools.iter().map(|tool| tool.description.as_str());
+    let raw = request
+        .raw
+        .iter()
+        .flat_map(|raw| std::iter::once(&raw.fields).chain(raw.conversation()));
     let texts = std::iter::once(request.system.as_str())
+        .chain(raw.map(String::as_str))
         .chain(tools)
         .chain(request.messages.iter().map(Message::text));
     let start: Vec<u8> = texts.flat_map(str::bytes).take(PREFIX_BYTES).collect();

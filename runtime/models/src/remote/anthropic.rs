@@ -166,7 +166,9 @@ impl Stream {
             tokens_in: (sum > 0).then_some(sum),
             cached_in: cached,
             cache_written: written,
+            cache_written_long: count(usage, "/cache_creation/ephemeral_1h_input_tokens"),
             tokens_out,
+            reasoning: count(usage, "/output_tokens_details/thinking_tokens"),
             total: None,
         });
     }

@@ -70,6 +70,8 @@ struct Building {
     /// Where the last piece of `args` begins.
     last: usize,
     balance: Balance,
+    /// Whether its tool takes free text instead of JSON.
+    is_custom: bool,
     state: Map<String, Value>,
 }
 
@@ -77,6 +79,14 @@ impl Calls {
     /// Whether there are none.
     pub(crate) const fn is_empty(&self) -> bool {
         self.building.is_empty()
+    }
+
+    /// Returns the size of their names and arguments.
+    pub(crate) fn bytes(&self) -> usize {
+        self.building
+            .iter()
+            .map(|call| call.name.len() + call.args.len())
+            .sum()
     }
 
     /// Takes in a piece.
@@ -166,6 +176,7 @@ impl Building {
             self.take_name(name);
         }
         if let Some(whole) = piece.whole {
+            self.is_custom |= whole["custom"].is_object();
             state::keep(whole, &state::OF_CALL, &mut self.state);
         }
         match piece.args {
@@ -200,7 +211,11 @@ impl Building {
         let is_value = |text: &str| serde_json::from_str::<Value>(text).is_ok();
         // Arguments that were sent whole again at the end, or once more with each piece.
         let last = &self.args[self.last..];
-        let args = if !is_value(&self.args) && is_value(last) {
+        let args = if !self.is_custom
+            && last.trim_start().starts_with('{')
+            && !is_value(&self.args)
+            && is_value(last)
+        {
             last.to_owned()
         } else {
             self.args
@@ -217,6 +232,15 @@ impl Building {
 /// The calls as the runtime takes them: with ids that no earlier call of the conversation has, and names that either
 /// are those of tools that there are or can at least be sent back.
 pub(crate) fn finished(request: &ModelRequest, calls: Vec<RawCall>) -> Vec<ToolCall> {
+    if request.raw.is_some() {
+        // A client gets the calls as they are, and finds their reasoning by them.
+        let calls = calls.into_iter().map(|call| ToolCall {
+            args: anthill_endpoint::references::arguments_of(&call.args),
+            call: call.id,
+            tool: call.name,
+        });
+        return calls.collect();
+    }
     let mut taken: BTreeSet<&str> = BTreeSet::new();
     for message in &request.messages {
         if let Message::Assistant { tool_calls, .. } = message {

@@ -29,6 +29,8 @@ pub(crate) const EFFORT: &str = "reasoning_effort";
 pub(crate) struct Dialect {
     /// Whether a provider of Chat Completions serves this model through Responses.
     pub(crate) uses_responses: bool,
+    /// Whether the model has turned out not to be served through Chat Completions.
+    pub(crate) lacks_chat: bool,
     /// Whether Chat Completions takes `max_completion_tokens` instead of `max_tokens`.
     pub(crate) renames_limit: bool,
     pub(super) output_tokens_max: Option<u32>,
@@ -115,7 +117,7 @@ impl Dialect {
 }
 
 /// Removes a field, and its parent if nothing else is left in that.
-fn remove(body: &mut Value, pointer: &str) {
+pub(super) fn remove(body: &mut Value, pointer: &str) {
     let Some((parent, name)) = pointer.rsplit_once('/') else {
         return;
     };

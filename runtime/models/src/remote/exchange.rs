@@ -165,7 +165,12 @@ impl Exchange {
             FailureKind::Key if key.headers.is_empty() => " (no key was sent: set the provider's `key_env`)",
             _ => "",
         };
-        failure.map_detail(|detail| shorten(&extras.clean(&key.redactor.clean(detail))) + hint)
+        let clean = |text: &str| extras.clean(&key.redactor.clean(text));
+        let mut failure = failure.map_detail(|detail| shorten(&clean(detail)) + hint);
+        if let Some(error) = &mut failure.error {
+            error.1 = clean(&error.1);
+        }
+        failure
     }
 
     /// Reads the key again if the provider rejected it, and returns whether there is a different one to try.
@@ -206,7 +211,12 @@ impl Exchange {
             let first = self.chunk(&mut response).await?;
             Ok((response, first))
         };
-        let begun = within(self.first_byte, NO_FIRST_BYTE, opening).await?;
+        let wait = if assembly.is_whole() {
+            Duration::MAX
+        } else {
+            self.first_byte
+        };
+        let begun = within(wait, NO_FIRST_BYTE, opening).await?;
         let whole = self.take_whole(begun, assembly, deltas).await;
         whole.map_err(|failure| failure.within(assembly.progress()))
     }
@@ -218,7 +228,7 @@ impl Exchange {
         assembly: &mut dyn Assembly,
         deltas: &DeltaSink,
     ) -> Result<(), Failure> {
-        let mut decoder = SseDecoder::default();
+        let mut decoder = SseDecoder::new(assembly.is_whole());
         let (mut events, mut received) = (Vec::new(), 0);
         let mut on_text = |text: &str| deltas(ModelDelta::Text(text.to_owned()));
         while let Some(bytes) = next {

@@ -38,6 +38,8 @@ pub(crate) struct Failure {
     pub(crate) is_counted: bool,
     /// What the server objected to, in lower case, if a different form of the request may help. Never shown: it is not redacted.
     pub(crate) complaint: Option<String>,
+    /// The HTTP status and the provider's `error` object as JSON, for a client of the model endpoint.
+    pub(crate) error: Option<Box<(Option<u16>, String)>>,
 }
 
 /// How much of a response has arrived.
@@ -86,6 +88,7 @@ impl Failure {
             is_refusal: false,
             is_counted: false,
             complaint: None,
+            error: None,
         }
     }
 
@@ -161,6 +164,7 @@ impl Failure {
             retry_after: said.wait,
             is_busy,
             is_refusal: true,
+            error: Some(Box::new((status, said.object.clone()))),
             complaint: is_about_form.then(|| format!("{} {}", said.param, said.message).to_ascii_lowercase()),
             ..Self::new(kind, said.after(begin))
         }
@@ -169,6 +173,16 @@ impl Failure {
     /// Whether another try may help.
     pub(crate) const fn may_pass(&self) -> bool {
         matches!(self.kind, FailureKind::Passing | FailureKind::Malformed)
+    }
+
+    /// Whether the provider has said that the response is over, so that its model generates nothing more. A gateway that has lost
+    /// its own connection cannot know that.
+    pub(crate) fn ends_generation(&self) -> bool {
+        let words = self.detail.to_ascii_lowercase();
+        let is_lost = ["timeout", "timed out", "connect", "network"]
+            .iter()
+            .any(|sign| words.contains(sign));
+        (self.is_refusal || self.is_counted) && !is_lost
     }
 
     /// How long the provider asks to wait.
@@ -232,6 +246,8 @@ pub(crate) struct Said {
     pub(crate) status: Option<u16>,
     /// How long it asks to wait.
     pub(crate) wait: Option<Duration>,
+    /// The error as JSON, if it is an object.
+    pub(crate) object: String,
 }
 
 impl Said {
@@ -357,6 +373,11 @@ impl Said {
             param: error["param"].as_str().unwrap_or_default().to_owned(),
             status,
             wait,
+            object: if error["message"].is_string() {
+                error.to_string()
+            } else {
+                String::new()
+            },
         }
     }
 
@@ -381,6 +402,7 @@ impl Said {
         Self {
             message: String::new(),
             param: String::new(),
+            object: String::new(),
             kind,
             ..self
         }

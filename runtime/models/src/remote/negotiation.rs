@@ -7,7 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, ModelRequest};
+use anthill_contracts::ports::model::{ANSWER_TOKENS_FLOOR, ModelApi, ModelRequest};
 use serde_json::json;
 
 use super::dialect::{CACHE, Dialect, EFFORT, SCHEMA, SLOT, STALE_THOUGHTS, THOUGHTS, digest, settings};
@@ -123,7 +123,7 @@ enum Change {
 impl Dialect {
     fn apply(&mut self, change: Change) {
         match change {
-            Change::UseResponses => self.uses_responses = true,
+            Change::UseResponses => (self.uses_responses, self.lacks_chat) = (true, true),
             // If the name was the problem, lowering the limit was not needed.
             Change::RenameLimit => (self.renames_limit, self.output_tokens_max) = (!self.renames_limit, None),
             Change::OutputMax(tokens) => self.output_tokens_max = Some(tokens),
@@ -183,7 +183,7 @@ impl Negotiation {
         }
         let lacks_endpoint = matches!(failure.kind, FailureKind::Astray | FailureKind::ModelMissing);
         let is_unchanged = |open: &mut Refusal| {
-            let has_switched = open.dialect.uses_responses != self.dialect.uses_responses;
+            let has_switched = open.dialect.lacks_chat != self.dialect.lacks_chat;
             open.failure.complaint == failure.complaint || (has_switched && lacks_endpoint)
         };
         let mut refusal = self.open.take_if(is_unchanged).unwrap_or_else(|| Refusal {
@@ -252,14 +252,16 @@ fn changes(
         return named.into_iter().flat_map(|(_, changes)| changes).collect();
     }
     let names_limit = place(&LIMIT_NAMES);
-    if names_limit.is_some() || failure.kind == FailureKind::TooLong {
+    if sent.api.generates() && (names_limit.is_some() || failure.kind == FailureKind::TooLong) {
         let changes = limit_changes(failure, request, sent, names_limit.is_some());
         named.push((names_limit.unwrap_or(usize::MAX), changes));
     }
     // Newer OpenAI models take tools in Chat Completions only with reasoning turned off.
     let wants_effort =
         place(&[EFFORT]).is_some() && !sent.optional.contains(&EFFORT) && !request.tools.is_empty();
-    if sent.kind == ProviderKind::Openai && (place(&["responses"]).is_some() || wants_effort) {
+    // A gateway that stands in for OpenAI may serve only Responses.
+    let lacks_path = sent.tries_chat && failure.kind == FailureKind::Astray;
+    if sent.api == ModelApi::Chat && (place(&["responses"]).is_some() || wants_effort || lacks_path) {
         named.insert(0, (0, vec![Change::UseResponses]));
     }
     named.sort_by_key(|(place, _)| *place);

@@ -161,7 +161,11 @@ impl Stream {
                 index: call["index"].as_u64(),
                 id: call["id"].as_str(),
                 whole: Some(call),
-                ..function(&call["function"])
+                ..function(
+                    call.get("custom")
+                        .filter(|custom| custom.is_object())
+                        .unwrap_or(&call["function"]),
+                )
             })?;
         }
         if message["function_call"].is_object() {
@@ -213,6 +217,7 @@ fn end_by(finish: &str) -> Option<End> {
             | "recitation"
             | "language"
             | "spii"
+            | "model_armor"
             | "guardrail_intervened" => End::Stop(StopReason::Filtered),
             "refusal" => End::Stop(StopReason::Refusal),
             "schema_enforcement_failed" => End::Stop(StopReason::SchemaFailure),
@@ -225,6 +230,12 @@ fn end_by(finish: &str) -> Option<End> {
             | "network_error"
             | "function_call_filter"
             | "malformed_function_call"
+            | "malformed_response"
+            | "continuation"
+            | "other"
+            | "too_many_tool_calls"
+            | "missing_thought_signature"
+            | "finish_reason_unspecified"
             | "unexpected_tool_call" => End::Broken,
             _ => return None,
         })
@@ -234,7 +245,7 @@ fn end_by(finish: &str) -> Option<End> {
 fn function(function: &Value) -> Piece<'_> {
     Piece {
         name: function["name"].as_str(),
-        args: Some(&function["arguments"]),
+        args: function.get("arguments").or_else(|| function.get("input")),
         ..Piece::default()
     }
 }

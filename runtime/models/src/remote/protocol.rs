@@ -1,6 +1,6 @@
 //! What the three protocols have in common: the parts of a request body, and events that add up to an answer.
 
-use anthill_contracts::ports::model::{Image, StopReason};
+use anthill_contracts::ports::model::{Image, RawReply, StopReason};
 use serde_json::{Value, json};
 
 use super::calls::{CALLS_MAX, Calls, RawCall};
@@ -26,6 +26,16 @@ pub(crate) trait Assembly: Send {
 
     /// The finished answer, when the end marker or the end of the body has come. Fails where the model had not ended.
     fn finish(self: Box<Self>) -> Result<Answer, Failure>;
+
+    /// Whether the response is one JSON value, which the provider sends only when the model has ended.
+    fn is_whole(&self) -> bool {
+        false
+    }
+
+    /// Whether a client of the model endpoint has been passed some of the response.
+    fn has_relayed(&self) -> bool {
+        false
+    }
 
     /// Returns how far the response has come.
     fn progress(&self) -> Received {
@@ -57,6 +67,8 @@ pub(crate) struct Parts {
     pub(crate) has_event: bool,
     /// Whether the model has started on output that `content` and `calls` do not show yet.
     pub(crate) has_output: bool,
+    /// The size of that output.
+    pub(crate) other_bytes: usize,
 }
 
 impl Parts {
@@ -72,6 +84,12 @@ impl Parts {
                 failure
             }
         })
+    }
+
+    /// Returns the size of the output that has arrived.
+    pub(crate) fn output_bytes(&self) -> u64 {
+        (self.content.text.len() + self.calls.bytes() + self.other_bytes) as u64
+            + self.content.thought_bytes()
     }
 
     /// Notes the first model name that the provider reports.
@@ -128,6 +146,7 @@ impl Parts {
             tally: self.tally,
             model: self.model,
             state: None,
+            raw: None,
         }
     }
 }
@@ -158,9 +177,16 @@ pub(crate) struct Answer {
     pub(crate) model: Option<String>,
     /// What the provider wants back with this answer.
     pub(crate) state: Option<Value>,
+    /// The response for a client of the model endpoint.
+    pub(crate) raw: Option<RawReply>,
 }
 
 impl Answer {
+    /// Whether it has no text, no thoughts and no calls.
+    pub(crate) const fn is_silent(&self) -> bool {
+        self.text.is_empty() && self.calls.is_empty() && self.thought_bytes == 0
+    }
+
     /// Adds a layout that holds reasoning. Its text may be hidden, but it has used tokens all the same.
     pub(crate) fn with_thoughts(self, layout: Vec<Value>) -> Self {
         Self {

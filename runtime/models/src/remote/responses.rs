@@ -115,6 +115,8 @@ pub(crate) struct Stream {
     parts: Parts,
     /// The finished items.
     items: Vec<Value>,
+    /// Whether the current message is commentary, which is no part of the answer if a final one follows.
+    is_commentary: bool,
     /// Set when the response has ended.
     end: Option<End>,
 }
@@ -172,12 +174,15 @@ impl Assembly for Stream {
         }
         let kind = data["type"].as_str().unwrap_or(&event.name);
         match kind.strip_prefix("response.").unwrap_or_default() {
-            "output_text.delta" => self.parts.content.take(&data["delta"], on_text),
+            "output_text.delta" if !self.is_commentary => self.parts.content.take(&data["delta"], on_text),
             "refusal.delta" => self
                 .parts
                 .content
                 .refuse(data["delta"].as_str().unwrap_or_default()),
-            "output_item.added" => self.parts.has_output = true,
+            "output_item.added" => {
+                self.parts.has_output = true;
+                self.is_commentary = is_commentary(&data["item"]);
+            }
             "output_item.done" if self.items.len() >= BLOCKS_MAX => {
                 return Err(Failure::malformed(format!("more than {BLOCKS_MAX} items")));
             }
@@ -185,7 +190,7 @@ impl Assembly for Stream {
             status @ ("completed" | "incomplete" | "failed" | "cancelled") => {
                 return self.end(status, &data["response"]);
             }
-            _ => {}
+            _ => self.parts.other_bytes += data["delta"].as_str().map_or(0, str::len),
         }
         Ok(Progress::More)
     }
@@ -199,12 +204,17 @@ impl Assembly for Stream {
             mut parts,
             items,
             end,
+            ..
         } = *self;
         let end = end.ok_or_else(|| parts.cut())?;
         let streamed = std::mem::take(&mut parts.content);
         let (mut layout, mut has_thoughts) = (Vec::new(), false);
+        let has_final = items
+            .iter()
+            .any(|item| item["type"] == "message" && !is_commentary(item));
         for (index, item) in (0..).zip(items) {
             match item["type"].as_str() {
+                Some("message") if has_final && is_commentary(&item) => {}
                 Some("message") => {
                     let before = parts.content.text.len();
                     parts.content.take(&item["content"], &mut |_| {});
@@ -213,12 +223,12 @@ impl Assembly for Stream {
                         &item["phase"],
                     ));
                 }
-                Some("function_call") => {
+                Some("function_call" | "custom_tool_call") => {
                     parts.calls.piece(Piece {
                         index: Some(index),
                         id: item["call_id"].as_str(),
                         name: item["name"].as_str(),
-                        args: Some(&item["arguments"]),
+                        args: item.get("arguments").or_else(|| item.get("input")),
                         whole: None,
                     })?;
                     layout.push(state::call_slot());
@@ -247,6 +257,10 @@ impl Assembly for Stream {
             .then(|| layout.into());
         Ok(answer)
     }
+}
+
+fn is_commentary(item: &Value) -> bool {
+    item["phase"] == "commentary"
 }
 
 /// Returns a reasoning item as it goes back. One that holds only an id cannot: nothing is stored under that id.

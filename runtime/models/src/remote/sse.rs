@@ -59,6 +59,8 @@ enum Form {
 /// Bytes in, events out.
 #[derive(Debug, Default)]
 pub(crate) struct SseDecoder {
+    /// Whether the body is expected to be one value, which only the size of a response limits.
+    is_whole: bool,
     form: Form,
     line: Vec<u8>,
     after_return: bool,
@@ -73,6 +75,14 @@ pub(crate) struct SseDecoder {
 }
 
 impl SseDecoder {
+    /// Returns a decoder for a stream, or for a body that is expected to be one value.
+    pub(crate) fn new(is_whole: bool) -> Self {
+        Self {
+            is_whole,
+            ..Self::default()
+        }
+    }
+
     /// Takes in bytes, cut anywhere, and adds the events that they complete to `events`.
     pub(crate) fn push(&mut self, bytes: &[u8], events: &mut Vec<SseEvent>) -> Result<(), SseError> {
         #[cfg(test)]
@@ -127,7 +137,7 @@ impl SseDecoder {
     }
 
     fn push_byte(&mut self, byte: u8) -> Result<(), SseError> {
-        if self.line.len() + self.data.len() >= EVENT_BYTES_MAX {
+        if self.line.len() + self.data.len() >= EVENT_BYTES_MAX && !self.is_whole {
             return Err(SseError::TooLong);
         }
         self.line.push(byte);

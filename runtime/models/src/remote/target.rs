@@ -3,16 +3,18 @@
 use std::borrow::Cow;
 
 use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
+use anthill_endpoint::upstream::Upstream;
 use reqwest::Url;
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 use super::affinity::Placement;
 use super::dialect::{self, Dialect};
+use super::ordered::Ordered;
 use super::protocol::Assembly;
 use super::schema::{self, SchemaForm};
 use super::wire::{Marker, Wire};
-use super::{anthropic, openai, responses};
+use super::{anthropic, openai, passing, relay, responses};
 use crate::catalog::ModelFacts;
 use crate::config::{ProviderConfig, ProviderKind};
 
@@ -31,12 +33,18 @@ pub(crate) struct Target<'a> {
 pub(crate) struct Outgoing {
     /// Its protocol.
     pub(crate) kind: ProviderKind,
+    /// The operation that it asks for.
+    pub(crate) api: ModelApi,
+    /// Whether it goes to Chat Completions although the provider is configured for Responses.
+    pub(crate) tries_chat: bool,
     /// Where it goes.
     pub(crate) url: Url,
     /// The model's own headers.
     pub(crate) headers: HeaderMap,
-    /// Its body.
+    /// Its body, or the fields that are added to a client's.
     pub(crate) body: Value,
+    /// The body of a client of the model endpoint.
+    pub(crate) client: Option<Upstream>,
     /// Its output limit.
     pub(crate) limit: u32,
     /// The names of the optional parts that it has.
@@ -58,15 +66,15 @@ impl Target<'_> {
         }
     }
 
-    fn kind(self, dialect: &Dialect) -> ProviderKind {
+    pub(super) fn kind(self, dialect: &Dialect) -> ProviderKind {
         match self.config.kind {
             ProviderKind::Openai if dialect.uses_responses => ProviderKind::Responses,
             kind => kind,
         }
     }
 
-    /// Returns the API of its first request, if that is one of `OpenAI`'s.
-    pub(crate) fn api(self) -> Option<ModelApi> {
+    /// Returns the API of its first request.
+    pub(crate) fn api(self) -> ModelApi {
         api_of(self.kind(&self.first_dialect()))
     }
 
@@ -91,25 +99,43 @@ impl Target<'_> {
                 *place = value;
             }
         }
-        if let Some((passed, api)) = request.settings.passed.as_ref().zip(api_of(kind)) {
-            passed.add_to(api, &mut body);
+        if let Some(passed) = &request.settings.passed {
+            passed.add_to(api_of(kind), &mut body);
         }
         let dropped = dialect.prune(kind, &mut body, &mut optional);
+        Outgoing {
+            optional,
+            dropped,
+            ..self.addressed((kind, api_of(kind)), body, wire.limit)
+        }
+    }
+
+    /// Returns a request with this body, at the address of its operation.
+    pub(super) fn addressed(
+        self,
+        (kind, api): (ProviderKind, ModelApi),
+        body: Value,
+        limit: u32,
+    ) -> Outgoing {
+        let own = self.facts.options.extras();
         let mut url = self
             .config
-            .url(self.name, kind.path())
+            .url(self.name, path_of(kind, api))
             .expect("the configuration was checked");
         own.add_query(&mut url);
         let mut headers = HeaderMap::new();
         own.add_headers(&mut headers);
         Outgoing {
             kind,
+            api,
+            tries_chat: api == ModelApi::Chat && self.config.kind == ProviderKind::Responses,
             url,
             headers,
             body,
-            limit: wire.limit,
-            optional,
-            dropped,
+            client: None,
+            limit,
+            optional: Vec::new(),
+            dropped: Vec::new(),
         }
     }
 
@@ -123,7 +149,7 @@ impl Target<'_> {
             outgoing.url = self
                 .config
                 .at(replica)
-                .url(self.name, outgoing.kind.path())
+                .url(self.name, path_of(outgoing.kind, outgoing.api))
                 .expect("the configuration was checked");
             self.facts.options.extras().add_query(&mut outgoing.url);
         }
@@ -185,9 +211,18 @@ impl Target<'_> {
 }
 
 impl Outgoing {
+    /// Returns its body as it is sent. A client's body is not kept any longer.
+    pub(crate) fn take_text(&mut self) -> String {
+        match &mut self.client {
+            Some(client) => passing::merged(std::mem::take(&mut client.body), &self.body).to_string(),
+            None => serde_json::to_string(&Ordered::new(&self.body)).expect("a value is JSON"),
+        }
+    }
+
     /// Returns the assembly for its response.
     pub(crate) fn assembly(&self) -> Box<dyn Assembly> {
         match self.kind {
+            _ if !self.api.generates() => Box::<relay::Single>::default(),
             ProviderKind::Anthropic => Box::<anthropic::Stream>::default(),
             ProviderKind::Openai => Box::<openai::Stream>::default(),
             ProviderKind::Responses => Box::<responses::Stream>::default(),
@@ -195,10 +230,18 @@ impl Outgoing {
     }
 }
 
-const fn api_of(kind: ProviderKind) -> Option<ModelApi> {
+pub(super) const fn api_of(kind: ProviderKind) -> ModelApi {
     match kind {
-        ProviderKind::Anthropic => None,
-        ProviderKind::Openai => Some(ModelApi::Chat),
-        ProviderKind::Responses => Some(ModelApi::Responses),
+        ProviderKind::Anthropic => ModelApi::Messages,
+        ProviderKind::Openai => ModelApi::Chat,
+        ProviderKind::Responses => ModelApi::Responses,
+    }
+}
+
+const fn path_of(kind: ProviderKind, api: ModelApi) -> &'static str {
+    match api {
+        ModelApi::Embeddings => "embeddings",
+        ModelApi::TokenCount => "messages/count_tokens",
+        ModelApi::Chat | ModelApi::Responses | ModelApi::Messages => kind.path(),
     }
 }

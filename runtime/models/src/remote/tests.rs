@@ -140,7 +140,7 @@ impl Heard {
             .iter()
             .filter_map(|delta| match delta {
                 ModelDelta::Text(text) => Some(text.as_str()),
-                ModelDelta::Retry { .. } => None,
+                ModelDelta::Retry { .. } | ModelDelta::Relayed(_) => None,
             })
             .collect()
     }
@@ -151,7 +151,7 @@ impl Heard {
             .iter()
             .filter_map(|delta| match delta {
                 ModelDelta::Retry { wait, .. } => Some(*wait),
-                ModelDelta::Text(_) => None,
+                ModelDelta::Text(_) | ModelDelta::Relayed(_) => None,
             })
             .collect()
     }

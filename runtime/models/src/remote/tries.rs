@@ -16,6 +16,7 @@ use anthill_contracts::ports::model::{
     ProviderState, RequestTurns, Retry, StopReason,
 };
 use anthill_contracts::trace::TRACEPARENT;
+use anthill_endpoint::json::Object;
 use metrics::counter;
 use reqwest::header::HeaderMap;
 use tracing::Instrument as _;
@@ -25,13 +26,13 @@ use super::exchange::Sent;
 use super::failure::{Failure, FailureKind};
 use super::limiter::{Admission, Limiter};
 use super::negotiation::Negotiation;
-use super::ordered::Ordered;
-use super::protocol::Answer;
+use super::protocol::{Answer, Assembly};
+use super::relay::Relay;
 use super::retries::RetryBudget;
 use super::target::{Outgoing, Target};
 use super::time_left::TimeLeft;
 use super::usage::Tally;
-use super::{Remote, calls};
+use super::{Remote, calls, counts_tokens, free_step, passing};
 use crate::catalog::ModelFacts;
 use crate::config::ProviderKind;
 use crate::estimate;
@@ -52,11 +53,15 @@ pub(super) struct Tries<'a> {
     progress: Retry,
     /// The last failure, in words.
     last: Option<String>,
+    /// The most output tokens that the latest try can have produced, if it has ended.
+    produced_max: u64,
+    /// Whether a client that cannot use another try has got a part of the latest one.
+    is_seen: bool,
 }
 
 /// The end of one try.
 enum Outcome {
-    Answered(Answer),
+    Answered(Box<Answer>),
     /// It failed with these token counts.
     Failed(Failure, Tally),
     /// The request's timeout expired while it was in flight.
@@ -90,6 +95,8 @@ impl<'a> Tries<'a> {
             left: TimeLeft::new(left, Arc::clone(&remote.clock)),
             progress,
             last: None,
+            produced_max: u64::MAX,
+            is_seen: false,
         }
     }
 
@@ -103,6 +110,14 @@ impl<'a> Tries<'a> {
             if !wait.is_zero() && self.left.spend(tokio::time::sleep(wait)).await.is_err() {
                 return Err(self.give_up(self.too_late()));
             }
+            let dialect = &self.negotiation.dialect;
+            let passing = match &self.request.raw {
+                None => None,
+                Some(raw) => match self.target.passing(self.request, raw, dialect) {
+                    Ok(outgoing) => Some(outgoing),
+                    Err(why) => return Ok(passing::invalid(&why)),
+                },
+            };
             let Some(admission) = limiter.admit(tokens, self.turns, &mut self.left).await else {
                 return Err(self.give_up(self.too_late()));
             };
@@ -111,18 +126,19 @@ impl<'a> Tries<'a> {
             let seat = remote
                 .affinity
                 .seat(self.target.config, self.request, remote.clock.mono());
-            let mut outgoing = self.target.outgoing(self.request, &self.negotiation.dialect);
+            let mut outgoing =
+                passing.unwrap_or_else(|| self.target.outgoing(self.request, &self.negotiation.dialect));
             self.target
                 .place(&mut outgoing, seat.placement, &self.negotiation.dialect);
             let (failure, tally) = match self.send(&mut outgoing, &admission, deltas).await {
                 Outcome::Answered(answer) => {
                     admission.answered(answer.tally.used());
-                    return Ok(self.reply(answer, &outgoing));
+                    return Ok(self.reply(*answer, &outgoing));
                 }
                 Outcome::Expired(tally) => {
                     let error = self.too_late();
                     let (text, next) = (error.to_string(), AfterFailure::Stop(self.give_up(error)));
-                    return Ok(self.paid_failure(text, tally.unfinished(), &outgoing, next));
+                    return Ok(self.paid_failure(text, (tally.unfinished(), outgoing.limit), next));
                 }
                 Outcome::Failed(failure, tally) => (failure, tally),
             };
@@ -134,13 +150,22 @@ impl<'a> Tries<'a> {
                 continue;
             };
             let (text, is_paid) = (failure.to_string(), failure.is_accepted);
-            let tally = if failure.is_counted {
-                tally
-            } else {
-                tally.unfinished()
-            };
+            let charge = self.charge(&failure, tally, outgoing.limit);
+            if let Some(refusal) = self.refusal(&failure, &outgoing) {
+                let paid = if is_paid {
+                    self.bill(charge, false)
+                } else {
+                    free_step(self.request)
+                };
+                return Ok(ModelReply {
+                    text: refusal.text,
+                    stop: refusal.stop,
+                    raw: refusal.raw,
+                    ..paid
+                });
+            }
             match self.after(failure, outage, &outgoing, deltas) {
-                next if is_paid => return Ok(self.paid_failure(text, tally, &outgoing, next)),
+                next if is_paid => return Ok(self.paid_failure(text, charge, next)),
                 AfterFailure::Stop(error) => return Err(error),
                 AfterFailure::Retry(_) | AfterFailure::RetryAtFullLimit => self.last = Some(text),
             }
@@ -160,7 +185,7 @@ impl<'a> Tries<'a> {
         if let Some(parent) = self.turns.span().and_then(|span| span.to_string().parse().ok()) {
             outgoing.headers.insert(TRACEPARENT, parent);
         }
-        let body = serde_json::to_string(&Ordered::new(&outgoing.body)).expect("a value is JSON");
+        let body = outgoing.take_text();
         let sent = Sent {
             url: &outgoing.url,
             headers: &outgoing.headers,
@@ -168,16 +193,60 @@ impl<'a> Tries<'a> {
         };
         let (provider, model, attempt) = (self.target.name, self.request.model.name(), self.progress.sent);
         let span = tracing::info_span!("chat", %provider, %model, attempt);
-        let mut assembly = outgoing.assembly();
+        let raw = self.request.raw.as_deref();
+        let mut assembly: Box<dyn Assembly> = match raw {
+            Some(raw) => Box::new(Relay::new((self.request, raw), outgoing, deltas)),
+            None => outgoing.assembly(),
+        };
+        let began = self.remote.clock.mono();
         let heard = |headers: &HeaderMap| admission.heard(headers);
         let exchange = self.remote.exchange.run(sent, assembly.as_mut(), deltas, &heard);
         let outcome = self.left.spend(exchange.instrument(span)).await;
         let tally = assembly.parts().tally;
+        let lasted = self.remote.clock.mono().saturating_sub(began);
+        self.produced_max = estimate::produced_tokens_max(assembly.parts().output_bytes(), lasted);
+        self.is_seen = assembly.has_relayed() && raw.is_some_and(|raw| raw.resolved.is_plain_call);
         match outcome.map(|outcome| outcome.and_then(|()| assembly.finish().map_err(Failure::accepted))) {
-            Ok(Ok(answer)) => Outcome::Answered(answer),
+            Ok(Ok(answer)) => Outcome::Answered(Box::new(answer)),
             Ok(Err(failure)) => Outcome::Failed(failure, tally),
             Err(_) => Outcome::Expired(tally),
         }
+    }
+
+    /// Returns the counts of a failed try that are final, and the most output tokens that it can have produced.
+    fn charge(&self, failure: &Failure, tally: Tally, limit: u32) -> (Tally, u32) {
+        let produced = self.produced_max.saturating_add(tally.tokens_out.unwrap_or(0));
+        let produced = u32::try_from(produced).ok().filter(|_| failure.ends_generation());
+        let tally = if failure.is_counted {
+            tally
+        } else {
+            tally.unfinished()
+        };
+        (tally, produced.map_or(limit, |produced| produced.min(limit)))
+    }
+
+    /// Returns the provider's refusal of a client's request as a reply, because the client may act on it.
+    fn refusal(&self, failure: &Failure, outgoing: &Outgoing) -> Option<ModelReply> {
+        let raw = self.request.raw.as_ref()?;
+        let error =
+            failure
+                .clone()
+                .into_error(self.target.name, self.request.model.name(), self.progress.sent);
+        if error.concerns_all() {
+            return None;
+        }
+        self.remote.limiters.ended(Some(&error));
+        let (status, object) = failure.error.as_deref().cloned().unwrap_or_default();
+        let mut object = Object::of(&object);
+        if outgoing.api != raw.api {
+            // The other protocol's names for the kind of error and for its field would mislead.
+            let code = object
+                .read::<Option<String>>("code")
+                .filter(|_| failure.kind == FailureKind::Refused);
+            object = Object::default().with("code", &code);
+        }
+        let status = status.filter(|status| [413, 422].contains(status)).unwrap_or(400);
+        Some(anthill_endpoint::refused(&error.into(), status, &object))
     }
 
     /// Decides what follows a failure. `outage` is the time until the next probe, if the breaker is open.
@@ -191,7 +260,9 @@ impl<'a> Tries<'a> {
         let (provider, model, attempt) = (self.target.name, self.request.model.name(), self.progress.sent);
         self.progress.paid += u32::from(failure.is_accepted);
         let wait = self.wait_after(&failure, outage);
-        let Some(wait) = wait.filter(|_| self.progress.paid <= self.target.config.retries_max) else {
+        let Some(wait) =
+            wait.filter(|_| self.progress.paid <= self.target.config.retries_max && !self.is_seen)
+        else {
             let error = self.weigh(failure, outgoing).into_error(provider, model, attempt);
             return AfterFailure::Stop(self.give_up(error));
         };
@@ -287,7 +358,7 @@ impl<'a> Tries<'a> {
         match self
             .turns
             .fallback()
-            .filter(|_| error.fault() == Fault::Transient)
+            .filter(|_| error.fault() == Fault::Transient && !self.is_seen)
         {
             Some(to) => ModelError::FallBack {
                 from: self.request.model.clone(),
@@ -298,7 +369,7 @@ impl<'a> Tries<'a> {
     }
 
     /// Returns a reply with the cost of a try that the provider accepted, and remembers the form that it accepted.
-    fn bill(&self, tally: Tally, is_silent: bool, outgoing: &Outgoing) -> ModelReply {
+    fn bill(&self, (tally, limit): (Tally, u32), is_silent: bool) -> ModelReply {
         if let Some(dialect) = self.negotiation.learned() {
             let mut dialects = self
                 .remote
@@ -311,24 +382,23 @@ impl<'a> Tries<'a> {
             dialects.insert(self.request.model.name().to_owned(), dialect);
         }
         let mut sent = Cow::Borrowed(self.request);
-        if outgoing.limit < sent.answer_tokens_max {
-            sent.to_mut().answer_tokens_max = outgoing.limit;
+        if counts_tokens(self.request) {
+            return free_step(self.request);
         }
-        ModelReply {
-            answer_tokens_max: Some(outgoing.limit),
-            ..tally.bill(&sent, is_silent, self.target.facts.price.map(Price::from))
+        if limit < sent.answer_tokens_max {
+            sent.to_mut().answer_tokens_max = limit;
         }
+        let mut reply = tally.bill(&sent, is_silent, self.target.facts.price.map(Price::from));
+        let surcharge = passing::surcharge(self.target.config, self.request);
+        for amount in [&mut reply.cost, &mut reply.billing.at_bound] {
+            amount.usd_micro = amount.usd_micro.saturating_add(surcharge);
+        }
+        reply
     }
 
     /// A failed try costs tokens and money, but no step: retries must not use up a task's steps.
-    fn paid_failure(
-        &self,
-        text: String,
-        tally: Tally,
-        outgoing: &Outgoing,
-        next: AfterFailure,
-    ) -> ModelReply {
-        let billed = self.bill(tally, false, outgoing);
+    fn paid_failure(&self, text: String, charge: (Tally, u32), next: AfterFailure) -> ModelReply {
+        let billed = self.bill(charge, false);
         ModelReply {
             text,
             stop: StopReason::Failed,
@@ -342,8 +412,7 @@ impl<'a> Tries<'a> {
         self.remote.alike.answered();
         self.remote.limiters.ended(None);
         let (request, model) = (self.request, &self.request.model);
-        let is_silent = answer.text.is_empty() && answer.calls.is_empty() && answer.thought_bytes == 0;
-        let billed = self.bill(answer.tally, is_silent, outgoing);
+        let billed = self.bill((answer.tally, outgoing.limit), answer.is_silent());
         let dropped = outgoing
             .dropped
             .iter()
@@ -370,6 +439,8 @@ impl<'a> Tries<'a> {
                 provider: model.provider().to_owned(),
                 value,
             }),
+            answer_tokens_max: Some(outgoing.limit),
+            raw: answer.raw.map(Box::new),
             has_schema: outgoing.optional.contains(&dialect::SCHEMA),
             warnings: dropped.chain(truncated).chain(unpriced).collect(),
             ..billed

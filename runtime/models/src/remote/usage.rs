@@ -5,7 +5,7 @@
 //! counted or, failing that, at the bound that was reserved for it.
 
 use anthill_contracts::job::budget::Amount;
-use anthill_contracts::ports::model::{Billing, Counted, ModelReply, ModelRequest, Price, Usage};
+use anthill_contracts::ports::model::{Billing, Counted, ModelReply, ModelRequest, Price, Rates, Usage};
 use serde_json::Value;
 
 use crate::estimate;
@@ -26,8 +26,12 @@ pub(crate) struct Tally {
     pub(crate) cached_in: Option<u64>,
     /// Of these, tokens written to the provider's cache.
     pub(crate) cache_written: Option<u64>,
+    /// Of those, tokens that Anthropic keeps for an hour.
+    pub(crate) cache_written_long: Option<u64>,
     /// Tokens of the answer.
     pub(crate) tokens_out: Option<u64>,
+    /// Of these, tokens of reasoning.
+    pub(crate) reasoning: Option<u64>,
     /// Both together, where a provider says that.
     pub(crate) total: Option<u64>,
 }
@@ -41,6 +45,8 @@ impl Tally {
         larger(&mut self.cached_in, later.cached_in);
         larger(&mut self.cache_written, later.cache_written);
         larger(&mut self.tokens_out, later.tokens_out);
+        larger(&mut self.cache_written_long, later.cache_written_long);
+        larger(&mut self.reasoning, later.reasoning);
         larger(&mut self.total, later.total);
     }
 
@@ -82,6 +88,11 @@ impl Tally {
                 "/cache_creation_input_tokens",
             ]),
             tokens_out: outputs.iter().filter_map(|name| count(usage, name)).max(),
+            cache_written_long: None,
+            reasoning: first(&[
+                "/completion_tokens_details/reasoning_tokens",
+                "/output_tokens_details/reasoning_tokens",
+            ]),
             total: first(&["/total_tokens"]),
         }
     }
@@ -151,7 +162,13 @@ impl Tally {
         if bound_in > 0 {
             (rates, usage.cached_in, usage.cache_written) = (price.dearest(bound_in), 0, 0);
         }
-        let usd_micro = rates.cost_of(&usage);
+        // An hour in the cache costs twice the input price.
+        let long = Rates {
+            input: rates.input.saturating_mul(2).saturating_sub(rates.cache_write),
+            ..rates
+        };
+        let written_long = self.cache_written_long.unwrap_or(0).min(usage.cache_written);
+        let usd_micro = rates.cost_of(&usage).saturating_add(long.cost(written_long, 0));
         let uncached = rates.cost(usage.tokens_in, usage.tokens_out);
         ModelReply {
             usage,

@@ -110,7 +110,7 @@ impl<'a> Columns<'a> {
             for digest in event.bodies() {
                 self.references.entry((id, digest)).or_default();
             }
-            if let Some(memo) = event.memo_key() {
+            for memo in event.memo_keys() {
                 self.memos.extend([(id, bigint(*seq), memo.to_string())]);
             }
         }

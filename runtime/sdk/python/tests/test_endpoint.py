@@ -141,7 +141,7 @@ def test_a_spent_budget_is_status_402(anthill_daemon, new_key, world):
 
 
 def test_a_refused_field_is_named(official, world):
-    for field, value in {"n": 2, "service_tier": "priority", "logprobs": True}.items():
+    for field, value in {"n": 2, "service_tier": "priority", "web_search_options": {}}.items():
         with pytest.raises(openai.BadRequestError, match=f"`{field}`"):
             official.chat.completions.create(
                 model="mock/model", messages=[{"role": "user", "content": "Hi"}], **{field: value}

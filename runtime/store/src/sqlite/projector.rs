@@ -122,7 +122,7 @@ impl InboxState {
     }
 
     fn take_in(&mut self, frame: &Appended) {
-        let keys = frame.events.iter().filter_map(JobEvent::memo_key);
+        let keys = frame.events.iter().flat_map(JobEvent::memo_keys);
         self.memos[0].keys.extend(keys);
         // The frame that crosses the limit is kept. It shares its items with the lead, and decoding it again would copy them.
         if self.fresh_bytes < FRESH_BYTES_MAX {

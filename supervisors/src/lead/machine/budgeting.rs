@@ -4,6 +4,7 @@ use anthill_actors::agent::{AgentCommand, AgentKey, Reservation};
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension, Usd};
 use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::step::{FAILED_TRIES, StepKind};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_policy::ledger::{LimitOwner, Refusal};
 
@@ -69,6 +70,52 @@ impl<B: Bugs> Lead<B> {
             outbox.ready.extend(outbox.held.pop());
             outbox.buffered += 1;
         }
+    }
+
+    /// Reserves a model call beside others of its task, if all of it fits and no other step waits. Else its agent asks again when
+    /// one of them has ended.
+    pub(super) fn on_reserve_beside(&mut self, from: AgentKey, wanted: Reservation) {
+        let is_granted = self.state == LeadState::Working
+            && self.deferred.is_empty()
+            && !self.ladder().keeps_steps(from)
+            && self.shares().room_beside(from, wanted.amount)
+            && self.reserve(from, wanted, wanted.amount).is_ok();
+        if !is_granted {
+            self.refuse(from, wanted.step_id, Dimension::Steps);
+        }
+    }
+
+    /// Releases what a program's earlier run has reserved for calls beside each other. Its next run gives them other ids.
+    pub(super) fn release_beside(&mut self, task_id: TaskId) {
+        let job = &self.record.job;
+        if job.ledger.task_reserved(task_id).is_zero() || self.is_model(task_id) {
+            return;
+        }
+        let taken = job.tasks.get(&task_id).map_or(0, |task| task.steps.len());
+        let next = StepId::derive(task_id, u32::try_from(taken).unwrap_or(u32::MAX));
+        let stale = job
+            .ledger
+            .outstanding()
+            .filter(|(owner, step_id, _)| *owner == task_id && *step_id != next);
+        for (_, step_id, _) in stale.collect::<Vec<_>>() {
+            self.record.emit(JobEvent::BudgetReleased { task_id, step_id });
+        }
+    }
+
+    /// Returns the words that name the provider's error, if a task's latest model calls have failed at a cost.
+    fn failed_tries(&self) -> Option<String> {
+        self.record.job.tasks.values().find_map(|task| {
+            let failures = task.steps.iter().rev().map_while(|step| {
+                let is_try = matches!(step.kind, StepKind::Model { .. }) && step.cost.steps == 0;
+                step.details.as_ref().filter(|_| is_try)?.failure.as_ref()
+            });
+            let failures: Vec<_> = failures.collect();
+            Some(format!(
+                "; {FAILED_TRIES} ({}), most recently: {}",
+                failures.len(),
+                failures.first()?
+            ))
+        })
     }
 
     /// Whether a refused step may fit once other steps have ended.
@@ -139,10 +186,11 @@ impl<B: Bugs> Lead<B> {
             Some((_, least)) => format!(": the next call must reserve at least {}", Usd(least.usd_micro)),
             None => String::new(),
         };
+        let tries = self.failed_tries().unwrap_or_default();
         self.record.emit(JobEvent::BudgetExhausted { task_id, dimension });
         self.pause(
             ReasonCode::BudgetExhausted(dimension),
-            format!("the limit on {dimension} is reached{need}"),
+            format!("the limit on {dimension} is reached{need}{tries}"),
         );
     }
 

@@ -32,6 +32,7 @@ impl<B: Bugs> Lead<B> {
         match report.news {
             AgentEvent::Reserve(wanted) => self.on_reserve(from, wanted),
             AgentEvent::ReserveRead(wanted) => self.on_reserve_read(from, wanted),
+            AgentEvent::ReserveBeside(wanted) => self.on_reserve_beside(from, wanted),
             // Agents that are about to be stopped ask nothing more.
             AgentEvent::Asks(_) if self.stopping => {}
             AgentEvent::Asks(step_id) => self.record.let_ask(from, step_id),
@@ -104,8 +105,10 @@ impl<B: Bugs> Lead<B> {
             .tasks
             .get(&from.task_id)
             .map_or(0, |task| task.steps.len());
-        let fits = step.seq as usize == expected && step.step_id == StepId::derive(from.task_id, step.seq);
-        if !fits {
+        // A model call that ran beside others has its position only now.
+        let is_known = step.step_id == StepId::derive(from.task_id, step.seq)
+            || self.record.job.ledger.holds(step.step_id);
+        if step.seq as usize != expected || !is_known {
             return false;
         }
         let step_id = step.step_id;

@@ -95,6 +95,12 @@ impl Shares<'_> {
         })
     }
 
+    /// Whether the subplans of a task have room for a step beside the task's own open ones.
+    pub(super) fn room_beside(&self, from: AgentKey, amount: Amount) -> bool {
+        let all = amount.plus(self.job.ledger.task_reserved(from.task_id));
+        self.room_in_subplan((from, StepId::beside(from.task_id, 0, 0)), all) == Room::Enough
+    }
+
     /// Whether the subplans of a task have room for a step. What other agents have set aside may come back.
     pub(super) fn room_in_subplan(&self, (from, step_id): (AgentKey, StepId), amount: Amount) -> Room {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(from.task_id)) else {

@@ -38,7 +38,6 @@ pub struct Call {
 impl Call {
     pub(super) fn new(target: String, headers: Vec<(String, String)>, bytes: Vec<u8>) -> Self {
         let body = serde_json::from_slice(&bytes);
-        let bytes = if body.is_ok() { Vec::new() } else { bytes };
         Self {
             number: 0,
             target,
@@ -73,7 +72,7 @@ impl Call {
         &self.body
     }
 
-    /// The body where it is no JSON.
+    /// The body as it was sent.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }

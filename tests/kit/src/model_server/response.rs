@@ -269,7 +269,7 @@ fn responses(items: &[Value], usage: Value) -> Vec<Value> {
 
 /// The events of an answer of these blocks, each whole at its start.
 fn messages(blocks: Vec<Value>, stop: &str, usage: Value) -> Vec<Value> {
-    let mut start = json!({ "type": "message_start", "message": { "model": "m" } });
+    let mut start = json!({ "type": "message_start", "message": { "model": "m", "content": [] } });
     let mut end = json!({ "type": "message_delta", "delta": { "stop_reason": stop } });
     if !usage.is_null() {
         start["message"]["usage"] = usage.clone();

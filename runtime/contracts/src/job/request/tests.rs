@@ -33,14 +33,10 @@ fn kept(requests: &[ModelRequest]) -> Vec<usize> {
 fn read(bodies: &[(Digest, Vec<u8>)], position: usize) -> ModelRequest {
     match serde_json::from_slice(&bodies[position].1).expect("a kept request") {
         KeptRequest::Whole(request) => *request,
-        KeptRequest::Added {
-            after,
-            kept,
-            messages,
-        } => {
-            let earlier = bodies.iter().position(|(digest, _)| *digest == after);
+        KeptRequest::Added(addition) => {
+            let earlier = bodies.iter().position(|(digest, _)| *digest == addition.after);
             let earlier = read(bodies, earlier.expect("it is kept"));
-            KeptRequest::added_to(earlier, (kept, messages)).expect("it fits")
+            addition.added_to(earlier).expect("it fits")
         }
     }
 }

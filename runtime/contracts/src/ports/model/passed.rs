@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// One of `OpenAI`'s two APIs.
+/// An API of the model endpoint or of a provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ModelApi {
@@ -12,6 +12,12 @@ pub enum ModelApi {
     Chat,
     /// Responses.
     Responses,
+    /// Anthropic's Messages.
+    Messages,
+    /// The count of the tokens of a Messages request.
+    TokenCount,
+    /// `OpenAI`'s embeddings.
+    Embeddings,
 }
 
 /// The fields that mean the same in both APIs.
@@ -36,11 +42,16 @@ const RESPONSES_ONLY: [&str; 2] = ["text", "truncation"];
 impl ModelApi {
     /// Whether a field may be passed on. It is an allowlist, because an unknown field may raise the price or run a hosted tool.
     pub fn passes(self, field: &str) -> bool {
-        COMMON.contains(&field)
-            || match self {
-                Self::Chat => CHAT_ONLY.contains(&field),
-                Self::Responses => RESPONSES_ONLY.contains(&field),
-            }
+        match self {
+            Self::Chat => COMMON.contains(&field) || CHAT_ONLY.contains(&field),
+            Self::Responses => COMMON.contains(&field) || RESPONSES_ONLY.contains(&field),
+            Self::Messages | Self::TokenCount | Self::Embeddings => false,
+        }
+    }
+
+    /// Whether a model writes the response.
+    pub const fn generates(self) -> bool {
+        matches!(self, Self::Chat | Self::Responses | Self::Messages)
     }
 }
 
@@ -74,6 +85,7 @@ impl PassedFields {
             let function = match api {
                 ModelApi::Chat => &mut tool["function"],
                 ModelApi::Responses => tool,
+                _ => continue,
             };
             if self.strict.iter().any(|name| function["name"] == *name) {
                 function["strict"] = true.into();

@@ -5,15 +5,17 @@ use std::time::Duration;
 
 use anthill_actors::gate::workers::queue_of_call;
 use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::protocol::{Question, Reply, Word};
+use anthill_contracts::job::protocol::{Failure, Reply, Word};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
+use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::colony::Submission;
-use anthill_contracts::ports::gateway::{CALL_BUNDLE, LeaseRequest, TaskMessage};
+use anthill_contracts::ports::gateway::{CALL_BUNDLE, LeaseRequest, PlainCall, TaskMessage};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::model::DeltaSink;
+use anthill_contracts::ports::model::{DeltaSink, ModelReply, StopReason};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
 use futures::StreamExt as _;
@@ -36,29 +38,54 @@ const LEASE_SECONDS: u64 = 24 * 60 * 60;
 /// The waits for one of the tenant's job slots. The job of a call ends just after its reply, so its client may be back first.
 const SLOT_WAITS_MS: [u64; 4] = [10, 50, 250, 1000];
 
+/// The number of calls that may fail under one idempotency key.
+const ATTEMPTS_OF_KEY_MAX: u32 = 20;
+
 /// Characters of the prompt that become the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
 
 impl Shared {
-    /// Submits the job of a call.
-    pub(super) async fn submit_call(
-        &self,
-        caller: &Caller,
-        model: &str,
-        question: &Question,
-    ) -> Result<JobId, UserError> {
-        let prompt = question.latest_prompt().trim();
+    /// Submits the job of a call. With a key, that is the job of an earlier request unless that one has failed.
+    pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
+        let prompt = words::shortened(&call.prompt, GOAL_CHARS_MAX).replace(char::is_control, " ");
+        let prompt = if prompt.trim().is_empty() {
+            "A model call."
+        } else {
+            prompt.trim()
+        };
+        let limit = call.question.answer_tokens_max.unwrap_or(0);
         let spec = json!({
             "name": "model-call",
-            "goal": if prompt.is_empty() { "A model call.".to_owned() } else { words::shortened(prompt, GOAL_CHARS_MAX) },
+            // A key binds the job's fields, so they have to tell one request from another.
+            "goal": call.key.as_ref().map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
             "bundle": CALL_BUNDLE,
-            "model": self.model_named(caller, model)?,
+            "model": self.model_named(caller, &call.model)?,
             "knowledge": { "use": false },
-            "work": { "answer_tokens_max": question.answer_tokens_max.unwrap_or(0).max(WorkSpec::default().answer_tokens_max) },
+            "work": { "answer_tokens_max": limit.max(WorkSpec::default().answer_tokens_max) },
         });
-        let spec: JobSpec =
+        let mut spec: JobSpec =
             serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
-        let (control, submission) = (self.parts.jobs.control(caller), Submission { spec, key: None });
+        spec.trace = call.trace;
+        let Some((key, _)) = &call.key else {
+            return self.submit_in_turn(caller, Submission { spec, key: None }).await;
+        };
+        check_key(key)?;
+        for attempt in 0..ATTEMPTS_OF_KEY_MAX {
+            let key = Some(format!("model-call:{}:{attempt}", Digest::of(key.as_bytes())));
+            let spec = spec.clone();
+            let job_id = self.submit_in_turn(caller, Submission { spec, key }).await?;
+            let status = self.parts.jobs.reads(caller).show(job_id).await?.row.status;
+            if !matches!(status, JobStatus::Failed | JobStatus::Cancelled) {
+                return Ok(job_id);
+            }
+        }
+        let message =
+            format!("{ATTEMPTS_OF_KEY_MAX} calls with this idempotency key have failed: use a new key");
+        Err(UserError::new(&codes::REQUEST_INVALID, message))
+    }
+
+    async fn submit_in_turn(&self, caller: &Caller, submission: Submission) -> Result<JobId, UserError> {
+        let control = self.parts.jobs.control(caller);
         for wait_ms in SLOT_WAITS_MS {
             match control.submit(submission.clone()).await {
                 Err(error) if error.code == &codes::TENANT_LIMIT => {
@@ -68,6 +95,18 @@ impl Shared {
             }
         }
         control.submit(submission).await
+    }
+
+    /// Returns the known models that a caller may use.
+    pub(super) fn models_of(&self, caller: &Caller) -> Vec<ModelName> {
+        let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
+        let listed = tenant.models.iter().filter(|name| !name.ends_with('*'));
+        let mut models = self.parts.models.known_models();
+        models.extend(listed.filter_map(|name| name.parse().ok()));
+        models.retain(|model| tenant.allows(model));
+        models.sort();
+        models.dedup();
+        models
     }
 
     /// Returns the model that a client means. Clients of `OpenAI` name no provider.
@@ -129,34 +168,79 @@ impl Shared {
     pub(super) async fn make_call(
         &self,
         (caller, job_id): (&Caller, JobId),
-        question: Question,
+        call: PlainCall,
         (deltas, replied): (DeltaSink, oneshot::Sender<Result<Reply, UserError>>),
     ) {
-        let outcome = self.call((caller, job_id), question, deltas).await;
-        // The job ends without its client too.
-        let _ = replied.send(outcome.clone().map(|(_, reply)| reply));
-        if let Ok((token, reply)) = outcome {
-            let message = Some(Word::Finish(reply.text.into()));
-            if self
-                .send(caller, TaskMessage { token, n: 1, message })
-                .await
-                .is_ok()
-            {
-                return;
+        // The job ends without its client too, so a reply that cannot be sent is no failure.
+        match self.call((caller, job_id), call, deltas).await {
+            Ok((None, reply)) => drop(replied.send(Ok(reply))),
+            Ok((Some(token), reply)) if reply.stop != StopReason::Failed => {
+                let message = Some(Word::Finish(reply.text.as_str().into()));
+                drop(replied.send(Ok(reply)));
+                if self
+                    .send(caller, TaskMessage { token, n: 1, message })
+                    .await
+                    .is_err()
+                {
+                    self.cancel_call(caller, job_id).await;
+                }
+            }
+            // A failed call's job ends first, so that a retry with the same key gets a new one.
+            Ok((Some(token), refusal)) => {
+                let message = Some(Word::Fail(Failure {
+                    again: false,
+                    message: refusal.text.clone(),
+                }));
+                if self
+                    .send(caller, TaskMessage { token, n: 1, message })
+                    .await
+                    .is_ok()
+                {
+                    drop(self.stop_of(caller, job_id).await);
+                } else {
+                    self.cancel_call(caller, job_id).await;
+                }
+                drop(replied.send(Ok(refusal)));
+            }
+            Err(error) => {
+                self.cancel_call(caller, job_id).await;
+                drop(replied.send(Err(error)));
             }
         }
-        // A paused job would resume when nobody waits for it any more.
+    }
+
+    /// Cancels the job of a call. If it were left paused, it would resume when nobody waits for it any more.
+    async fn cancel_call(&self, caller: &Caller, job_id: JobId) {
         if let Err(problem) = self.parts.jobs.control(caller).cancel(job_id).await {
             debug!(%job_id, %problem, "the job of a failed model call was not cancelled");
         }
     }
 
+    /// Returns the reply that a call's job has recorded.
+    async fn recorded_reply(&self, caller: &Caller, job_id: JobId) -> Result<Reply, UserError> {
+        let reads = self.parts.jobs.reads(caller);
+        let damaged = |detail: String| {
+            UserError::new(
+                &codes::DEFECT,
+                format!("cannot read the reply of {job_id}: {detail}"),
+            )
+        };
+        let step = reads
+            .steps(job_id)
+            .await?
+            .pop()
+            .ok_or_else(|| damaged("it has no step".to_owned()))?;
+        let reply = serde_json::from_slice::<ModelReply>(reads.body(job_id, step.answer).await?.bytes());
+        Ok(Reply::from(&reply.map_err(|error| damaged(error.to_string()))?))
+    }
+
+    /// Returns the reply, with the token of its task unless another request with the same key has made the call.
     async fn call(
         &self,
         (caller, job_id): (&Caller, JobId),
-        question: Question,
+        call: PlainCall,
         deltas: DeltaSink,
-    ) -> Result<(String, Reply), UserError> {
+    ) -> Result<(Option<String>, Reply), UserError> {
         let request = LeaseRequest {
             roles: vec![queue_of_call(job_id)],
             wait_seconds: START_SECONDS_MAX,
@@ -167,8 +251,15 @@ impl Shared {
         loop {
             let task = tokio::select! {
                 leased = self.lease(caller, &request) => leased?.tasks.pop(),
-                stopped = self.stop_of(caller, job_id) => return Err(stopped),
+                stopped = self.stop_of(caller, job_id) => {
+                    stopped?;
+                    return Ok((None, self.recorded_reply(caller, job_id).await?));
+                }
             };
+            // The other request may be waiting for the model.
+            if task.is_none() && call.key.is_some() {
+                continue;
+            }
             let queued = || {
                 UserError::new(
                     &codes::SERVER_BUSY,
@@ -177,7 +268,7 @@ impl Shared {
             };
             let token = task.ok_or_else(queued)?.token;
             match self
-                .ask(caller, token.clone(), question.clone(), deltas.clone())
+                .ask(caller, token.clone(), call.question.clone(), deltas.clone())
                 .await
             {
                 Err(error) if error.code == &codes::LEASE_ENDED => {}
@@ -187,22 +278,22 @@ impl Shared {
                     let message = message.split(": the job stays").next().unwrap_or_default();
                     return Err(UserError::new(error.code, message));
                 }
-                reply => return Ok((token, reply?)),
+                reply => return Ok((Some(token), reply?)),
             }
         }
     }
 
-    /// Waits until a job has ended or paused, and returns why.
-    async fn stop_of(&self, caller: &Caller, job_id: JobId) -> UserError {
+    /// Waits until a job has ended or paused, and returns why unless it has succeeded.
+    async fn stop_of(&self, caller: &Caller, job_id: JobId) -> Result<(), UserError> {
         tokio::time::sleep(WATCH_AFTER).await;
-        let mut updates = match self.parts.jobs.reads(caller).watch(job_id, 1).await {
-            Ok(updates) => updates,
-            Err(problem) => return problem,
-        };
+        let mut updates = self.parts.jobs.reads(caller).watch(job_id, 1).await?;
         while let Some(Ok(update)) = updates.next().await {
             if let JobUpdate::Ended(end) = update
                 && (end.status != JobStatus::Running || end.problem.is_some())
             {
+                if end.status == JobStatus::Succeeded {
+                    return Ok(());
+                }
                 // The detail of a provider's failure has its code.
                 let coded = end.detail.match_indices("AH").find_map(|(at, _)| {
                     let (code, message) = end.detail[at..].split_once(": ")?;
@@ -214,7 +305,7 @@ impl Shared {
                         format!("the call was stopped: {}", end.detail),
                     )
                 };
-                return end.problem.clone().or(coded).unwrap_or_else(stopped);
+                return Err(end.problem.clone().or(coded).unwrap_or_else(stopped));
             }
         }
         std::future::pending().await

@@ -25,7 +25,7 @@ pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, D
     };
     let (request, answer) = (request.bytes(), answer.bytes());
     if let (Ok(request), Ok(reply)) = (serde_json::from_slice(request), serde_json::from_slice(answer)) {
-        return of_model(&request, &reply);
+        return of_model(request, &reply);
     }
     match (serde_json::from_slice(request), serde_json::from_slice(answer)) {
         (Ok(call), Ok(output)) => of_tool(&call, &output),
@@ -60,12 +60,14 @@ const fn finish_reason(stop: StopReason) -> &'static str {
     }
 }
 
-fn of_model(request: &KeptRequest, reply: &ModelReply) -> Vec<KeyValue> {
-    let (system, asked) = match request {
-        KeptRequest::Whole(request) => (request.system.as_str(), &request.messages),
-        KeptRequest::Added { messages, .. } => ("", messages),
+fn of_model(request: KeptRequest, reply: &ModelReply) -> Vec<KeyValue> {
+    let mut request = match request {
+        KeptRequest::Whole(request) => *request,
+        KeptRequest::Added(addition) => addition.alone(),
     };
-    let asked: Value = asked.iter().map(message).collect();
+    anthill_endpoint::view::make_readable(&mut request);
+    let system = request.system.as_str();
+    let asked: Value = request.messages.iter().map(message).collect();
     let mut answered = said("assistant", &reply.text, &reply.tool_calls);
     answered["finish_reason"] = finish_reason(reply.stop).into();
     let system = (!system.is_empty()).then(|| json!([part(system)]));

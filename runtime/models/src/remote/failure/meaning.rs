@@ -10,7 +10,8 @@
 use super::{FailureKind, Said};
 
 /// Codes of a content filter. All codes are compared in small letters and digits alone.
-const FILTER_CODES: [&str; 8] = [
+const FILTER_CODES: [&str; 9] = [
+    "biopolicy",
     "contentfilter",
     "contentpolicy",
     "responsibleai",
@@ -301,7 +302,12 @@ fn of_status(status: Option<u16>, code: &str) -> FailureKind {
         Some(300..=399 | 404 | 405 | 407 | 410 | 421 | 426 | 501 | 505) => FailureKind::Astray,
         Some(408 | 409 | 425 | 429 | 500..=599) => FailureKind::Passing,
         Some(_) => FailureKind::Refused,
-        None if code.contains("invalidrequest") => FailureKind::Refused,
+        None if ["invalidrequest", "invalidprompt", "invalidimage"]
+            .iter()
+            .any(|name| code.contains(name)) =>
+        {
+            FailureKind::Refused
+        }
         None => FailureKind::Passing,
     }
 }

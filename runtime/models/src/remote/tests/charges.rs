@@ -1,11 +1,15 @@
 //! Which tries are charged, and how much.
 
+use std::time::Duration;
+
+use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_contracts::ports::model::{Counted, Provider as _, StopReason};
 use anthill_kit::fault_proxy::NetFault;
 use serde_json::{Value, json};
 
 use super::{ask, config, peer, remote, request, stream};
 use crate::config::ProviderKind::{self, Anthropic, Openai, Responses};
+use crate::estimate::produced_tokens_max;
 
 fn page(status: u16, body: &str) -> NetFault {
     NetFault::Answer {
@@ -78,8 +82,6 @@ async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
     let usage = json!({"input_tokens": 9, "output_tokens": 7});
     let running = json!({"choices": [{"delta": {"content": "half"}}], "usage": usage});
     let aborted = json!({"choices": [{"delta": {}, "finish_reason": "error"}], "usage": usage});
-    let start = json!({"type": "message_start", "message": {"usage": usage}});
-    let thinking = json!({"type": "response.output_item.added", "item": {"type": "reasoning"}});
     let (bound, partly, counted) = (
         (Counted::Bound, 100),
         (Counted::Partly, 100),
@@ -89,17 +91,10 @@ async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
         (Openai, NetFault::Close, bound),
         (Openai, NetFault::malformed_stream(), bound),
         (Openai, stream(&[]), bound),
-        (Openai, stream(&[text, error("rate_limit_exceeded")]), bound),
+        (Openai, stream(&[text, error("upstream_timeout")]), bound),
         (Openai, stream(&[running]), partly),
         (Openai, stream(&[aborted]), counted),
-        (Anthropic, stream(&[start, error("overloaded_error")]), partly),
         (Responses, stream(&[created()]), bound),
-        (Responses, stream(&[created(), error("server_error")]), bound),
-        (
-            Responses,
-            stream(&[created(), thinking, error("rate_limit_exceeded")]),
-            bound,
-        ),
         (
             Responses,
             stream(&[created(), failed("server_error", &usage)]),
@@ -108,6 +103,42 @@ async fn an_accepted_try_is_charged_as_counted_or_else_at_its_bound() {
     ] {
         assert_eq!(charge(kind, &fault).await, Some(expected), "{fault:?}");
     }
+}
+
+#[tokio::test]
+async fn a_try_that_the_provider_ended_is_charged_for_what_it_can_have_produced() {
+    let text = json!({"choices": [{"delta": {"content": "half ".repeat(400)}}]});
+    let start = json!({"type": "message_start", "message": {"usage": {"input_tokens": 9}}});
+    let thinking = json!({"type": "response.output_item.added", "item": {"type": "reasoning"}});
+    for (kind, events, shown_tokens) in [
+        (Openai, vec![text, error("rate_limit_exceeded")], 1000),
+        (Anthropic, vec![start, error("overloaded_error")], 0),
+        (Responses, vec![created(), error("server_error")], 0),
+        (
+            Responses,
+            vec![created(), thinking, failed("server_error", &Value::Null)],
+            0,
+        ),
+    ] {
+        let peer = peer([stream(&events)]);
+        let mut once = config(kind, &peer.url());
+        once.retries_max = 0;
+        let mut long = request("Hi");
+        long.answer_tokens_max = 1_000_000;
+        let clock = SystemClock::new();
+        let (_, mut heard) = ask(&remote(once), long).await;
+        let most = shown_tokens + 1 + u64::try_from(clock.mono().as_millis()).expect("a short time");
+        let usage = heard.paid.pop().expect("it is charged").usage;
+        assert!(
+            usage.tokens_in > 0 && (shown_tokens + 1..=most).contains(&usage.tokens_out),
+            "{events:?}: {usage:?}"
+        );
+    }
+    assert_eq!(
+        produced_tokens_max(0, Duration::from_secs(3)),
+        3001,
+        "hidden reasoning takes time"
+    );
 }
 
 #[tokio::test]

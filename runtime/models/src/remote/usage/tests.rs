@@ -26,6 +26,7 @@ fn settled(usage: &Value) -> (u64, u64, Counted) {
         cache_written: None,
         tokens_out: count(usage, "/out"),
         total: count(usage, "/total"),
+        ..Tally::default()
     };
     let (usage, counted) = tally.settle(&request(), false);
     (usage.tokens_in, usage.tokens_out, counted)

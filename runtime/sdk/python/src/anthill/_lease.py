@@ -100,13 +100,13 @@ class Lease:
         """Calls `send` in the background. The task's last message waits for it."""
         self._reports.append(spawn(send))
 
-    def chat(self, body: bytes) -> bytes:
-        """Calls the model in OpenAI's format. The call has no number, so it is repeated only if it was turned away."""
+    def call_model(self, path: str, body: bytes) -> bytes:
+        """Calls the model endpoint. The call has no number, so it is repeated only if it was turned away."""
         _refuse_nesting()
         headers = {"anthill-task": self._token}
         try:
             with self._room:
-                return self._post("/chat/completions", body, headers, None, lambda error: error.status in (429, 503))
+                return self._post(path, body, headers, None, lambda error: error.status in (429, 503))
         except AnthillError as error:
             if not is_transient(error):
                 raise

@@ -12,6 +12,7 @@ use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::PLANNING;
+use anthill_contracts::job::step::FAILED_TRIES;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::why::{Kind, Reason, Why};
 use anthill_contracts::ports::clock::Timestamp;
@@ -296,15 +297,25 @@ impl Facts {
             Some(reason) if waits_for_person(reason) => self.questions(),
             Some(ReasonCode::BudgetExhausted(dimension)) => {
                 let spent = dimension.in_words(self.job.spent.get(dimension));
+                let detail = self.job.detail.as_deref().unwrap_or_default();
+                let tries = detail.find(FAILED_TRIES).map(|at| format!("; {}", &detail[at..]));
+                let first = if tries.is_some() {
+                    "once the provider works again, "
+                } else {
+                    ""
+                };
                 let remedy = format!(
-                    "resume with a higher limit: `anthill job resume JOB --budget {dimension}=LIMIT`"
+                    "{first}resume with a higher limit: `anthill job resume JOB --budget {dimension}=LIMIT`"
                 );
                 vec![Reason {
                     since,
                     remedy: Some(self.command(&remedy)),
                     ..told(
                         Kind::JobBudget,
-                        format!("the job reached its {dimension} limit: it has spent {spent}"),
+                        format!(
+                            "the job reached its {dimension} limit: it has spent {spent}{}",
+                            tries.unwrap_or_default()
+                        ),
                     )
                 }]
             }

@@ -24,11 +24,11 @@ class _Transport(httpx2.BaseTransport, httpx2.AsyncBaseTransport):
     def handle_request(self, request: httpx2.Request) -> httpx2.Response:
         body = request.read()
         try:
-            content = self._lease.chat(body)
+            content = self._lease.call_model(request.url.path.removeprefix("/v1"), body)
         except (AnthillError, PermanentError) as error:
             # The client would report an exception as "Connection error".
-            status = error.status if isinstance(error, AnthillError) else None
-            return httpx2.Response(status or 400, json={"error": {"message": str(error)}})
+            status, code = (error.status, error.code) if isinstance(error, AnthillError) else (None, None)
+            return httpx2.Response(status or 400, json={"error": {"message": str(error), "code": code}})
         kind = "text/event-stream" if json.loads(body).get("stream") else "application/json"
         return httpx2.Response(200, content=content, headers={"content-type": kind})
 

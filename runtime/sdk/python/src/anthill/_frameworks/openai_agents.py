@@ -5,7 +5,16 @@ import json
 import weakref
 from typing import Any
 
-from agents import Agent, FunctionTool, Handoff, ModelBehaviorError, OpenAIChatCompletionsModel, set_tracing_disabled
+from agents import (
+    Agent,
+    FunctionTool,
+    Handoff,
+    ModelBehaviorError,
+    OpenAIChatCompletionsModel,
+    OpenAIResponsesModel,
+    set_tracing_disabled,
+)
+from agents.models._openai_shared import get_use_responses_by_default
 from agents.run_internal import run_loop, turn_preparation
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
@@ -17,15 +26,29 @@ from . import model
 from .tools import Tools, for_model
 
 
-class _Model(OpenAIChatCompletionsModel):
-    """The task's model."""
+class _Chat(OpenAIChatCompletionsModel):
+    """The task's model, through chat completions."""
+
+
+class _Responses(OpenAIResponsesModel):
+    """The task's model, through responses."""
+
+
+def _uses_responses(agent: Agent[Any]) -> bool:
+    """Whether an agent would call that API by itself, and has no setting that may be meant for chat completions."""
+    settings = agent.model_settings
+    if settings.frequency_penalty or settings.presence_penalty or settings.extra_args or settings.extra_body:
+        return False
+    if agent.model is None or isinstance(agent.model, str):
+        return get_use_responses_by_default()
+    return isinstance(agent.model, OpenAIResponsesModel)
 
 
 _select_configured_model = turn_preparation.get_model_selection
 
 
 def _select_model(agent: Agent[Any], run_config: Any) -> Any:
-    return agent.model if isinstance(agent.model, _Model) else _select_configured_model(agent, run_config)
+    return agent.model if isinstance(agent.model, _Chat | _Responses) else _select_configured_model(agent, run_config)
 
 
 # A model in RunConfig would replace a wrapped agent's, and no hook can see that. Other agents are unaffected.
@@ -47,7 +70,7 @@ class _Copier:
 
     def __init__(self, tools: Tools) -> None:
         self._tools = tools
-        self._model = _Model(model.NAME, model.async_client(tools.lease))
+        self._client = model.async_client(tools.lease)
         # The original stays referenced, so that its `id` is not reused.
         self.agents: dict[int, tuple[Agent[Any], Agent[Any]]] = {}
 
@@ -61,7 +84,8 @@ class _Copier:
                 f"cannot record the MCP servers of agent `{agent.name}`; pass their tools in `tools` instead, "
                 "from `await agent.get_mcp_tools(context)`"
             )
-        clone = agent.clone(model=self._model, tools=[self._tool(tool) for tool in agent.tools], handoffs=[])
+        own = (_Responses if _uses_responses(agent) else _Chat)(model.NAME, self._client)
+        clone = agent.clone(model=own, tools=[self._tool(tool) for tool in agent.tools], handoffs=[])
         self.agents[id(agent)] = agent, clone
         clone.handoffs = [
             self._handoff(each) if isinstance(each, Handoff) else self.agent(each) for each in agent.handoffs

@@ -1,0 +1,63 @@
+//! The recorded form of an agent's requests: each adds to the latest one of its conversation.
+
+use std::sync::Arc;
+
+use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::job::request::{Addition, KeptRequest, shared_turns};
+use anthill_contracts::ports::model::ModelRequest;
+use ractor::ActorProcessingErr;
+
+use super::state::{AgentState, Stage, json_blob};
+
+/// The number of a program's conversations that later requests can add to.
+const CONVERSATIONS_MAX: usize = 64;
+
+/// The number of last turns that a client may rewrite, as it does to move a cache marker, without starting another conversation.
+const REWRITTEN_TURNS_MAX: usize = 3;
+
+impl AgentState {
+    /// Returns the body under which a request is recorded.
+    pub(super) fn request_body(&mut self, request: &Arc<ModelRequest>) -> Result<Blob, ActorProcessingErr> {
+        if !matches!(self.stage, Stage::Running(_)) {
+            let before = self.recorded.first().map(|(digest, before)| (*digest, &**before));
+            let body = Blob::new(KeptRequest::body(request, before)?);
+            self.recorded = vec![(body.digest(), Arc::clone(request))];
+            return Ok(body);
+        }
+        let whole = KeptRequest::body(request, None)?;
+        let base = self.nearest(request).map(|(place, _)| &self.recorded[place]);
+        let body = match base.and_then(|(digest, before)| Addition::of(request, (*digest, before))) {
+            Some(addition) => json_blob(&Addition {
+                whole: Some(Digest::of(&whole)),
+                ..addition
+            })?,
+            None => Blob::new(whole),
+        };
+        self.note_recorded(body.digest(), Arc::clone(request));
+        Ok(body)
+    }
+
+    /// Notes that a program's request is on record, as the latest of its conversation.
+    pub(super) fn note_recorded(&mut self, body: Digest, request: Arc<ModelRequest>) {
+        match self.nearest(&request) {
+            Some((place, shared))
+                if shared > REWRITTEN_TURNS_MAX
+                    && shared + REWRITTEN_TURNS_MAX >= self.recorded[place].1.turns() =>
+            {
+                self.recorded.remove(place);
+            }
+            _ if self.recorded.len() >= CONVERSATIONS_MAX => drop(self.recorded.remove(0)),
+            _ => {}
+        }
+        self.recorded.push((body, request));
+    }
+
+    /// Returns the place of the recorded request that shares the most turns with this one, and their number.
+    fn nearest(&self, request: &ModelRequest) -> Option<(usize, usize)> {
+        let all = self.recorded.iter().enumerate();
+        let shared = all.filter_map(|(place, (_, before))| Some((place, shared_turns(request, before)?)));
+        shared
+            .filter(|(_, turns)| *turns > 0)
+            .max_by_key(|(_, turns)| *turns)
+    }
+}

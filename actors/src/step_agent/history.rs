@@ -1,0 +1,212 @@
+//! What a call of the model endpoint refers to, looked up in its tenant's records: earlier responses, their items and their reasoning.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Digest;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::ports::model::{ModelApi, ModelReply, ModelRequest, ProviderState, RawRequest};
+use anthill_contracts::ports::store::Store;
+use anthill_endpoint::json::Object;
+use anthill_endpoint::references::{
+    name_of, output_items, previous_response, reference_in, turns_with_calls,
+};
+use anthill_endpoint::{own_items, refused};
+use serde::de::DeserializeOwned;
+
+/// Maximum size of a conversation with its references filled in.
+const CONVERSATION_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The number of latest tool calls without recorded reasoning after which a model is taken to have none.
+const MISSES_MAX: usize = 8;
+
+/// Reads recorded requests whole, each with the earlier ones that it adds to.
+pub(super) struct RequestReader {
+    store: Arc<dyn Store>,
+    /// The request that was read last, which the next one often adds to.
+    last: Option<(Digest, ModelRequest)>,
+}
+
+impl RequestReader {
+    pub(super) fn new(store: Arc<dyn Store>) -> Self {
+        Self { store, last: None }
+    }
+
+    pub(super) async fn read(&mut self, body: Digest) -> Result<&ModelRequest, UserError> {
+        let mut additions = Vec::new();
+        let mut at = body;
+        let mut request = loop {
+            if let Some((_, known)) = self.last.take_if(|(digest, _)| *digest == at) {
+                break known;
+            }
+            match load(&*self.store, at).await? {
+                KeptRequest::Whole(request) => break *request,
+                KeptRequest::Added(addition) => {
+                    at = addition.after;
+                    additions.push(addition);
+                }
+            }
+        };
+        while let Some(addition) = additions.pop() {
+            let damaged = || {
+                UserError::new(
+                    &codes::DEFECT,
+                    format!("the request {body} extends more messages than exist"),
+                )
+            };
+            request = addition.added_to(request).ok_or_else(damaged)?;
+        }
+        Ok(&self.last.insert((body, request)).1)
+    }
+}
+
+async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<T, UserError> {
+    let blob = store.blob(digest).await?;
+    serde_json::from_slice(blob.bytes())
+        .map_err(|error| UserError::new(&codes::DEFECT, format!("cannot decode {digest}: {error}")))
+}
+
+/// The records of one tenant.
+pub(super) struct History {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) tenant: TenantId,
+    /// The reasoning of the asking task's own calls, by their names.
+    pub(super) own_states: BTreeMap<Digest, ProviderState>,
+}
+
+/// The reply that tells a client why its request cannot be completed.
+pub(super) struct Unresolved(pub(super) Box<ModelReply>);
+
+impl From<UserError> for Unresolved {
+    fn from(error: UserError) -> Self {
+        let status = if error.code == &codes::REQUEST_INVALID {
+            400
+        } else {
+            503
+        };
+        Self(Box::new(refused(&error, status, &Object::default())))
+    }
+}
+
+fn not_found(field: &str, id: &str, code: &str) -> Unresolved {
+    let message = format!(
+        "`{field}` names `{id:.100}`, which is in none of the tenant's jobs: send the whole conversation"
+    );
+    let object = Object::default().with("code", code).with("param", field);
+    Unresolved(Box::new(refused(
+        &UserError::new(&codes::REQUEST_INVALID, message),
+        400,
+        &object,
+    )))
+}
+
+fn check_size(bytes: usize) -> Result<(), Unresolved> {
+    let message = || {
+        format!(
+            "the conversation with the items that it refers to exceeds {CONVERSATION_BYTES_MAX} bytes: shorten it"
+        )
+    };
+    if bytes > CONVERSATION_BYTES_MAX {
+        return Err(UserError::new(&codes::REQUEST_INVALID, message()).into());
+    }
+    Ok(())
+}
+
+impl History {
+    /// Fills in all that a request refers to, and measures it.
+    pub(super) async fn resolve(mut self, request: &mut RawRequest) -> Result<(), Unresolved> {
+        if request.api == ModelApi::Responses {
+            let has_references = request.items.iter().any(|item| reference_in(item).is_some());
+            if has_references || previous_response(request).is_some() {
+                let items = self.conversation(request).await?;
+                request.resolved.items = Some(self.filled_in(items).await?);
+            }
+        }
+        for (count, name) in turns_with_calls(request).into_iter().enumerate() {
+            if count >= MISSES_MAX && request.resolved.states.is_empty() {
+                break;
+            }
+            let state = match self.own_states.remove(&name) {
+                Some(state) => Some(state),
+                None => self.find(name).await?.and_then(|reply| reply.state),
+            };
+            request.resolved.states.extend(state.map(|state| (name, state)));
+        }
+        anthill_endpoint::survey::survey(request);
+        Ok(())
+    }
+
+    /// Returns a request's items after those of the responses that it continues.
+    async fn conversation(&self, request: &RawRequest) -> Result<Vec<String>, Unresolved> {
+        let mut reader = RequestReader::new(Arc::clone(&self.store));
+        let mut turns = vec![own_items(request)];
+        let mut bytes = 0;
+        let mut previous = previous_response(request);
+        while let Some(id) = previous.take() {
+            let missing = || not_found("previous_response_id", &id, "previous_response_not_found");
+            let reply = self.find(name_of(&id)).await?.ok_or_else(missing)?;
+            let body = reply
+                .raw
+                .as_ref()
+                .and_then(|raw| raw.request)
+                .ok_or_else(missing)?;
+            let earlier = reader.read(body).await?.raw.as_ref().ok_or_else(missing)?;
+            let mut items = own_items(earlier);
+            items.extend(output_items(&reply).into_iter().map(|(_, item)| item));
+            // This also ends the cycle that a provider makes by giving all responses one id.
+            bytes += items.iter().map(String::len).sum::<usize>() + 1024;
+            check_size(bytes)?;
+            previous = previous_response(earlier);
+            turns.push(items);
+        }
+        Ok(turns.into_iter().rev().flatten().collect())
+    }
+
+    /// Replaces each reference by its item.
+    async fn filled_in(&self, items: Vec<String>) -> Result<Vec<String>, Unresolved> {
+        let mut known = BTreeMap::new();
+        let mut filled = Vec::with_capacity(items.len());
+        let mut bytes = 0;
+        for item in items {
+            let Some(reference) = reference_in(&item) else {
+                filled.push(item);
+                continue;
+            };
+            if !known.contains_key(&reference.id) {
+                known.extend(
+                    self.find(name_of(&reference.id))
+                        .await?
+                        .iter()
+                        .flat_map(output_items),
+                );
+            }
+            match known.get(&reference.id) {
+                // Reasoning that has only an id would make the provider look for it among stored items.
+                Some(item) if reference_in(item).is_some() => {}
+                Some(item) => {
+                    bytes += item.len();
+                    check_size(bytes)?;
+                    filled.push(item.clone());
+                }
+                None if reference.is_optional => {}
+                None => return Err(not_found("item_reference", &reference.id, "item_not_found")),
+            }
+        }
+        Ok(filled)
+    }
+
+    async fn find(&self, name: Digest) -> Result<Option<ModelReply>, UserError> {
+        // No job is exempt from the wait for the tables, because a task may refer to its own latest response.
+        match self
+            .store
+            .memo(JobId::new(0, 0), self.tenant.clone(), name)
+            .await?
+        {
+            Some(entry) => load(&*self.store, entry.output).await.map(Some),
+            None => Ok(None),
+        }
+    }
+}

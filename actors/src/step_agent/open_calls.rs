@@ -1,0 +1,242 @@
+//! The model calls that a program has open. They run at once, and each becomes a step when its reply comes.
+//!
+//! While any is open, the agent takes only further model calls from its inbox. So every other request, and every pause, finds the task
+//! with no call in flight.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use anthill_contracts::id::StepId;
+use anthill_contracts::job::budget::Dimension;
+use anthill_contracts::job::protocol::{Answer, Line};
+use anthill_contracts::ports::model::{AfterFailure, DeltaSink, ModelReply, ModelRequest};
+use ractor::ActorProcessingErr;
+
+use super::mismatch::without_state;
+use super::state::{AgentState, Stage};
+use crate::agent::{AgentEvent, AgentFailure};
+use crate::inbox::Detached;
+use crate::step_loop::{Action, Ending, Outcome};
+
+/// Maximum number of a task's model calls that are in flight.
+const OPEN_CALLS_MAX: usize = 64;
+
+/// The open calls of one program.
+#[derive(Default)]
+pub(super) struct OpenCalls {
+    /// Those that are being reserved or are in flight.
+    reserved: BTreeMap<StepId, OpenCall>,
+    /// Those for which the budget has no room until another has ended.
+    waiting: VecDeque<OpenCall>,
+    /// The answers that wait for their steps to be durable.
+    recorded: BTreeMap<StepId, (Option<Detached>, Answer)>,
+    /// The agent's last report, which waits for the calls in flight.
+    last: Option<AgentEvent>,
+}
+
+struct OpenCall {
+    request: Arc<ModelRequest>,
+    /// Its request in the inbox, unless the program has none and waits for the answer.
+    asker: Option<Detached>,
+    /// The sequel to its previous try.
+    previous: Option<Box<AfterFailure>>,
+    /// How it differs from the record.
+    mismatch: Option<String>,
+    /// Whether another call was open when it asked for its reservation.
+    is_beside: bool,
+}
+
+impl OpenCalls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.reserved.is_empty() && self.waiting.is_empty() && self.recorded.is_empty()
+    }
+
+    /// Keeps a last report until the calls in flight have ended, or returns it if there are none.
+    pub(super) fn defer(&mut self, news: AgentEvent) -> Option<AgentEvent> {
+        if self.reserved.is_empty() {
+            return Some(self.last.take().unwrap_or(news));
+        }
+        self.last.get_or_insert(news);
+        None
+    }
+
+    /// Whether the agent ends as soon as it can.
+    pub(super) const fn is_ending(&self) -> bool {
+        self.last.is_some()
+    }
+
+    /// Returns the sink for the stream of a step's response.
+    pub(super) fn deltas(&self, step_id: StepId) -> Option<DeltaSink> {
+        self.reserved.get(&step_id)?.asker.as_ref()?.deltas.clone()
+    }
+}
+
+impl AgentState {
+    /// Starts a call that is not on record.
+    pub(super) fn open_call(&mut self, request: Arc<ModelRequest>) -> Result<(), ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let call = OpenCall {
+            request,
+            asker: running.inbox.as_ref().and_then(|inbox| inbox.detach()),
+            previous: None,
+            mismatch: running.mismatch.take(),
+            is_beside: false,
+        };
+        running.calls.waiting.push_back(call);
+        self.reserve_waiting()
+    }
+
+    /// Asks for the reservations of the waiting calls.
+    fn reserve_waiting(&mut self) -> Result<(), ActorProcessingErr> {
+        while let Stage::Running(running) = &mut self.stage
+            && !running.calls.is_ending()
+            && let Some(mut call) = running.calls.waiting.pop_front()
+        {
+            let action = Action::Ask(Arc::clone(&call.request));
+            let step_id = running.machine.begin(action.clone());
+            let is_beside = !running.calls.reserved.is_empty();
+            call.is_beside = is_beside;
+            self.previous_try.clone_from(&call.previous);
+            running.calls.reserved.insert(step_id, call);
+            match self.worst_case(step_id, &action) {
+                Ok(wanted) if is_beside => self.say(AgentEvent::ReserveBeside(wanted))?,
+                Ok(wanted) => self.say(AgentEvent::Reserve(wanted))?,
+                Err(failure) => {
+                    self.withdraw_call(step_id);
+                    return self.say_last(AgentEvent::Failed { failure });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets a call that will not become a step.
+    pub(super) fn withdraw_call(&mut self, step_id: StepId) {
+        self.take_call(step_id);
+    }
+
+    fn take_call(&mut self, step_id: StepId) -> Option<OpenCall> {
+        self.calls.remove(&step_id);
+        let Stage::Running(running) = &mut self.stage else {
+            return None;
+        };
+        running.machine.withdraw(step_id);
+        running.calls.reserved.remove(&step_id)
+    }
+
+    /// Handles a reservation that the lead has refused.
+    pub(super) fn on_program_refused(
+        &mut self,
+        step_id: StepId,
+        dimension: Dimension,
+    ) -> Result<(), ActorProcessingErr> {
+        let call = self.take_call(step_id).filter(|call| call.is_beside);
+        let (Some(call), Stage::Running(running)) = (call, &mut self.stage) else {
+            let failure = self.exhausted(dimension);
+            return self.say_last(AgentEvent::Failed { failure });
+        };
+        running.calls.waiting.push_back(call);
+        if running.calls.reserved.is_empty() {
+            self.reserve_waiting()?;
+        }
+        self.go_on()
+    }
+
+    pub(super) fn on_program_replied(
+        &mut self,
+        step_id: StepId,
+        reply: &Arc<ModelReply>,
+    ) -> Result<(), ActorProcessingErr> {
+        let (Some(mut call), Stage::Running(running)) = (self.record_call(step_id, reply)?, &mut self.stage)
+        else {
+            return Ok(());
+        };
+        if reply.is_retried() {
+            call.previous.clone_from(&reply.after_failure);
+            running.calls.waiting.push_front(call);
+        } else if reply.is_lost() {
+            // It was paid for and is no answer; the same is asked again when the job goes on.
+            let failure = Ending::of(reply).failure(self.arguments.spec.work.answer_tokens_max);
+            let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
+            return self.say_last(AgentEvent::Failed { failure });
+        } else {
+            let answer = Answer::from(&**reply);
+            running.note(&answer);
+            running.calls.recorded.insert(step_id, (call.asker, answer));
+        }
+        self.reserve_waiting()?;
+        self.go_on()
+    }
+
+    /// Records a reply that its program will not get.
+    pub(super) fn record_lost_call(
+        &mut self,
+        step_id: StepId,
+        reply: &Arc<ModelReply>,
+    ) -> Result<(), ActorProcessingErr> {
+        self.record_call(step_id, reply).map(drop)
+    }
+
+    fn record_call(
+        &mut self,
+        step_id: StepId,
+        reply: &Arc<ModelReply>,
+    ) -> Result<Option<OpenCall>, ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(None);
+        };
+        let (Some((seq, _)), Some(mut call)) = (
+            running.machine.ended(step_id),
+            running.calls.reserved.remove(&step_id),
+        ) else {
+            return Ok(None);
+        };
+        let outcome = Outcome::Replied(without_state(&call.request), Arc::clone(reply));
+        self.keep_with((step_id, seq), &outcome, None, call.mismatch.take())?;
+        Ok(Some(call))
+    }
+
+    /// Gives a durable reply to its asker. Returns whether the step was a model call.
+    pub(super) fn on_call_durable(&mut self, step_id: StepId) -> Result<bool, ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(false);
+        };
+        let Some((asker, answer)) = running.calls.recorded.remove(&step_id) else {
+            return Ok(false);
+        };
+        match asker.zip(running.inbox.as_ref()) {
+            Some((asker, inbox)) => {
+                inbox.answer_detached(&asker, Line::Answer(answer));
+                self.go_on()?;
+            }
+            None => self.tell(Some(&answer))?,
+        }
+        Ok(true)
+    }
+
+    /// Ends the agent if that was due, or else takes the next request that may be handled now.
+    pub(super) fn go_on(&mut self) -> Result<(), ActorProcessingErr> {
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let calls = &mut running.calls;
+        if let Some(last) = calls.last.take() {
+            // A task that has a reply keeps its model.
+            let is_late = running.has_reply && matches!(last, AgentEvent::FallsBack { .. });
+            return self.say_last(if is_late { AgentEvent::Stopped } else { last });
+        }
+        let Some(inbox) = running.inbox.as_ref().filter(|inbox| !inbox.has_current()) else {
+            return Ok(());
+        };
+        if calls.is_empty() {
+            return self.tell::<()>(None);
+        }
+        let has_room = calls.waiting.is_empty() && calls.reserved.len() < OPEN_CALLS_MAX;
+        match has_room.then(|| inbox.next_ask()).flatten() {
+            Some(line) => self.on_line(&line),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! A call of the model endpoint, as a request to the model of its task.
+
+use std::sync::Arc;
+
+use anthill_contracts::job::protocol::{Answer, Question};
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
+use anthill_contracts::ports::model::{ModelRequest, RawRequest};
+use anthill_endpoint::references::name_of_call;
+use anthill_endpoint::view::question_of;
+use ractor::ActorProcessingErr;
+
+use super::history::{History, Unresolved};
+use super::mismatch::body_of;
+use super::state::{AgentMessage, AgentState, Running, Stage};
+use crate::program_loop::Wanted;
+
+impl AgentState {
+    /// Replays a call, or has its references looked up first.
+    pub(super) fn on_raw_call(
+        &mut self,
+        question: &Question,
+        mut raw: RawRequest,
+    ) -> Result<(), ActorProcessingErr> {
+        let Stage::Running(running) = &self.stage else {
+            return Ok(());
+        };
+        let as_question = running
+            .machine
+            .has_past()
+            .then(|| question_of(&raw).ok())
+            .flatten();
+        let as_question = as_question.map(|(asked, _)| Question {
+            answer_tokens_max: question.answer_tokens_max,
+            lessons: question.lessons,
+            ..asked
+        });
+        if question.lessons {
+            anthill_endpoint::add_lessons(&mut raw, &running.told_lessons.join("\n"));
+        }
+        raw.resolved.is_plain_call = self.arguments.ports.roles.bundle().name == CALL_BUNDLE;
+        let limited = Question {
+            answer_tokens_max: question.answer_tokens_max,
+            ..Question::default()
+        };
+        let mut request = ModelRequest {
+            raw: Some(Arc::new(raw)),
+            ..self.request(limited, running)
+        };
+        if running.machine.has_past() {
+            // Journals up to format 11 hold a call as the question that it was translated to.
+            let older = as_question.map(|question| self.request(question, running));
+            for form in std::iter::once(request.clone()).chain(older) {
+                let wanted = Wanted::Model(Arc::new(form));
+                if running
+                    .machine
+                    .recorded_body(body_of(&wanted)?.digest())
+                    .is_some()
+                {
+                    return self.want(wanted);
+                }
+            }
+        }
+        let history = self.history(running);
+        self.spawn(self.arguments.span.clone(), async move {
+            let resolved = match request.raw.as_mut() {
+                Some(raw) => history.resolve(Arc::make_mut(raw)).await,
+                None => Ok(()),
+            };
+            AgentMessage::Resolved(Box::new(resolved.map(|()| request)))
+        });
+        Ok(())
+    }
+
+    fn history(&self, running: &Running) -> History {
+        let states = running.states.iter().filter_map(|(calls, state)| {
+            let call = calls.first()?;
+            Some((name_of_call(&call.id, &call.name, &call.args), state.clone()))
+        });
+        History {
+            store: Arc::clone(&self.arguments.ports.store),
+            tenant: self.arguments.spec.tenant.clone(),
+            own_states: states.collect(),
+        }
+    }
+
+    /// Starts a call whose references have been looked up. A provider without a protocol gets it as a question.
+    pub(super) fn on_resolved(
+        &mut self,
+        resolved: Result<ModelRequest, Unresolved>,
+    ) -> Result<(), ActorProcessingErr> {
+        let request = match resolved {
+            Ok(request) => request,
+            Err(Unresolved(reply)) => return self.tell(Some(&Answer::from(&*reply))),
+        };
+        let provider = self.arguments.ports.models.provider(&request.model);
+        let lacks_protocol = provider.is_ok_and(|provider| provider.api(&request.model).is_none());
+        let Some(raw) = request.raw.as_ref().filter(|_| lacks_protocol) else {
+            return self.want(Wanted::Model(Arc::new(request)));
+        };
+        match question_of(raw) {
+            Ok((question, None)) if raw.api.generates() => self.on_question(Question {
+                answer_tokens_max: Some(request.answer_tokens_max),
+                ..question
+            }),
+            Ok((_, lost)) => {
+                let lost = lost.unwrap_or_else(|| "count_tokens".to_owned());
+                self.reject_question(format!(
+                    "`{lost:.100}` cannot be sent to `{}`: remove it",
+                    request.model
+                ))
+            }
+            Err(detail) => self.reject_question(detail),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Errors as the clients of each protocol read them. Each is also a problem document.
+
+use anthill_contracts::codes::{self, Code};
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::model::{ModelApi, ModelReply, RawReply, StopReason};
+use anthill_contracts::ports::program::EndpointResponse;
+
+use crate::json::{Object, object};
+use crate::output::event;
+
+/// A call that has failed.
+pub struct CallError {
+    error: UserError,
+    status: u16,
+    /// The `error` object, if a provider or a refusal has supplied one.
+    object: Object,
+}
+
+impl From<UserError> for CallError {
+    fn from(error: UserError) -> Self {
+        let is = |others: &[&Code]| others.contains(&error.code);
+        let status = match error.code.exit {
+            _ if is(&[&codes::BUDGET_SPENT]) => 402,
+            _ if is(&[&codes::CALLER_REFUSED]) => 403,
+            _ if is(&[&codes::LEASE_ENDED, &codes::SUBMISSION_DIFFERS]) => 409,
+            _ if is(&[&codes::FILE_TOO_LARGE]) => 413,
+            _ if is(&[&codes::TENANT_LIMIT]) => 429,
+            // The client can do nothing about the daemon's own key or account.
+            _ if is(&[&codes::KEY_MISSING, &codes::KEY_REFUSED, &codes::ACCOUNT_REFUSED]) => 502,
+            _ if is(&[&codes::MODEL_UNAVAILABLE, &codes::MODEL_MALFORMED]) => 502,
+            2 | 5 | 6 => 400,
+            _ => 503,
+        };
+        Self {
+            error,
+            status,
+            object: Object::default(),
+        }
+    }
+}
+
+/// Returns the reply that tells a client of a refusal. `object` is its `error` object, or as much of it as is known.
+pub fn refused(error: &UserError, status: u16, object: &Object) -> ModelReply {
+    let mut reply = ModelReply {
+        text: error.message.clone(),
+        stop: StopReason::Failed,
+        raw: Some(Box::new(RawReply {
+            body: object.to_string(),
+            refusal: Some((status, error.code.id.to_owned())),
+            ..RawReply::default()
+        })),
+        ..ModelReply::default()
+    };
+    // It counts as a step, so that a program that keeps repeating it runs into its limit.
+    reply.cost.steps = 1;
+    reply
+}
+
+impl CallError {
+    /// Returns the error that a recorded refusal stands for.
+    pub(crate) fn of_refusal(raw: &RawReply, message: &str) -> Option<Self> {
+        let (status, code) = raw.refusal.as_ref()?;
+        Some(Self {
+            error: UserError::new(codes::find(code).unwrap_or(&codes::MODEL_REFUSED), message),
+            status: *status,
+            object: Object::of(&raw.body),
+        })
+    }
+
+    fn object(&self, api: ModelApi) -> Object {
+        let code = match self.error.code {
+            code if code == &codes::PROMPT_TOO_LONG => "context_length_exceeded",
+            code if code == &codes::MODEL_FILTERED => "content_filter",
+            code if code == &codes::MODEL_MISSING => "model_not_found",
+            code => code.id,
+        };
+        let kind = match self.status {
+            _ if !is_anthropic(api) => "anthill_error",
+            402 => "billing_error",
+            403 => "permission_error",
+            429 => "rate_limit_error",
+            500.. => "api_error",
+            _ => "invalid_request_error",
+        };
+        object! { "message" => self.error.to_string(), "type" => kind, "code" => code, "param" => () }
+            .overlaid(&self.object)
+    }
+
+    /// Returns the response.
+    pub fn response(&self, api: ModelApi) -> EndpointResponse {
+        let code = self.error.code;
+        let body = object! {
+            "error" => self.object(api),
+            "type" => if is_anthropic(api) { "error".to_owned() } else { format!("urn:anthill:{}", code.id) },
+            "title" => code.title,
+            "status" => self.status,
+            "source" => match (code.exit, self.status) {
+                (5, _) => "provider",
+                (_, ..500) => "request",
+                _ => "anthill",
+            },
+            "code" => code.id,
+            "detail" => self.error.message,
+            "remedy" => code.remedy,
+        };
+        EndpointResponse::Json(self.status, body.to_string())
+    }
+
+    /// Returns the event that ends a stream after so many others.
+    pub(crate) fn event(&self, api: ModelApi, sent: usize) -> String {
+        let error = self.object(api);
+        let (name, data) = match api {
+            ModelApi::Chat => ("", Object::default()),
+            ModelApi::Responses => (
+                "error",
+                error.clone().with("type", "error").with("sequence_number", &sent),
+            ),
+            _ => ("error", object! { "type" => "error" }),
+        };
+        event(name, &data.with("error", &error).to_string())
+    }
+}
+
+const fn is_anthropic(api: ModelApi) -> bool {
+    matches!(api, ModelApi::Messages | ModelApi::TokenCount)
+}

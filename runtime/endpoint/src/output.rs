@@ -1,0 +1,282 @@
+//! Responses in a client's protocol: written from a model's output, spread into a stream of events, or gathered from one.
+
+use anthill_contracts::job::protocol::Reply;
+use anthill_contracts::ports::model::{ModelApi, RawRequest, StopReason, Usage};
+
+use serde_json::Value;
+
+use crate::json::Object;
+use crate::prompt::ToolUse;
+
+mod chat;
+mod messages;
+mod responses;
+
+/// What a model wrote, in no particular protocol.
+pub struct Output {
+    /// Its text.
+    pub text: String,
+    /// The words with which it refused.
+    pub refusal: Option<String>,
+    /// Its tool calls.
+    pub calls: Vec<ToolUse>,
+    /// Why it stopped.
+    pub stop: StopReason,
+    /// The tokens that were charged.
+    pub usage: Usage,
+    /// Those of the output that were reasoning.
+    pub reasoning_tokens: u64,
+}
+
+impl Output {
+    /// Returns the output of a reply that was recorded without a response for a client.
+    pub(crate) fn of(reply: Reply) -> Self {
+        let calls = reply.calls.into_iter().map(|call| ToolUse {
+            id: call.id,
+            name: call.name,
+            arguments: call
+                .args
+                .as_str()
+                .map_or_else(|| call.args.to_string(), str::to_owned),
+            is_custom: false,
+        });
+        let is_refusal = reply.stop == StopReason::Refusal;
+        Self {
+            refusal: is_refusal.then(|| reply.text.clone()),
+            text: if is_refusal { String::new() } else { reply.text },
+            calls: calls.collect(),
+            stop: reply.stop,
+            usage: Usage {
+                tokens_in: reply.tokens.input,
+                cached_in: reply.tokens.cached,
+                cache_written: 0,
+                tokens_out: reply.tokens.output,
+            },
+            reasoning_tokens: 0,
+        }
+    }
+
+    /// Returns the whole response to a request.
+    pub fn response(&self, request: &RawRequest) -> String {
+        let response = match request.api {
+            ModelApi::Chat => chat::whole(&request.delivery, self),
+            ModelApi::Responses => responses::whole(request, self),
+            _ => messages::whole(&request.delivery, self),
+        };
+        response.to_string()
+    }
+}
+
+/// Writes a response as server-sent events.
+pub struct EventWriter<'a> {
+    request: &'a RawRequest,
+    /// The text that has been written before the response was complete.
+    text: String,
+    events: String,
+    count: u64,
+}
+
+impl<'a> EventWriter<'a> {
+    /// Starts the stream for a request.
+    pub const fn new(request: &'a RawRequest) -> Self {
+        Self {
+            request,
+            text: String::new(),
+            events: String::new(),
+            count: 0,
+        }
+    }
+
+    /// Returns the text that it has written.
+    pub fn written(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the events for more text.
+    pub fn text(&mut self, text: &str) -> String {
+        match self.request.api {
+            ModelApi::Chat => chat::text(self, text),
+            ModelApi::Responses => responses::text(self, text),
+            _ => messages::text(self, text),
+        }
+        self.text.push_str(text);
+        std::mem::take(&mut self.events)
+    }
+
+    /// Returns the remaining events of a whole response, which begins with the text that has been written.
+    pub fn end(mut self, response: &str) -> String {
+        let response = Object::of(response);
+        match self.request.api {
+            ModelApi::Chat => chat::end(&mut self, &response),
+            ModelApi::Responses => responses::end(&mut self, &response),
+            _ => messages::end(&mut self, &response),
+        }
+        self.events
+    }
+
+    /// Adds an event that has a type.
+    fn emit(&mut self, kind: &str, fields: &Object) {
+        let mut data = Object::default().with("type", kind).overlaid(fields);
+        if self.request.api == ModelApi::Responses {
+            data.set("sequence_number", &self.count);
+        }
+        self.count += 1;
+        self.events += &event(kind, &data.to_string());
+    }
+
+    /// Returns the part of a block's text that has not been written, and forgets what has.
+    fn rest_of(&mut self, text: &str) -> String {
+        let written = std::mem::take(&mut self.text);
+        text.strip_prefix(&written).unwrap_or_default().to_owned()
+    }
+}
+
+/// Returns a server-sent event.
+pub fn event(name: &str, data: &str) -> String {
+    let data = data.replace(['\n', '\r'], "\ndata: ");
+    if name.is_empty() {
+        format!("data: {data}\n\n")
+    } else {
+        format!("event: {name}\ndata: {data}\n\n")
+    }
+}
+
+/// The part that an event plays in its stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// It holds no output, so another try could still take its place.
+    Opening,
+    /// It holds output.
+    Output,
+    /// It belongs to a tool call.
+    Call,
+    /// It holds nothing but token counts.
+    Usage,
+    /// It says that the response is complete.
+    End,
+    /// It is no event, but the whole response.
+    Whole,
+}
+
+/// Gathers the whole response from a provider's events.
+pub struct Gatherer {
+    api: ModelApi,
+    /// The response's own fields.
+    head: Object,
+    /// Its choices, items or blocks.
+    parts: Vec<Gathered>,
+    is_whole: bool,
+}
+
+/// A choice, an item or a block.
+#[derive(Default)]
+struct Gathered {
+    index: u64,
+    /// Its fields as they first came.
+    start: Object,
+    /// The sum of its deltas.
+    grown: Value,
+}
+
+impl Gatherer {
+    /// Starts on a response of a protocol.
+    pub fn new(api: ModelApi) -> Self {
+        Self {
+            api,
+            head: Object::default(),
+            parts: Vec::new(),
+            is_whole: false,
+        }
+    }
+
+    /// Takes in the data of an event.
+    pub fn take(&mut self, data: &str) -> Stage {
+        if data.trim() == "[DONE]" {
+            return Stage::End;
+        }
+        let event = Object::of(data);
+        let stage = match self.api {
+            ModelApi::Chat => chat::gather(self, &event),
+            ModelApi::Responses => responses::gather(self, &event),
+            ModelApi::Messages => messages::gather(self, &event),
+            ModelApi::TokenCount | ModelApi::Embeddings => Stage::Whole,
+        };
+        if stage == Stage::Whole {
+            self.head = event;
+            self.is_whole = true;
+        }
+        stage
+    }
+
+    /// Returns the response's id, once it is known.
+    pub fn id(&self) -> String {
+        self.head.text("id")
+    }
+
+    /// Returns the whole response.
+    pub fn finish(self) -> Object {
+        match self.api {
+            _ if self.is_whole => self.head,
+            ModelApi::Chat => chat::gathered(self),
+            ModelApi::Responses => responses::gathered(self),
+            _ => messages::gathered(self),
+        }
+    }
+
+    fn part(&mut self, index: u64) -> &mut Gathered {
+        let place = self.parts.iter().rposition(|part| part.index == index);
+        let place = place.unwrap_or_else(|| {
+            self.parts.push(Gathered {
+                index,
+                ..Gathered::default()
+            });
+            self.parts.len() - 1
+        });
+        &mut self.parts[place]
+    }
+}
+
+/// Adds a delta to the sum of the earlier ones: texts grow, entries of lists are found by their `index`, and names stay.
+fn grow(sum: &mut Value, delta: Value) {
+    match (sum, delta) {
+        (_, Value::Null) => {}
+        (Value::String(text), Value::String(more)) => text.push_str(&more),
+        (Value::Object(fields), Value::Object(more)) => {
+            for (name, value) in more {
+                let is_name = [
+                    "finish_reason",
+                    "format",
+                    "id",
+                    "name",
+                    "native_finish_reason",
+                    "role",
+                    "type",
+                ]
+                .contains(&name.as_str());
+                let field = fields.entry(name).or_insert(Value::Null);
+                if !(is_name && *field == value) {
+                    grow(field, value);
+                }
+            }
+        }
+        (Value::Array(entries), Value::Array(more)) => {
+            for entry in more {
+                let differs = |known: &Value, name| {
+                    entry[name]
+                        .as_str()
+                        .is_some_and(|own| !own.is_empty() && known[name].is_string() && known[name] != own)
+                };
+                let place = entries
+                    .iter()
+                    .rposition(|known| entry["index"].is_number() && known["index"] == entry["index"]);
+                match place
+                    .filter(|place| !differs(&entries[*place], "id") && !differs(&entries[*place], "type"))
+                {
+                    Some(place) => grow(&mut entries[place], entry),
+                    None => entries.push(entry),
+                }
+            }
+        }
+        (sum, delta) => *sum = delta,
+    }
+}

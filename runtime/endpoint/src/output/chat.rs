@@ -1,0 +1,157 @@
+//! Responses of chat completions.
+
+use anthill_contracts::ports::model::{Delivery, StopReason};
+use serde_json::Value;
+
+use super::{EventWriter, Gatherer, Output, Stage, event, grow};
+use crate::json::{Object, is_empty, object};
+
+fn head(delivery: &Delivery) -> Object {
+    object! { "id" => delivery.id, "object" => "chat.completion", "created" => delivery.created, "model" => delivery.model }
+}
+
+pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
+    let has_text = !output.text.is_empty() || output.calls.is_empty() && output.refusal.is_none();
+    let mut message = object! { "role" => "assistant", "content" => has_text.then_some(&output.text), "refusal" => output.refusal };
+    if !output.calls.is_empty() {
+        message.set(
+            "tool_calls",
+            &output
+                .calls
+                .iter()
+                .map(crate::ToolUse::in_chat)
+                .collect::<Vec<_>>(),
+        );
+    }
+    let reason = match output.stop {
+        StopReason::Length | StopReason::Context => "length",
+        StopReason::Filtered | StopReason::SchemaFailure => "content_filter",
+        _ if !output.calls.is_empty() => "tool_calls",
+        _ => "stop",
+    };
+    let tokens = output.usage;
+    let usage = object! {
+        "prompt_tokens" => tokens.tokens_in,
+        "completion_tokens" => tokens.tokens_out,
+        "total_tokens" => tokens.tokens_in + tokens.tokens_out,
+        "prompt_tokens_details" => object! { "cached_tokens" => tokens.cached_in, "cache_write_tokens" => tokens.cache_written },
+        "completion_tokens_details" => object! { "reasoning_tokens" => output.reasoning_tokens },
+    };
+    let choice = object! { "index" => 0, "message" => message, "finish_reason" => reason, "logprobs" => () };
+    head(delivery).with("choices", &[choice]).with("usage", &usage)
+}
+
+fn emit(writer: &mut EventWriter<'_>, head: &Object, choices: &[Object]) {
+    let chunk = head
+        .clone()
+        .with("object", "chat.completion.chunk")
+        .with("choices", choices);
+    writer.events += &event("", &chunk.to_string());
+}
+
+pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
+    let delta = object! { "role" => writer.text.is_empty().then_some("assistant"), "content" => text }
+        .without_nulls();
+    emit(
+        writer,
+        &head(&writer.request.delivery),
+        &[object! { "index" => 0, "delta" => delta, "finish_reason" => () }],
+    );
+}
+
+pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
+    let mut head = response.clone();
+    let usage = head.remove("usage");
+    for mut choice in response.list("choices") {
+        let mut delta = choice.object("message").without_nulls();
+        choice.remove("message");
+        if !writer.text.is_empty() {
+            delta.remove("role");
+            delta.set("content", &writer.rest_of(&delta.text("content")));
+        }
+        let calls = delta.list("tool_calls").into_iter().enumerate();
+        let calls: Vec<_> = calls.map(|(index, call)| call.with("index", &index)).collect();
+        if !calls.is_empty() {
+            delta.set("tool_calls", &calls);
+        }
+        if delta.fields().any(|(_, value)| !is_empty(value)) {
+            emit(
+                writer,
+                &head,
+                &[
+                    object! { "index" => choice.read::<u64>("index"), "delta" => delta, "finish_reason" => () },
+                ],
+            );
+        }
+        emit(writer, &head, &[choice.with("delta", &Object::default())]);
+    }
+    if writer.request.delivery.streams_usage {
+        emit(writer, &head.with("usage", &usage), &[]);
+    }
+    writer.events += &event("", "[DONE]");
+}
+
+pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
+    let choices: Vec<Value> = chunk.read("choices");
+    if gatherer.parts.is_empty()
+        && choices
+            .iter()
+            .any(|choice| choice["delta"].is_null() && choice["message"].is_object())
+    {
+        return Stage::Whole;
+    }
+    for (name, value) in chunk.fields() {
+        // Azure begins with a chunk whose id and model are empty.
+        let is_known = gatherer
+            .head
+            .get(name)
+            .is_some_and(|known| known.get() == value.get());
+        if !is_known && !is_empty(value) && !["choices", "obfuscation"].contains(&name) {
+            gatherer.head.set(name, value);
+        }
+    }
+    let mut stage = if choices.is_empty() && chunk.get("usage").is_some() {
+        Stage::Usage
+    } else {
+        Stage::Opening
+    };
+    for choice in choices {
+        let mut fields = choice["delta"].as_object().into_iter().flatten();
+        if choice["finish_reason"]
+            .as_str()
+            .is_some_and(|reason| !reason.is_empty())
+        {
+            stage = Stage::End;
+        } else if choice["delta"]["tool_calls"].get(0).is_some() {
+            stage = Stage::Call;
+        } else if fields.any(|(name, value)| name != "role" && !value.is_null() && value != "") {
+            stage = Stage::Output;
+        }
+        grow(
+            &mut gatherer.part(choice["index"].as_u64().unwrap_or(0)).grown,
+            choice,
+        );
+    }
+    stage
+}
+
+pub(super) fn gathered(gatherer: Gatherer) -> Object {
+    let choices = gatherer.parts.into_iter().map(|part| {
+        let mut choice = Object::of(&part.grown.to_string());
+        let mut message =
+            object! { "role" => "assistant", "content" => () }.overlaid(&choice.object("delta"));
+        let mut calls = message.list("tool_calls");
+        for call in &mut calls {
+            call.remove("index");
+        }
+        if !calls.is_empty() {
+            message.set("tool_calls", &calls);
+        }
+        choice.remove("delta");
+        choice.with("index", &part.index).with("message", &message)
+    });
+    gatherer
+        .head
+        .with("object", "chat.completion")
+        .with("choices", &choices.collect::<Vec<_>>())
+}

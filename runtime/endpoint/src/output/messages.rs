@@ -1,0 +1,169 @@
+//! Responses of Anthropic's Messages.
+
+use anthill_contracts::ports::model::{Delivery, StopReason};
+use serde_json::{Value, json};
+
+use super::{EventWriter, Gatherer, Output, Stage, grow};
+use crate::ToolUse;
+use crate::json::{Object, object};
+
+/// Returns a message that has no content yet.
+fn head(delivery: &Delivery) -> Object {
+    object! {
+        "id" => delivery.id, "type" => "message", "role" => "assistant", "model" => delivery.model, "content" => [(); 0],
+        "stop_reason" => (), "stop_sequence" => (), "usage" => object! { "input_tokens" => 0, "output_tokens" => 0 },
+    }
+}
+
+pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
+    let texts = [Some(&output.text), output.refusal.as_ref()]
+        .into_iter()
+        .flatten();
+    let texts = texts
+        .filter(|text| !text.is_empty())
+        .map(|text| object! { "type" => "text", "text" => text });
+    let calls = output.calls.iter();
+    let calls = calls.map(|call| object! { "type" => "tool_use", "id" => call.id, "name" => call.name, "input" => ToolUse::input_of(&call.arguments) });
+    let reason = match output.stop {
+        StopReason::Length => "max_tokens",
+        StopReason::Context => "model_context_window_exceeded",
+        StopReason::Refusal | StopReason::Filtered | StopReason::SchemaFailure => "refusal",
+        _ if !output.calls.is_empty() => "tool_use",
+        _ => "end_turn",
+    };
+    let tokens = output.usage;
+    let usage = object! {
+        "input_tokens" => tokens.tokens_in.saturating_sub(tokens.cached_in + tokens.cache_written),
+        "cache_read_input_tokens" => tokens.cached_in,
+        "cache_creation_input_tokens" => tokens.cache_written,
+        "output_tokens" => tokens.tokens_out,
+    };
+    head(delivery).overlaid(&object! { "content" => texts.chain(calls).collect::<Vec<_>>(), "stop_reason" => reason, "usage" => usage })
+}
+
+fn delta(writer: &mut EventWriter<'_>, index: usize, [kind, field]: [&str; 2], text: &str) {
+    writer.emit(
+        "content_block_delta",
+        &object! { "index" => index, "delta" => object! { "type" => kind, field => text } },
+    );
+}
+
+pub(super) fn text(writer: &mut EventWriter<'_>, text: &str) {
+    if writer.text.is_empty() {
+        writer.emit(
+            "message_start",
+            &object! { "message" => head(&writer.request.delivery) },
+        );
+        writer.emit(
+            "content_block_start",
+            &object! { "index" => 0, "content_block" => object! { "type" => "text", "text" => "" } },
+        );
+    }
+    delta(writer, 0, ["text_delta", "text"], text);
+}
+
+pub(super) fn end(writer: &mut EventWriter<'_>, message: &Object) {
+    if writer.text.is_empty() {
+        let start = message.clone().with("content", &[(); 0]).with("stop_reason", &());
+        writer.emit("message_start", &object! { "message" => start });
+    }
+    for (index, block) in message.list("content").into_iter().enumerate() {
+        let (start, deltas) = match block.text("type").as_str() {
+            "text" => (
+                object! { "text" => "" },
+                vec![(["text_delta", "text"], block.text("text"))],
+            ),
+            "thinking" => {
+                let fields = [["thinking_delta", "thinking"], ["signature_delta", "signature"]];
+                (
+                    object! { "thinking" => "", "signature" => "" },
+                    fields.map(|names| (names, block.text(names[1]))).into(),
+                )
+            }
+            _ => match block.get("input") {
+                Some(input) => (
+                    object! { "input" => Object::default() },
+                    vec![(["input_json_delta", "partial_json"], input.to_string())],
+                ),
+                None => (Object::default(), Vec::new()),
+            },
+        };
+        if writer.text.is_empty() {
+            writer.emit(
+                "content_block_start",
+                &object! { "index" => index, "content_block" => block.overlaid(&start) },
+            );
+        }
+        for (names, text) in deltas {
+            let rest = writer.rest_of(&text);
+            if !rest.is_empty() {
+                delta(writer, index, names, &rest);
+            }
+        }
+        writer.emit("content_block_stop", &object! { "index" => index });
+    }
+    let stop = object! { "stop_reason" => message.get("stop_reason"), "stop_sequence" => message.get("stop_sequence") };
+    let stop = stop.overlaid(&object! { "stop_details" => message.get("stop_details") });
+    writer.emit(
+        "message_delta",
+        &object! { "delta" => stop, "usage" => message.get("usage") },
+    );
+    writer.emit("message_stop", &Object::default());
+}
+
+pub(super) fn gather(gatherer: &mut Gatherer, event: &Object) -> Stage {
+    match event.text("type").as_str() {
+        "message" => Stage::Whole,
+        "message_start" => {
+            gatherer.head = event.object("message");
+            Stage::Opening
+        }
+        "ping" => Stage::Opening,
+        "content_block_start" => {
+            let block = event.object("content_block");
+            let stage = if block.text("type") == "tool_use" {
+                Stage::Call
+            } else {
+                Stage::Output
+            };
+            gatherer.part(event.read("index")).start = block;
+            stage
+        }
+        "content_block_delta" => {
+            let mut delta: Value = event.read("delta");
+            if let Some(fields) = delta.as_object_mut() {
+                fields.remove("type");
+                if let Some(citation) = fields.remove("citation") {
+                    fields.insert("citations".to_owned(), json!([citation]));
+                }
+            }
+            grow(&mut gatherer.part(event.read("index")).grown, delta);
+            Stage::Output
+        }
+        "message_delta" => {
+            let usage = gatherer.head.object("usage").overlaid(&event.object("usage"));
+            gatherer.head = std::mem::take(&mut gatherer.head)
+                .overlaid(&event.object("delta"))
+                .with("usage", &usage);
+            Stage::End
+        }
+        "message_stop" => Stage::End,
+        _ => Stage::Output,
+    }
+}
+
+pub(super) fn gathered(gatherer: Gatherer) -> Object {
+    let blocks = gatherer.parts.into_iter().map(|part| {
+        let mut block = part.start;
+        for (name, value) in part.grown.as_object().into_iter().flatten() {
+            match (name.as_str(), value.as_str()) {
+                ("partial_json", Some("")) => {}
+                ("partial_json", Some(arguments)) => block.set("input", &ToolUse::input_of(arguments)),
+                (_, Some(text)) => block.set(name, &(block.text(name) + text)),
+                (_, None) => block.set(name, value),
+            }
+        }
+        block
+    });
+    gatherer.head.with("content", &blocks.collect::<Vec<_>>())
+}

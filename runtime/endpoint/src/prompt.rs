@@ -1,0 +1,367 @@
+//! The translation of a request into another protocol, through a form that holds what the protocols have in common.
+//!
+//! A field with an equivalent keeps its value as written. A hint without one is left out and named, and anything else is refused.
+
+use std::collections::BTreeSet;
+
+use anthill_contracts::ports::model::ModelApi;
+
+use crate::json::{Object, Raw, Read, is_empty, object, raw, typed};
+use crate::survey::is_default;
+
+mod chat;
+mod messages;
+mod responses;
+
+/// The paths of one setting in chat completions, Responses and Messages; empty where a protocol lacks it.
+const SETTINGS: [[&str; 3]; 10] = [
+    ["temperature", "temperature", "temperature"],
+    ["top_p", "top_p", "top_p"],
+    ["top_k", "", "top_k"],
+    ["stop", "", "stop_sequences"],
+    ["frequency_penalty", "frequency_penalty", ""],
+    ["presence_penalty", "presence_penalty", ""],
+    [
+        "parallel_tool_calls",
+        "parallel_tool_calls",
+        "tool_choice.disable_parallel_tool_use",
+    ],
+    ["reasoning_effort", "reasoning.effort", "output_config.effort"],
+    ["verbosity", "text.verbosity", ""],
+    ["service_tier", "service_tier", ""],
+];
+
+/// Fields of a request that label it or tune the provider's own bookkeeping.
+const HINTS: [&str; 12] = [
+    "cache_control",
+    "client_metadata",
+    "context_management",
+    "metadata",
+    "prompt_cache_key",
+    "prompt_cache_options",
+    "prompt_cache_retention",
+    "reasoning.generate_summary",
+    "reasoning.summary",
+    "safety_identifier",
+    "thinking",
+    "user",
+];
+
+/// Fields that clients copy from a response into their next request, and that say nothing to a model.
+const ECHOES: [&str; 6] = ["id", "index", "parsed", "parsed_arguments", "status", "type"];
+
+/// A request in no particular protocol.
+#[derive(Default)]
+pub(crate) struct Prompt {
+    pub(crate) items: Vec<Item>,
+    pub(crate) tools: Vec<Tool>,
+    pub(crate) choice: Option<Choice>,
+    /// The format of the response, as Responses writes it.
+    pub(crate) format: Option<Object>,
+    /// The rows of [`SETTINGS`] that are set: the client's path, the row, and the value as chat completions writes it.
+    settings: Vec<(&'static str, &'static [&'static str; 3], Raw)>,
+    /// The fields and kinds of content that only the client's protocol has.
+    pub(crate) foreign: Vec<String>,
+    /// The hints that are left out.
+    pub(crate) ignored: BTreeSet<String>,
+}
+
+pub(crate) enum Item {
+    Message(Role, Vec<Part>),
+    Call(ToolUse),
+    /// The result of the call with this id.
+    Result(String, Vec<Part>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    System,
+    User,
+    Assistant,
+}
+
+pub(crate) enum Part {
+    Text(String),
+    /// A URL, usually a `data:` URL, and the level of detail.
+    Image(String, Option<String>),
+    /// Such a URL, and a file name.
+    File(String, Option<String>),
+}
+
+/// A model's call of a tool.
+#[derive(Debug, Clone)]
+pub struct ToolUse {
+    /// Its id.
+    pub id: String,
+    /// The tool's name.
+    pub name: String,
+    /// The arguments as the model wrote them.
+    pub arguments: String,
+    /// Whether the tool takes free text instead of JSON.
+    pub is_custom: bool,
+}
+
+pub(crate) struct Tool {
+    pub(crate) name: String,
+    pub(crate) description: Option<String>,
+    /// The schema of a function's arguments, or a custom tool's format as Responses writes it.
+    pub(crate) schema: Option<Raw>,
+    pub(crate) strict: Option<bool>,
+    pub(crate) is_custom: bool,
+}
+
+pub(crate) enum Choice {
+    /// `auto`, `none` or `required`.
+    Mode(String),
+    Named(String),
+}
+
+const fn column(api: ModelApi) -> usize {
+    match api {
+        ModelApi::Chat => 0,
+        ModelApi::Responses => 1,
+        _ => 2,
+    }
+}
+
+/// Returns the error for something that a provider's protocol cannot express.
+pub(crate) fn no_equivalent(name: &str, api: ModelApi) -> String {
+    let protocol = ["Chat Completions", "Responses", "Messages"][column(api)];
+    format!(
+        "`{name:.100}` has no equivalent in {protocol}, which this model's provider speaks: remove it, or use another model"
+    )
+}
+
+impl Prompt {
+    /// Reads a body without its model and its output limit.
+    pub(crate) fn read(api: ModelApi, mut body: Object) -> Read<Self> {
+        let mut prompt = Self::default();
+        for row in &SETTINGS {
+            let path = row[column(api)];
+            let value = body
+                .remove(path)
+                .filter(|value| !path.is_empty() && !is_empty(value));
+            let value = value.map(|value| match path {
+                "tool_choice.disable_parallel_tool_use" => raw(&(value.get() != "true")),
+                _ => value,
+            });
+            let value = value.filter(|value| !is_default(row[0], value.get()));
+            prompt.settings.extend(value.map(|value| (path, row, value)));
+        }
+        match api {
+            ModelApi::Chat => chat::read(&mut prompt, &mut body)?,
+            ModelApi::Responses => responses::read(&mut prompt, &mut body)?,
+            _ => messages::read(&mut prompt, &mut body)?,
+        }
+        for name in HINTS {
+            if body.remove(name).is_some_and(|value| !is_empty(&value)) {
+                prompt.ignored.insert(name.to_owned());
+            }
+        }
+        for (name, value) in body.fields() {
+            if ["reasoning", "text", "output_config"].contains(&name) && value.get().starts_with('{') {
+                let inner = Object::of(value.get());
+                prompt
+                    .foreign
+                    .extend(inner.fields().map(|(inner, _)| format!("{name}.{inner}")));
+            } else if !["store", "stream_options"].contains(&name)
+                && !is_empty(value)
+                && !is_default(name, value.get())
+            {
+                prompt.foreign.push(name.to_owned());
+            }
+        }
+        Ok(prompt)
+    }
+
+    /// Returns the body in another protocol.
+    pub(crate) fn write(&mut self, api: ModelApi) -> Read<Object> {
+        if let Some(name) = self.foreign.first() {
+            return Err(no_equivalent(name, api));
+        }
+        let mut body = match api {
+            ModelApi::Chat => chat::write(self)?,
+            ModelApi::Responses => responses::write(self),
+            _ => messages::write(self)?,
+        };
+        for (name, row, value) in &self.settings {
+            match row[column(api)] {
+                "" => return Err(no_equivalent(name, api)),
+                // Providers reject it in a request without tools, where it means nothing.
+                _ if row[0] == "parallel_tool_calls" && self.tools.is_empty() => {}
+                path @ "tool_choice.disable_parallel_tool_use" => {
+                    let choice = object! { "type" => "auto" }.overlaid(&body.object("tool_choice"));
+                    if choice.text("type") != "none" {
+                        body.set("tool_choice", &choice);
+                        body.set_at(path, &true);
+                    }
+                }
+                path @ "stop_sequences" if value.get().starts_with('"') => body.set(path, &[value]),
+                path @ "output_config.effort" if ["\"none\"", "\"minimal\""].contains(&value.get()) => {
+                    body.set_at(path, "low");
+                }
+                path => body.set_at(path, value),
+            }
+        }
+        Ok(body)
+    }
+
+    /// Returns a setting by its name in chat completions.
+    pub(crate) fn setting(&self, name: &str) -> Option<&str> {
+        let found = self.settings.iter().find(|(_, row, _)| row[0] == name);
+        found.map(|(.., value)| value.get())
+    }
+
+    /// Notes the fields of a message, a part or a tool that have not been read.
+    fn ignore_rest(&mut self, object: &Object) {
+        let rest = object
+            .fields()
+            .filter(|(name, value)| !ECHOES.contains(name) && !is_empty(value));
+        self.ignored.extend(rest.map(|(name, _)| name.to_owned()));
+    }
+
+    /// Reads content that is a string or a list of parts. `part` reads one of a type, and returns nothing for a foreign one.
+    fn content(
+        &mut self,
+        content: Option<Raw>,
+        part: fn(&str, &mut Object) -> Read<Option<Part>>,
+    ) -> Read<Vec<Part>> {
+        let Some(content) = content else {
+            return Ok(Vec::new());
+        };
+        if !content.get().starts_with('[') {
+            return Ok(vec![Part::Text(typed("content", content.get())?)]);
+        }
+        let mut parts = Vec::new();
+        for mut object in typed::<Vec<Object>>("content", content.get())? {
+            let kind: String = object.need("type")?;
+            match part(&kind, &mut object)? {
+                Some(part) => parts.push(part),
+                None => self.foreign.push(kind),
+            }
+            self.ignore_rest(&object);
+        }
+        Ok(parts)
+    }
+
+    /// Adds a tool that has the fields of Responses, apart from the name of its schema.
+    fn tool(&mut self, mut tool: Object, schema: &str, is_custom: bool) -> Read<()> {
+        self.tools.push(Tool {
+            name: tool.need("name")?,
+            description: tool.take("description")?,
+            schema: tool.remove(schema),
+            strict: tool.take("strict")?,
+            is_custom,
+        });
+        self.ignore_rest(&tool);
+        Ok(())
+    }
+
+    /// Reads a format as Responses writes it.
+    fn set_format(&mut self, format: Object) -> Read<()> {
+        match format.text("type").as_str() {
+            "text" => {}
+            "json_schema" if format.get("schema").is_none() => {
+                return Err("invalid response format: expected a `schema`".to_owned());
+            }
+            "json_schema" | "json_object" => self.format = Some(format),
+            kind => self.foreign.push(format!("format: {kind}")),
+        }
+        Ok(())
+    }
+
+    /// Adds a message. No protocol but the client's may have a place for an image or a file that is not the user's.
+    fn message(&mut self, role: Role, parts: Vec<Part>) {
+        if role != Role::User && !is_text(&parts) {
+            self.foreign.push(format!(
+                "an image or a file in a message of the role {}",
+                role.name()
+            ));
+        }
+        self.items.push(Item::Message(role, parts));
+    }
+
+    fn is_custom(&self, name: &str) -> bool {
+        self.tools.iter().any(|tool| tool.is_custom && tool.name == name)
+    }
+
+    /// Returns the instructions with which the conversation begins, and the items after them.
+    fn opening(&self) -> (String, &[Item]) {
+        let systems = self.items.iter().map_while(|item| match item {
+            Item::Message(Role::System, parts) => Some(text_of(parts, "\n")),
+            _ => None,
+        });
+        let systems: Vec<String> = systems.collect();
+        (systems.join("\n\n"), &self.items[systems.len()..])
+    }
+}
+
+impl Role {
+    fn read(object: &mut Object) -> Read<Self> {
+        match object.need::<String>("role")?.as_str() {
+            "system" | "developer" => Ok(Self::System),
+            "user" => Ok(Self::User),
+            "assistant" => Ok(Self::Assistant),
+            role => Err(format!(
+                "invalid `role` `{role:.100}`: expected system, developer, user or assistant"
+            )),
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::System => "system",
+            Self::User => "user",
+            Self::Assistant => "assistant",
+        }
+    }
+}
+
+fn is_text(parts: &[Part]) -> bool {
+    parts.iter().all(|part| matches!(part, Part::Text(_)))
+}
+
+/// Joins the texts among some parts.
+pub(crate) fn text_of(parts: &[Part], gap: &str) -> String {
+    let texts = parts.iter().filter_map(|part| match part {
+        Part::Text(text) => Some(text.as_str()),
+        _ => None,
+    });
+    texts.collect::<Vec<_>>().join(gap)
+}
+
+/// Returns the media type and the data of a `data:` URL.
+pub(crate) fn inline(url: &str) -> Option<(&str, &str)> {
+    url.strip_prefix("data:")?.split_once(";base64,")
+}
+
+impl ToolUse {
+    /// Returns arguments as the object that Messages requires, also where the model wrote none.
+    pub(crate) fn input_of(arguments: &str) -> Raw {
+        match serde_json::from_str::<Raw>(arguments) {
+            Ok(input) if input.get().starts_with('{') => input,
+            _ if arguments.trim().is_empty() => raw(&Object::default()),
+            _ => raw(&object! { "invalid_arguments" => arguments }),
+        }
+    }
+
+    /// Returns it as chat completions writes it.
+    pub(crate) fn in_chat(&self) -> Object {
+        let [kind, field] = if self.is_custom {
+            ["custom", "input"]
+        } else {
+            ["function", "arguments"]
+        };
+        object! { "id" => self.id, "type" => kind, kind => object! { "name" => self.name, field => self.arguments } }
+    }
+
+    /// Returns it as Responses writes it.
+    pub(crate) fn in_responses(&self) -> Object {
+        let [kind, field] = if self.is_custom {
+            ["custom_tool_call", "input"]
+        } else {
+            ["function_call", "arguments"]
+        };
+        object! { "type" => kind, "call_id" => self.id, "name" => self.name, field => self.arguments }
+    }
+}

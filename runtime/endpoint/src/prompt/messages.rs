@@ -1,0 +1,270 @@
+//! Requests of Anthropic's Messages.
+
+use anthill_contracts::ports::model::ModelApi;
+use serde_json::value::RawValue;
+
+use super::{Choice, Item, Part, Prompt, Role, SETTINGS, ToolUse, inline, no_equivalent, text_of};
+use crate::json::{Object, Raw, Read, object, raw};
+
+/// How deep a schema is searched for objects.
+const SCHEMA_DEPTH_MAX: usize = 32;
+
+pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
+    let system = prompt.content(body.remove("system"), read_part)?;
+    if !system.is_empty() {
+        prompt.message(Role::System, system);
+    }
+    for message in body.need::<Vec<Object>>("messages")? {
+        read_message(prompt, message)?;
+    }
+    for tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
+        match tool.text("type").as_str() {
+            "" | "custom" => prompt.tool(tool, "input_schema", false)?,
+            kind => prompt.foreign.push(format!("tools: {kind}")),
+        }
+    }
+    if let Some(mut choice) = body.take::<Object>("tool_choice")? {
+        prompt.choice = Some(match choice.need::<String>("type")?.as_str() {
+            "tool" => Choice::Named(choice.need("name")?),
+            "any" => Choice::Mode("required".to_owned()),
+            mode => Choice::Mode(mode.to_owned()),
+        });
+    }
+    let budget: Option<u64> = body.object("thinking").read("budget_tokens");
+    if let Some(budget) = budget.filter(|_| prompt.setting("reasoning_effort").is_none()) {
+        body.remove("thinking");
+        let effort = match budget {
+            ..4_000 => "low",
+            4_000..16_000 => "medium",
+            _ => "high",
+        };
+        let row = SETTINGS.iter().find(|row| row[0] == "reasoning_effort");
+        prompt
+            .settings
+            .extend(row.map(|row| ("thinking", row, raw(effort))));
+    }
+    let format = body
+        .take::<Object>("output_config.format")?
+        .or(body.take("output_format")?);
+    format.map_or(Ok(()), |format| prompt.set_format(format.with("name", "answer")))
+}
+
+/// Reads a message as the items that its blocks stand for, in their order.
+fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
+    let role = Role::read(&mut message)?;
+    let blocks = match message.take::<Raw>("content")? {
+        Some(text) if text.get().starts_with('"') => vec![object! { "type" => "text", "text" => text }],
+        content => object! { "content" => content }.need("content")?,
+    };
+    let mut parts = Vec::new();
+    for mut block in blocks {
+        let item = match block.text("type").as_str() {
+            "tool_use" => Item::Call(ToolUse {
+                id: block.need("id")?,
+                name: block.need("name")?,
+                arguments: block.need::<Raw>("input")?.get().to_owned(),
+                is_custom: false,
+            }),
+            "tool_result" => {
+                if !block.read::<bool>("is_error") {
+                    block.remove("is_error");
+                }
+                Item::Result(
+                    block.need("tool_use_id")?,
+                    prompt.content(block.remove("content"), read_part)?,
+                )
+            }
+            "thinking" | "redacted_thinking" => {
+                prompt.ignored.insert("thinking".to_owned());
+                continue;
+            }
+            _ => {
+                parts.extend(prompt.content(Some(raw(&[block])), read_part)?);
+                continue;
+            }
+        };
+        prompt.ignore_rest(&block);
+        if !parts.is_empty() {
+            prompt.message(role, std::mem::take(&mut parts));
+        }
+        prompt.items.push(item);
+    }
+    if !parts.is_empty() {
+        prompt.message(role, parts);
+    }
+    prompt.ignore_rest(&message);
+    Ok(())
+}
+
+fn read_part(kind: &str, part: &mut Object) -> Read<Option<Part>> {
+    if kind == "text" {
+        return Ok(Some(Part::Text(part.need("text")?)));
+    }
+    let mut source = part.object("source");
+    part.remove("source");
+    let url = match source.text("type").as_str() {
+        "base64" => format!(
+            "data:{};base64,{}",
+            source.need::<String>("media_type")?,
+            source.need::<String>("data")?
+        ),
+        "url" => source.need("url")?,
+        "text" => return Ok(Some(Part::Text(source.need("data")?))),
+        _ => return Ok(None),
+    };
+    Ok(match kind {
+        "image" => Some(Part::Image(url, None)),
+        "document" => Some(Part::File(url, part.take("title")?)),
+        _ => None,
+    })
+}
+
+fn refused<T>(name: &str) -> Read<T> {
+    Err(no_equivalent(name, ModelApi::Messages))
+}
+
+/// Returns the system prompt and the messages. Roles alternate here, and instructions have one place, wherever they stood.
+fn conversation(prompt: &mut Prompt) -> Read<(Option<String>, Vec<Object>)> {
+    let mut systems = Vec::new();
+    let mut turns: Vec<(Role, Vec<Object>)> = Vec::new();
+    let mut has_detail = false;
+    let mut blocks = |parts: &[Part]| -> Vec<Object> {
+        has_detail |= parts
+            .iter()
+            .any(|part| matches!(part, Part::Image(_, Some(detail)) if detail != "auto"));
+        parts.iter().filter_map(write_part).collect()
+    };
+    for item in &prompt.items {
+        let (role, content) = match item {
+            Item::Message(Role::System, parts) => {
+                systems.push(text_of(parts, "\n"));
+                continue;
+            }
+            Item::Message(role, parts) => (*role, blocks(parts)),
+            Item::Call(call) if call.is_custom => return refused("a custom tool"),
+            Item::Call(call) => {
+                let block = object! { "type" => "tool_use", "id" => call_id(&call.id), "name" => call.name, "input" => ToolUse::input_of(&call.arguments) };
+                (Role::Assistant, vec![block])
+            }
+            Item::Result(id, parts) => {
+                let content = match parts.as_slice() {
+                    [Part::Text(text)] => raw(text),
+                    _ => raw(&blocks(parts)),
+                };
+                (
+                    Role::User,
+                    vec![
+                        object! { "type" => "tool_result", "tool_use_id" => call_id(id), "content" => content },
+                    ],
+                )
+            }
+        };
+        match turns.last_mut() {
+            Some((last, earlier)) if *last == role => earlier.extend(content),
+            _ if content.is_empty() => {}
+            _ => turns.push((role, content)),
+        }
+    }
+    prompt.ignored.extend(has_detail.then(|| "detail".to_owned()));
+    let mut system = Some(systems.join("\n\n")).filter(|system| !system.is_empty());
+    // A request needs a message.
+    if let Some(text) = system.take_if(|_| turns.is_empty()) {
+        turns.push((Role::User, vec![object! { "type" => "text", "text" => text }]));
+    }
+    let messages: Vec<_> = turns
+        .iter()
+        .map(|(role, content)| object! { "role" => role.name(), "content" => content })
+        .collect();
+    Ok((system, messages))
+}
+
+pub(super) fn write(prompt: &mut Prompt) -> Read<Object> {
+    let (system, messages) = conversation(prompt)?;
+    if prompt.tools.iter().any(|tool| tool.is_custom) {
+        return refused("a custom tool");
+    }
+    let tools = prompt.tools.iter().map(|tool| {
+        let schema = tool.schema.clone().unwrap_or_else(|| raw(&object! { "type" => "object" }));
+        let strict = tool.strict.filter(|strict| *strict);
+        object! { "name" => tool.name, "description" => tool.description, "input_schema" => schema, "strict" => strict }.without_nulls()
+    });
+    let tools = Some(tools.collect::<Vec<_>>()).filter(|tools| !tools.is_empty());
+    let choice = prompt
+        .choice
+        .as_ref()
+        .filter(|_| tools.is_some())
+        .map(|choice| match choice {
+            Choice::Mode(mode) => object! { "type" => if mode == "required" { "any" } else { mode } },
+            Choice::Named(name) => object! { "type" => "tool", "name" => name },
+        });
+    let mut body =
+        object! { "system" => system, "messages" => messages, "tools" => tools, "tool_choice" => choice }
+            .without_nulls();
+    if let Some(format) = &prompt.format {
+        let Some(schema) = format.get("schema") else {
+            return refused("json_object");
+        };
+        body.set_at(
+            "output_config.format",
+            &object! { "type" => "json_schema", "schema" => closed(schema, 0) },
+        );
+        prompt
+            .ignored
+            .extend(format.get("description").map(|_| "description".to_owned()));
+    }
+    Ok(body)
+}
+
+/// Returns an id with the characters that this API accepts.
+fn call_id(id: &str) -> String {
+    id.replace(
+        |letter: char| !letter.is_ascii_alphanumeric() && letter != '-',
+        "_",
+    )
+}
+
+/// Blank text is left out, because this API rejects it.
+fn write_part(part: &Part) -> Option<Object> {
+    let source = |url: &str| match inline(url) {
+        Some((kind, data)) => object! { "type" => "base64", "media_type" => kind, "data" => data },
+        None => object! { "type" => "url", "url" => url },
+    };
+    Some(match part {
+        Part::Text(text) if text.trim().is_empty() => return None,
+        Part::Text(text) => object! { "type" => "text", "text" => text },
+        Part::Image(url, _) => object! { "type" => "image", "source" => source(url) },
+        Part::File(url, name) => {
+            object! { "type" => "document", "source" => source(url), "title" => name }.without_nulls()
+        }
+    })
+}
+
+/// Returns a schema whose objects forbid further properties, as this API requires. Whatever fits it also fits the original.
+fn closed(schema: &RawValue, depth: usize) -> Raw {
+    let Some(mut object) = serde_json::from_str::<Object>(schema.get())
+        .ok()
+        .filter(|_| depth < SCHEMA_DEPTH_MAX)
+    else {
+        return schema.to_owned();
+    };
+    object.change(|name, value| match name {
+        "items" => Some(closed(value, depth + 1)),
+        "anyOf" | "oneOf" | "prefixItems" => {
+            let all: Vec<Raw> = serde_json::from_str(value.get()).ok()?;
+            Some(raw(&all
+                .iter()
+                .map(|one| closed(one, depth + 1))
+                .collect::<Vec<_>>()))
+        }
+        "properties" | "$defs" | "definitions" => {
+            let mut all: Object = serde_json::from_str(value.get()).ok()?;
+            all.change(|_, one| Some(closed(one, depth + 1)));
+            Some(raw(&all))
+        }
+        _ => None,
+    });
+    if object.get("properties").is_some() && object.get("additionalProperties").is_none() {
+        object.set("additionalProperties", &false);
+    }
+    raw(&object)
+}

@@ -1,0 +1,173 @@
+//! Requests of Responses.
+
+use std::collections::BTreeSet;
+
+use super::{Choice, Item, Part, Prompt, Role, ToolUse, inline, is_text, text_of};
+use crate::json::{Object, Read, object, raw, typed};
+
+pub(super) fn read(prompt: &mut Prompt, body: &mut Object) -> Read<()> {
+    if let Some(text) = body
+        .take::<String>("instructions")?
+        .filter(|text| !text.is_empty())
+    {
+        prompt.message(Role::System, vec![Part::Text(text)]);
+    }
+    if body
+        .get("input")
+        .is_some_and(|input| input.get().starts_with('"'))
+    {
+        prompt.message(Role::User, vec![Part::Text(body.need("input")?)]);
+    }
+    for item in body.take::<Vec<Object>>("input")?.unwrap_or_default() {
+        read_item(prompt, item)?;
+    }
+    for tool in body.take::<Vec<Object>>("tools")?.unwrap_or_default() {
+        match tool.text("type").as_str() {
+            "function" => prompt.tool(tool, "parameters", false)?,
+            "custom" => prompt.tool(tool, "format", true)?,
+            kind => prompt.foreign.push(format!("tools: {kind}")),
+        }
+    }
+    match body.remove("tool_choice") {
+        Some(mode) if mode.get().starts_with('"') => {
+            prompt.choice = Some(Choice::Mode(typed("tool_choice", mode.get())?));
+        }
+        Some(named) => {
+            let mut named = Object::of(named.get());
+            match named.text("type").as_str() {
+                "function" | "custom" => prompt.choice = Some(Choice::Named(named.need("name")?)),
+                kind => prompt.foreign.push(format!("tool_choice: {kind}")),
+            }
+        }
+        None => {}
+    }
+    body.take("text.format")?
+        .map_or(Ok(()), |format| prompt.set_format(format))
+}
+
+fn read_item(prompt: &mut Prompt, mut item: Object) -> Read<()> {
+    match item.text("type").as_str() {
+        "" | "message" => {
+            let parts = prompt.content(item.remove("content"), read_part)?;
+            prompt.message(Role::read(&mut item)?, parts);
+        }
+        kind @ ("function_call" | "custom_tool_call") => {
+            let is_custom = kind == "custom_tool_call";
+            prompt.items.push(Item::Call(ToolUse {
+                id: item.need("call_id")?,
+                name: item.need("name")?,
+                arguments: item.need(if is_custom { "input" } else { "arguments" })?,
+                is_custom,
+            }));
+        }
+        "function_call_output" | "custom_tool_call_output" => {
+            let parts = prompt.content(item.remove("output"), read_part)?;
+            prompt.items.push(Item::Result(item.need("call_id")?, parts));
+        }
+        "reasoning" => item = object! { "reasoning" => true },
+        kind => prompt.foreign.push(kind.to_owned()),
+    }
+    prompt.ignore_rest(&item);
+    Ok(())
+}
+
+fn read_part(kind: &str, part: &mut Object) -> Read<Option<Part>> {
+    Ok(match kind {
+        "input_text" | "output_text" | "text" => Some(Part::Text(part.need("text")?)),
+        "refusal" => Some(Part::Text(part.need("refusal")?)),
+        "input_image" => {
+            let detail = part.take("detail")?;
+            part.take("image_url")?.map(|url| Part::Image(url, detail))
+        }
+        "input_file" => {
+            let name = part.take("filename")?;
+            part.take("file_data")?
+                .or(part.take("file_url")?)
+                .map(|url| Part::File(url, name))
+        }
+        _ => None,
+    })
+}
+
+pub(super) fn write(prompt: &Prompt) -> Object {
+    let (system, items) = prompt.opening();
+    let list = |parts: &[Part]| raw(&parts.iter().map(write_part).collect::<Vec<_>>());
+    let mut custom_calls = BTreeSet::new();
+    let input = items.iter().filter_map(|item| {
+        Some(match item {
+            Item::Message(Role::Assistant, parts) => {
+                let text = Some(text_of(parts, "\n")).filter(|text| !text.is_empty())?;
+                object! { "type" => "message", "role" => "assistant", "content" => text }
+            }
+            Item::Message(role, parts) => {
+                object! { "type" => "message", "role" => role.name(), "content" => list(parts) }
+            }
+            Item::Call(call) => {
+                custom_calls.extend(call.is_custom.then_some(&call.id));
+                call.in_responses()
+            }
+            Item::Result(id, parts) => {
+                let kind = if custom_calls.contains(id) {
+                    "custom_tool_call_output"
+                } else {
+                    "function_call_output"
+                };
+                let output = if is_text(parts) {
+                    raw(&text_of(parts, "\n"))
+                } else {
+                    list(parts)
+                };
+                object! { "type" => kind, "call_id" => id, "output" => output }
+            }
+        })
+    });
+    let mut input: Vec<Object> = input.collect();
+    let mut instructions = Some(system).filter(|system| !system.is_empty());
+    // The input cannot be empty, and JSON mode looks for the word "JSON" only there.
+    let is_json_mode = prompt
+        .format
+        .as_ref()
+        .is_some_and(|format| format.get("schema").is_none());
+    if let Some(text) = instructions.take_if(|_| input.is_empty() || is_json_mode) {
+        input.insert(
+            0,
+            object! { "type" => "message", "role" => "system", "content" => text },
+        );
+    }
+    let tools = prompt.tools.iter().map(|tool| {
+        let kind = if tool.is_custom { "custom" } else { "function" };
+        let head = object! { "type" => kind, "name" => tool.name, "description" => tool.description };
+        if tool.is_custom {
+            return head.with("format", &tool.schema).without_nulls();
+        }
+        // Without `strict: false`, this API makes every argument required.
+        head.without_nulls()
+            .with("parameters", &tool.schema)
+            .with("strict", &tool.strict.unwrap_or(false))
+    });
+    let tools = Some(tools.collect::<Vec<_>>()).filter(|tools| !tools.is_empty());
+    let choice = prompt.choice.as_ref().filter(|_| tools.is_some()).map(|choice| match choice {
+        Choice::Mode(mode) => raw(mode),
+        Choice::Named(name) => raw(&object! { "type" => if prompt.is_custom(name) { "custom" } else { "function" }, "name" => name }),
+    });
+    let text = prompt.format.clone().map(|mut format| {
+        if format.get("schema").is_some() && format.get("strict").is_none() {
+            format.set("strict", &false);
+        }
+        object! { "format" => format }
+    });
+    object! { "instructions" => instructions, "input" => input, "tools" => tools, "tool_choice" => choice, "text" => text }.without_nulls()
+}
+
+fn write_part(part: &Part) -> Object {
+    match part {
+        Part::Text(text) => object! { "type" => "input_text", "text" => text },
+        Part::Image(url, detail) => {
+            object! { "type" => "input_image", "image_url" => url, "detail" => detail.as_deref().unwrap_or("auto") }
+        }
+        Part::File(url, _) if inline(url).is_none() => object! { "type" => "input_file", "file_url" => url },
+        Part::File(url, name) => {
+            object! { "type" => "input_file", "file_data" => url, "filename" => name.as_deref().unwrap_or("document") }
+        }
+    }
+}

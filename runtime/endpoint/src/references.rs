@@ -1,0 +1,187 @@
+//! The names by which a request refers to earlier responses, and the reasoning that goes back to a provider with them.
+//!
+//! A name is the hash of an id. A step records the names of its response, and a tenant finds only those of its own jobs.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::model::{ModelApi, ModelReply, RawRequest};
+use anthill_contracts::ports::tool::canonical_json;
+use serde_json::Value;
+
+use crate::json::{Object, Raw};
+
+/// A reference from one item of a request to an item of an earlier response.
+pub struct Reference {
+    /// That item's id.
+    pub id: String,
+    /// Whether the request makes sense without it, as it does without reasoning.
+    pub is_optional: bool,
+}
+
+/// Returns the name of a response or an item.
+pub fn name_of(id: &str) -> Digest {
+    Digest::of_parts([b"response".as_slice(), id.as_bytes()])
+}
+
+/// Returns the name of a tool call. Some servers number their calls from 0, so it covers the arguments too.
+pub fn name_of_call(id: &str, tool: &str, arguments: &Value) -> Digest {
+    Digest::of_parts([
+        b"call".as_slice(),
+        id.as_bytes(),
+        tool.as_bytes(),
+        canonical_json(arguments).as_bytes(),
+    ])
+}
+
+/// Returns a call's arguments as a value: an object, or else the text itself.
+pub fn arguments_of(text: &str) -> Value {
+    let object = serde_json::from_str(text).ok().filter(Value::is_object);
+    object.unwrap_or_else(|| text.into())
+}
+
+/// Returns the names under which a reply is recorded.
+pub fn names_of(api: ModelApi, reply: &ModelReply) -> Vec<Digest> {
+    let call = reply.tool_calls.first().filter(|_| reply.state.is_some());
+    let mut names: Vec<_> = call
+        .iter()
+        .map(|call| name_of_call(&call.call, &call.tool, &call.args))
+        .collect();
+    if let Some(raw) = reply
+        .raw
+        .as_ref()
+        .filter(|raw| api == ModelApi::Responses && raw.refusal.is_none())
+    {
+        let response = Object::of(&raw.body);
+        let ids = response
+            .list("output")
+            .into_iter()
+            .chain([response])
+            .map(|holder| holder.text("id"));
+        names.extend(ids.filter(|id| !id.is_empty()).map(|id| name_of(&id)));
+    }
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// Returns the id of the response that a request continues.
+pub fn previous_response(request: &RawRequest) -> Option<String> {
+    let fields = (request.api == ModelApi::Responses).then(|| Object::of(&request.fields))?;
+    fields
+        .read::<Option<String>>("previous_response_id")
+        .filter(|id| !id.is_empty())
+}
+
+/// Returns the items of a recorded response, each with its id.
+pub fn output_items(reply: &ModelReply) -> Vec<(String, String)> {
+    let response = Object::of(reply.raw.as_ref().map_or("", |raw| &raw.body));
+    let items = response.read::<Vec<Raw>>("output").into_iter();
+    items
+        .map(|item| (Object::of(item.get()).text("id"), item.get().to_owned()))
+        .collect()
+}
+
+/// Returns the reference that an item of a Responses request is, if it has no content of its own.
+pub fn reference_in(item: &str) -> Option<Reference> {
+    let item = Object::of(item);
+    let id = item.read::<Option<String>>("id")?;
+    let is_optional = match item.text("type").as_str() {
+        "item_reference" => false,
+        "" if item.get("role").is_none() => false,
+        "reasoning" if item.text("encrypted_content").is_empty() && item.list("content").is_empty() => true,
+        _ => return None,
+    };
+    Some(Reference { id, is_optional })
+}
+
+/// Returns the name of the first tool call in an item.
+fn call_in(api: ModelApi, item: &Object) -> Option<Digest> {
+    let (id, call) = match api {
+        ModelApi::Chat => {
+            let call = item.list("tool_calls").into_iter().next()?;
+            (
+                call.text("id"),
+                call.object("function").overlaid(&call.object("custom")),
+            )
+        }
+        ModelApi::Responses => (item.get("name").map(|_| item.text("call_id"))?, item.clone()),
+        _ => {
+            let blocks = (item.text("role") == "assistant").then(|| item.list("content"))?;
+            let call = blocks
+                .into_iter()
+                .find(|block| block.text("type") == "tool_use")?;
+            return Some(name_of_call(
+                &call.text("id"),
+                &call.text("name"),
+                &call.read("input"),
+            ));
+        }
+    };
+    let text = call.text("arguments") + &call.text("input");
+    Some(name_of_call(&id, &call.text("name"), &arguments_of(&text)))
+}
+
+fn has_reasoning(item: &Object) -> bool {
+    let is_signed = |block: &Object| ["thinking", "redacted_thinking"].contains(&block.text("type").as_str());
+    item.text("type") == "reasoning"
+        || item.text("role") == "assistant" && item.list("content").iter().any(is_signed)
+}
+
+/// Returns the names of the turns whose reasoning may be on record, newest first. A client that returns reasoning itself needs none.
+pub fn turns_with_calls(request: &RawRequest) -> Vec<Digest> {
+    let items: Vec<Object> = request
+        .conversation()
+        .iter()
+        .map(|item| Object::of(item))
+        .collect();
+    if !request.api.generates() || items.iter().any(has_reasoning) {
+        return Vec::new();
+    }
+    items
+        .iter()
+        .rev()
+        .filter_map(|item| call_in(request.api, item))
+        .collect()
+}
+
+/// Puts recorded reasoning back into the items that a provider is sent. Returns whether there was any.
+pub(crate) fn restore(api: ModelApi, items: &mut Vec<Object>, mut states: BTreeMap<Digest, &Value>) -> bool {
+    let count = states.len();
+    let mut place = items.len();
+    while place > 0 {
+        place -= 1;
+        // Each is used once, or a small request could repeat a large state without limit.
+        let Some(state) = call_in(api, &items[place]).and_then(|name| states.remove(&name)) else {
+            continue;
+        };
+        let blocks = |kinds: &[&str]| -> Vec<Object> {
+            let all = state.as_array().into_iter().flatten();
+            let own = all.filter(|block| kinds.iter().any(|kind| block["type"] == *kind));
+            own.map(|block| Object::of(&block.to_string())).collect()
+        };
+        let item = &mut items[place];
+        match api {
+            ModelApi::Chat => {
+                let filled = |own: &Object, kept: &Value| Object::of(&kept.to_string()).overlaid(own);
+                let calls = item.list("tool_calls");
+                let calls = calls
+                    .iter()
+                    .enumerate()
+                    .map(|(index, call)| filled(call, &state["calls"][index]));
+                *item = filled(item, &state["message"]).with("tool_calls", &calls.collect::<Vec<_>>());
+            }
+            ModelApi::Responses => {
+                while place > 0 && items[place - 1].text("role") == "assistant" {
+                    place -= 1;
+                }
+                items.splice(place..place, blocks(&["reasoning"]));
+            }
+            _ => item.set(
+                "content",
+                &[blocks(&["thinking", "redacted_thinking"]), item.list("content")].concat(),
+            ),
+        }
+    }
+    states.len() < count
+}

@@ -1,0 +1,195 @@
+//! What a request may cost: its size, and the features that change its price or reach outside the model.
+
+use anthill_contracts::ports::model::{ModelApi, RawRequest, Resolved};
+use anthill_contracts::ports::tool::json_bytes;
+
+use crate::json::{Object, Raw, is_empty};
+
+/// Fields that raise the price, run something at the provider, choose another model, or lift the output limit. Those from
+/// `plugins` on belong to gateways and self-hosted servers.
+const GUARDED_FIELDS: [&str; 24] = [
+    "audio",
+    "background",
+    "container",
+    "conversation",
+    "fallbacks",
+    "inference_geo",
+    "mcp_servers",
+    "modalities",
+    "n",
+    "prompt",
+    "service_tier",
+    "speed",
+    "web_search_options",
+    "plugins",
+    "api_base",
+    "base_url",
+    "best_of",
+    "extra_body",
+    "max_new_tokens",
+    "models",
+    "n_cmpl",
+    "n_predict",
+    "preset",
+    "search_parameters",
+];
+
+/// Features that no operator can allow: they name objects that other tenants may have stored, or end after the response.
+pub const NEVER_ALLOWED: [&str; 3] = ["background", "container", "conversation"];
+
+/// The types of tools that the client runs, without the date that Anthropic appends.
+const CLIENT_TOOLS: [&str; 9] = [
+    "apply_patch",
+    "bash",
+    "computer",
+    "computer_use_preview",
+    "custom",
+    "function",
+    "local_shell",
+    "memory",
+    "text_editor",
+];
+
+/// How deep parts lie within parts: a message, a tool's result, a document, and its content.
+const DEPTH_MAX: usize = 4;
+
+/// Whether a field has the value that the APIs assume without it.
+pub(crate) fn is_default(name: &str, json: &str) -> bool {
+    let value: serde_json::Value = serde_json::from_str(json).unwrap_or_default();
+    match name {
+        "n" | "top_p" => value.as_f64() == Some(1.0),
+        "frequency_penalty" | "presence_penalty" | "top_logprobs" => value.as_f64() == Some(0.0),
+        "background" | "logprobs" => value == false,
+        "parallel_tool_calls" => value == true,
+        "service_tier" => value == "auto" || value == "default" || value == "standard_only",
+        "speed" => value == "standard",
+        "inference_geo" => value == "global",
+        "truncation" => value == "disabled",
+        "modalities" => value == serde_json::json!(["text"]),
+        "include" => value == serde_json::json!(["reasoning.encrypted_content"]),
+        _ => false,
+    }
+}
+
+/// Measures a request whose references have been filled in, and lists the features that an operator has to allow.
+pub fn survey(request: &mut RawRequest) {
+    let mut found = Resolved::default();
+    let fields = Object::of(&request.fields);
+    for (name, value) in fields.fields() {
+        if GUARDED_FIELDS.contains(&name)
+            && !is_default(name, value.get())
+            && (!is_empty(value) || name == "web_search_options")
+        {
+            found.guarded.insert(name.to_owned());
+        }
+    }
+    if fields.object("reasoning").text("mode") == "pro" {
+        found.guarded.insert("reasoning.mode".to_owned());
+    }
+    tools(&fields, &mut found, 0);
+    let mut hidden_bytes = 0;
+    if request.api != ModelApi::Embeddings {
+        for item in request.conversation() {
+            hidden_bytes += part(&Object::of(item), &mut found, 0);
+        }
+    }
+    let states = request
+        .resolved
+        .states
+        .values()
+        .map(|state| json_bytes(&state.value));
+    let bytes: usize = request.conversation().iter().map(String::len).chain(states).sum();
+    let resolved = &mut request.resolved;
+    resolved.text_bytes = (bytes + request.fields.len()).saturating_sub(hidden_bytes);
+    resolved.file_bytes = found.file_bytes;
+    resolved.images = found.images;
+    resolved.guarded = found.guarded;
+}
+
+/// Notes the hosted tools in a request, an item or a namespace. A type that is not known counts as hosted.
+fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
+    for tool in holder.read::<Vec<Raw>>("tools") {
+        let tool = Object::of(tool.get());
+        let kind = tool.text("type");
+        let name = kind.trim_end_matches(|letter: char| letter.is_ascii_digit() || letter == '_');
+        let runs_at_client = match name {
+            "namespace" if depth < DEPTH_MAX => {
+                tools(&tool, found, depth + 1);
+                true
+            }
+            "shell" => ["", "local"].contains(&tool.object("environment").text("type").as_str()),
+            "tool_search" => tool.text("execution") == "client",
+            _ => name.is_empty() || CLIENT_TOOLS.contains(&name),
+        };
+        if !runs_at_client {
+            found.guarded.insert(name.to_owned());
+        }
+        if !tool.text("container").is_empty() || tool.object("environment").get("container_id").is_some() {
+            found.guarded.insert("container".to_owned());
+        }
+    }
+}
+
+/// Notes the images and files in an item or a part, and returns the bytes that they take.
+fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
+    let kind = part.text("type");
+    let source = match kind.as_str() {
+        "file" => part.object("file"),
+        "image" | "document" => part.object("source"),
+        _ => part.clone(),
+    };
+    tools(part, found, 0);
+    if source.get("file_id").is_some() {
+        found.guarded.insert("file_id".to_owned());
+    }
+    let is_image = ["image", "image_url", "input_image", "computer_screenshot"].contains(&kind.as_str());
+    if is_image || ["file", "input_file", "document"].contains(&kind.as_str()) {
+        let urls = [
+            source.text("image_url"),
+            source.object("image_url").text("url"),
+            source.text("file_url"),
+            source.text("url"),
+        ];
+        let data = source.text("file_data");
+        let is_remote = |url: &String| !url.is_empty() && !url.starts_with("data:");
+        if urls.iter().any(is_remote) || data.contains("://") {
+            found
+                .guarded
+                .insert(if is_image { "image_url" } else { "file_url" }.to_owned());
+        }
+        let encoded = source.get("data").filter(|_| source.text("type") == "base64");
+        let bytes = urls.iter().map(String::len).sum::<usize>()
+            + data.len()
+            + encoded.map_or(0, |data| data.get().len());
+        found.images += usize::from(is_image);
+        found.file_bytes += if is_image { 0 } else { bytes };
+        return bytes + inner_parts(&source, found, depth);
+    }
+    if ["input_audio", "audio_url", "video_url", "input_video"].contains(&kind.as_str()) {
+        found.guarded.insert(kind);
+    }
+    inner_parts(part, found, depth)
+}
+
+fn inner_parts(holder: &Object, found: &mut Resolved, depth: usize) -> usize {
+    let values = ["content", "output"]
+        .into_iter()
+        .filter_map(|name| holder.get(name));
+    let mut bytes = 0;
+    for value in values.filter(|_| depth < DEPTH_MAX) {
+        let parts: Vec<Raw> = match value.get().as_bytes()[0] {
+            b'[' => serde_json::from_str(value.get()).unwrap_or_default(),
+            b'{' => vec![value.to_owned()],
+            _ => Vec::new(),
+        };
+        for inner in parts {
+            bytes += part(&Object::of(inner.get()), found, depth + 1);
+        }
+    }
+    bytes
+}
+
+/// Whether a field is one that an operator has to allow.
+pub(crate) fn is_guarded(name: &str) -> bool {
+    GUARDED_FIELDS.contains(&name) || name == "reasoning.mode"
+}

@@ -1,0 +1,108 @@
+//! The body that a provider is sent for a client's request.
+
+use std::collections::BTreeMap;
+
+use anthill_contracts::digest::Digest;
+use anthill_contracts::ports::model::{ModelApi, RawRequest};
+use serde_json::Value;
+
+use crate::json::{Object, Read};
+use crate::prompt::Prompt;
+use crate::request::{add_instructions, body, conversation_field};
+use crate::{references, survey};
+
+/// Fields of the protocols that are passed through but not translated, and that do not change the price.
+const KNOWN_FIELDS: [&str; 12] = [
+    "dimensions",
+    "encoding_format",
+    "include",
+    "input",
+    "logit_bias",
+    "logprobs",
+    "max_tool_calls",
+    "prediction",
+    "reasoning.context",
+    "seed",
+    "top_logprobs",
+    "truncation",
+];
+
+/// A request in a provider's protocol, without its model, its output limit and `stream`.
+pub struct Upstream {
+    /// The body.
+    pub body: Object,
+    /// The client's hints that it lacks.
+    pub ignored: Vec<String>,
+    /// Whether recorded reasoning was put back into it.
+    pub has_states: bool,
+}
+
+impl Upstream {
+    /// Passes a request through if `api` is its own protocol, and else translates it. `states` is the provider's earlier reasoning.
+    pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> Read<Self> {
+        let mut body = body(request)?;
+        let mut ignored = Vec::new();
+        if api != request.api {
+            let mut prompt = Prompt::read(request.api, body)?;
+            body = prompt.write(api)?;
+            ignored.extend(prompt.ignored);
+        }
+        let mut has_states = false;
+        if !states.is_empty() {
+            let mut items = body.list(conversation_field(api));
+            has_states = references::restore(api, &mut items, states);
+            if has_states {
+                body.set(conversation_field(api), &items);
+            }
+        }
+        Ok(Self {
+            body,
+            ignored,
+            has_states,
+        })
+    }
+}
+
+/// Returns a request with its response's schema moved into the system prompt, if it has a schema.
+pub fn with_schema_in_prompt(request: &RawRequest) -> Option<RawRequest> {
+    let mut fields = Object::of(&request.fields);
+    let paths = ["response_format", "text.format", "output_config.format"];
+    let format = Object::of(paths.into_iter().find_map(|path| fields.remove(path))?.get());
+    let format = format.object("json_schema").overlaid(&format);
+    let schema = format.get("schema")?;
+    let mut request = RawRequest {
+        fields: fields.to_string(),
+        ..request.clone()
+    };
+    add_instructions(
+        &mut request,
+        &format!("Your answer must be JSON that fits this schema:\n{schema}"),
+    );
+    Some(request)
+}
+
+/// Returns the first top-level field of a request that anthill does not know.
+pub fn unknown_field(request: &RawRequest) -> Option<String> {
+    let name = conversation_field(request.api);
+    let mut fields = Object::of(&request.fields).with(name, &[(); 0]);
+    for known in ["previous_response_id", "tools", "tool_choice"] {
+        fields.remove(known);
+    }
+    let foreign = match request.api {
+        ModelApi::Embeddings => fields.fields().map(|(name, _)| name.to_owned()).collect(),
+        api => Prompt::read(api, fields).ok()?.foreign,
+    };
+    let is_known = |name: &str| KNOWN_FIELDS.contains(&name) || survey::is_guarded(name);
+    foreign.into_iter().find(|name| !is_known(name))
+}
+
+/// Returns the names of a request's tools that take free text.
+pub fn custom_tools(request: &RawRequest) -> Vec<String> {
+    let tools = Object::of(&request.fields).list("tools");
+    let custom = tools
+        .iter()
+        .filter(|tool| request.api != ModelApi::Messages && tool.text("type") == "custom");
+    custom
+        .map(|tool| tool.text("name") + &tool.object("custom").text("name"))
+        .collect()
+}

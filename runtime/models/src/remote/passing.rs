@@ -1,0 +1,236 @@
+//! The request of a client of the model endpoint, as one provider is sent it: what is refused, and the few fields that are added.
+
+use std::borrow::Cow;
+
+use anthill_contracts::codes;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::ports::model::{Effort, ModelApi, ModelReply, ModelRequest, RawRequest};
+use anthill_endpoint::json::Object;
+use anthill_endpoint::survey::NEVER_ALLOWED;
+use anthill_endpoint::upstream::{Upstream, unknown_field, with_schema_in_prompt};
+use serde_json::{Value, json};
+
+use super::dialect::{self, Dialect};
+use super::state;
+use super::target::{Outgoing, Target, api_of};
+use crate::config::{ProviderConfig, ProviderKind};
+
+/// The lowest output limit that Responses accepts.
+const RESPONSES_LIMIT_MIN: u32 = 16;
+
+/// The feature that lets a provider store requests and responses.
+const STORE: &str = "store";
+
+/// Returns the reply to a request that is not sent.
+pub(super) fn invalid(message: &str) -> ModelReply {
+    anthill_endpoint::refused(
+        &UserError::new(&codes::REQUEST_INVALID, message),
+        400,
+        &Object::default(),
+    )
+}
+
+/// Returns why a provider may not be sent a request.
+pub(super) fn objection((name, config): (&str, &ProviderConfig), raw: &RawRequest) -> Option<String> {
+    for feature in &raw.resolved.guarded {
+        if NEVER_ALLOWED.contains(&feature.as_str()) {
+            return Some(format!(
+                "`{feature}` is not supported, because it keeps state at the provider: remove it"
+            ));
+        }
+        if !config.allow.contains_key(feature) {
+            return Some(format!(
+                "`{feature:.100}` may change the price or reach outside the model: remove it, or have an operator list it under \
+                 `[models.providers.{name}.allow]`"
+            ));
+        }
+    }
+    if raw.api == ModelApi::Embeddings && config.kind == ProviderKind::Anthropic {
+        return Some(format!(
+            "the provider `{name}` has no embeddings: use another model"
+        ));
+    }
+    let unknown = config.refuse_unknown_fields.then(|| unknown_field(raw))??;
+    Some(format!(
+        "unknown field `{unknown:.100}`: remove it, because the provider `{name}` has `refuse_unknown_fields`"
+    ))
+}
+
+/// Returns what the features that a request uses cost beside its tokens, in millionths of a dollar.
+pub(super) fn surcharge(config: &ProviderConfig, request: &ModelRequest) -> u64 {
+    let features = request.raw.iter().flat_map(|raw| &raw.resolved.guarded);
+    features
+        .filter_map(|feature| config.allow.get(feature))
+        .fold(0, |sum, usd| sum.saturating_add(usd.0))
+}
+
+impl Target<'_> {
+    /// Whether it is `OpenAI` itself, which speaks both of its protocols.
+    fn speaks_both(self) -> bool {
+        let dialect = self.first_dialect();
+        let is_openai =
+            dialect.uses_responses || self.name == "openai" && self.config.kind == ProviderKind::Responses;
+        self.config.kind != ProviderKind::Anthropic
+            && (is_openai || dialect.renames_limit && self.config.kind == ProviderKind::Responses)
+    }
+
+    /// Builds a client's request in this dialect. The error says what the provider's protocol cannot express.
+    pub(super) fn passing(
+        self,
+        request: &ModelRequest,
+        raw: &RawRequest,
+        dialect: &Dialect,
+    ) -> Result<Outgoing, String> {
+        let kind = match raw.api {
+            ModelApi::Chat if self.speaks_both() && !dialect.lacks_chat => ProviderKind::Openai,
+            _ => self.kind(dialect),
+        };
+        let api = if raw.api.generates() {
+            api_of(kind)
+        } else {
+            raw.api
+        };
+        let moved = (!self.config.structured_output)
+            .then(|| with_schema_in_prompt(raw))
+            .flatten();
+        let raw = moved.map_or(Cow::Borrowed(raw), Cow::Owned);
+        let keeps_states = !dialect.drops(dialect::THOUGHTS) && !dialect.drops(dialect::STALE_THOUGHTS);
+        let states = raw.resolved.states.iter().filter(|_| keeps_states);
+        let states = states.filter_map(|(name, kept)| Some((*name, state::of(self.name, Some(kept))?)));
+        let client = Upstream::new(&raw, api, states.collect())?;
+        let mut limit = dialect.limit(request);
+        if api == ModelApi::Responses && raw.api != api {
+            limit = limit.max(RESPONSES_LIMIT_MIN);
+        }
+        let mut body = json!({ "model": request.model.name() });
+        let mut optional = Vec::new();
+        if api.generates() {
+            self.add_fields(&mut body, (request, &raw), (kind, limit), (&client.body, dialect));
+            optional.extend(body.get("cache_control").map(|_| dialect::CACHE));
+            optional.extend(
+                client
+                    .has_states
+                    .then_some([dialect::THOUGHTS, dialect::STALE_THOUGHTS])
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        // What the client has set is never dropped: it gets the provider's error instead.
+        for (_, pointer) in dialect::settings(kind) {
+            if client.body.has(&pointer[1..].replace('/', ".")) {
+                dialect::remove(&mut body, pointer);
+            }
+        }
+        let dropped = dialect.prune(kind, &mut body, &mut optional);
+        let mut outgoing = Outgoing {
+            optional,
+            dropped,
+            ..self.addressed((kind, api), body, limit)
+        };
+        if let Some(betas) = raw
+            .betas
+            .parse()
+            .ok()
+            .filter(|_| !raw.betas.is_empty() && kind == ProviderKind::Anthropic)
+        {
+            outgoing.headers.append("anthropic-beta", betas);
+        }
+        outgoing.client = Some(client);
+        Ok(outgoing)
+    }
+
+    /// Adds the limit, the way of delivery, the role's settings and the configured fields.
+    fn add_fields(
+        self,
+        body: &mut Value,
+        (request, raw): (&ModelRequest, &RawRequest),
+        (kind, limit): (ProviderKind, u32),
+        (client, dialect): (&Object, &Dialect),
+    ) {
+        let api = api_of(kind);
+        // A translation reads a stream, in which the arguments of tools arrive as the model wrote them.
+        let streams = raw.delivery.streams || api != raw.api;
+        if streams {
+            body["stream"] = true.into();
+        }
+        let may_store = self.config.allow.contains_key(STORE);
+        match kind {
+            ProviderKind::Anthropic => body["max_tokens"] = limit.into(),
+            ProviderKind::Openai => {
+                let is_renamed = self.speaks_both() || dialect.renames_limit;
+                body[if is_renamed {
+                    "max_completion_tokens"
+                } else {
+                    "max_tokens"
+                }] = limit.into();
+                if streams {
+                    body["stream_options"] = json!({ "include_usage": true });
+                }
+                if !may_store && client.get(STORE).is_some() {
+                    body[STORE] = false.into();
+                }
+            }
+            ProviderKind::Responses => {
+                body["max_output_tokens"] = limit.into();
+                if !may_store || api != raw.api {
+                    body[STORE] = false.into();
+                }
+                let mut include: Vec<String> = client.read("include");
+                let reasoning = "reasoning.encrypted_content".to_owned();
+                if !include.contains(&reasoning) {
+                    include.push(reasoning);
+                    body["include"] = include.into();
+                }
+            }
+        }
+        // A client of another protocol does not know that Claude caches only on request.
+        let is_claude = kind == ProviderKind::Anthropic
+            || kind == ProviderKind::Openai && request.model.name().to_ascii_lowercase().contains("claude");
+        let has_markers = || {
+            api == raw.api
+                && raw
+                    .items
+                    .iter()
+                    .chain([&raw.fields])
+                    .any(|json| json.contains("\"cache_control\""))
+        };
+        if is_claude
+            && raw.api != ModelApi::Messages
+            && self.config.prompt_caching
+            && !dialect.drops(dialect::CACHE)
+            && !has_markers()
+        {
+            body["cache_control"] = json!({ "type": "ephemeral" });
+        }
+        self.config.extras().add_body(body);
+        self.facts.options.extras().add_body(body);
+        if let Some(fields) = body.as_object_mut() {
+            fields.retain(|name, _| !api.passes(name) || client.get(name).is_none());
+        }
+        let effort = request.settings.reasoning_effort;
+        match (effort, kind) {
+            (None, _) => {}
+            (Some(effort), ProviderKind::Anthropic) => {
+                body["output_config"]["effort"] = json!(effort.max(Effort::Low));
+            }
+            (Some(effort), ProviderKind::Openai) => body["reasoning_effort"] = json!(effort),
+            (Some(effort), ProviderKind::Responses) => body["reasoning"]["effort"] = json!(effort),
+        }
+        if let Some(temperature) = request.settings.temperature {
+            body["temperature"] = json!(temperature);
+        }
+    }
+}
+
+/// Sets anthill's fields in a client's body. Objects are merged.
+pub(super) fn merged(mut client: Object, own: &Value) -> Object {
+    for (name, value) in own.as_object().into_iter().flatten() {
+        match client.get(name) {
+            Some(known) if value.is_object() && known.get().starts_with('{') => {
+                client.set(name, &merged(client.object(name), value));
+            }
+            _ => client.set(name, value),
+        }
+    }
+    client
+}

@@ -1,0 +1,263 @@
+//! The response to a client of the model endpoint: the provider's own events, or their translation, beside the usual assembly.
+
+use anthill_contracts::ports::model::{
+    DeltaSink, ModelDelta, ModelRequest, RawReply, RawRequest, Relayed, StopReason,
+};
+use anthill_endpoint::output::{EventWriter, Gatherer, Output, Stage, event};
+use anthill_endpoint::{ToolUse, upstream};
+
+use super::failure::Failure;
+use super::protocol::{Answer, Assembly, Parts, Progress};
+use super::sse::SseEvent;
+use super::target::Outgoing;
+use super::usage::{Tally, count};
+
+/// An assembly that also writes the client's response.
+pub(super) struct Relay<'a> {
+    inner: Box<dyn Assembly>,
+    request: &'a ModelRequest,
+    raw: &'a RawRequest,
+    ignored: Vec<String>,
+    deltas: &'a DeltaSink,
+    mode: Mode<'a>,
+}
+
+enum Mode<'a> {
+    Passing(Passing),
+    Translating(EventWriter<'a>),
+}
+
+struct Passing {
+    gatherer: Gatherer,
+    /// The events that wait for the first output, so that a try that fails before it can be repeated unseen.
+    opening: Option<String>,
+    /// Whether all further events wait for the journal.
+    is_held: bool,
+}
+
+impl<'a> Relay<'a> {
+    /// Starts a try.
+    pub(super) fn new(
+        (request, raw): (&'a ModelRequest, &'a RawRequest),
+        outgoing: &Outgoing,
+        deltas: &'a DeltaSink,
+    ) -> Self {
+        let ignored = outgoing
+            .client
+            .as_ref()
+            .map(|client| client.ignored.clone())
+            .unwrap_or_default();
+        deltas(ModelDelta::Relayed(Relayed::Begin(ignored.clone())));
+        let mode = if outgoing.api == raw.api {
+            Mode::Passing(Passing {
+                gatherer: Gatherer::new(raw.api),
+                opening: Some(String::new()),
+                is_held: false,
+            })
+        } else {
+            Mode::Translating(EventWriter::new(raw))
+        };
+        Self {
+            inner: outgoing.assembly(),
+            request,
+            raw,
+            ignored,
+            deltas,
+            mode,
+        }
+    }
+}
+
+impl Passing {
+    /// Returns what an event lets the client have.
+    fn take(&mut self, raw: &RawRequest, sse: &SseEvent) -> Option<Relayed> {
+        let stage = self.gatherer.take(&sse.data);
+        let is_unwanted = stage == Stage::Usage && !raw.delivery.streams_usage;
+        if !raw.delivery.streams || stage == Stage::Whole || is_unwanted {
+            return None;
+        }
+        let mut events = event(&sse.name, &sse.data);
+        if raw.delivery.is_receipt {
+            events = with_receipt(&events, &self.gatherer.id(), raw);
+        }
+        if let Some(opening) = self.opening.as_mut().filter(|_| stage == Stage::Opening) {
+            opening.push_str(&events);
+            return None;
+        }
+        events.insert_str(0, &self.opening.take().unwrap_or_default());
+        // A task may run a tool as soon as it has the call, and a replay has to find that call.
+        self.is_held |= stage == Stage::End || stage == Stage::Call && !raw.resolved.is_plain_call;
+        Some(if self.is_held {
+            Relayed::Held(events)
+        } else {
+            Relayed::Events(events)
+        })
+    }
+}
+
+fn with_receipt(json: &str, id: &str, raw: &RawRequest) -> String {
+    if id.is_empty() {
+        return json.to_owned();
+    }
+    json.replacen(&format!("\"{id}\""), &format!("\"{}\"", raw.delivery.id), 1)
+}
+
+impl Assembly for Relay<'_> {
+    fn event(&mut self, sse: &SseEvent, on_text: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
+        let (raw, deltas) = (self.raw, self.deltas);
+        match &mut self.mode {
+            Mode::Passing(passing) => {
+                let progress = self.inner.event(sse, on_text)?;
+                if let Some(relayed) = passing.take(raw, sse) {
+                    deltas(ModelDelta::Relayed(relayed));
+                }
+                Ok(progress)
+            }
+            Mode::Translating(writer) => self.inner.event(sse, &mut |text| {
+                on_text(text);
+                if raw.delivery.streams {
+                    deltas(ModelDelta::Relayed(Relayed::Events(writer.text(text))));
+                }
+            }),
+        }
+    }
+
+    fn parts(&self) -> &Parts {
+        self.inner.parts()
+    }
+
+    fn is_whole(&self) -> bool {
+        matches!(self.mode, Mode::Passing(_)) && !self.raw.delivery.streams
+    }
+
+    fn has_relayed(&self) -> bool {
+        match &self.mode {
+            Mode::Passing(passing) => passing.opening.is_none(),
+            Mode::Translating(writer) => !writer.written().is_empty(),
+        }
+    }
+
+    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
+        let Self {
+            inner,
+            request,
+            raw,
+            ignored,
+            deltas,
+            mode,
+        } = *self;
+        let relay = |events| deltas(ModelDelta::Relayed(Relayed::Held(events)));
+        let mut answer = inner.finish()?;
+        let body = match mode {
+            Mode::Passing(passing) => {
+                let mut response = passing.gatherer.finish();
+                if raw.delivery.is_receipt {
+                    response.set("id", &raw.delivery.id);
+                }
+                response.to_string()
+            }
+            Mode::Translating(writer) => {
+                complete_calls(&mut answer, raw);
+                let response = output_of(&answer, (request, raw), writer.written()).response(raw);
+                if raw.delivery.streams {
+                    relay(writer.end(&response));
+                }
+                response
+            }
+        };
+        answer.raw = Some(RawReply {
+            body,
+            ignored,
+            ..RawReply::default()
+        });
+        Ok(answer)
+    }
+}
+
+/// Gives a call without arguments an empty object, and replaces ids that are missing or taken: some servers number the calls of each
+/// response from 0.
+fn complete_calls(answer: &mut Answer, raw: &RawRequest) {
+    let custom = upstream::custom_tools(raw);
+    for call in &mut answer.calls {
+        if call.args.trim().is_empty() && !custom.contains(&call.name) {
+            "{}".clone_into(&mut call.args);
+        }
+    }
+    let stem = raw.delivery.id.rsplit(['_', '-']).next().unwrap_or_default();
+    for index in 0..answer.calls.len() {
+        let id = &answer.calls[index].id;
+        let quoted = format!("\"{id}\"");
+        let is_taken = answer.calls[..index].iter().any(|earlier| earlier.id == *id)
+            || raw.conversation().iter().any(|item| item.contains(&quoted));
+        if id.is_empty() || is_taken {
+            answer.calls[index].id = format!("call_{stem:.24}_{index}");
+        }
+    }
+}
+
+/// `written` is the text that the client already has.
+fn output_of(answer: &Answer, (request, raw): (&ModelRequest, &RawRequest), written: &str) -> Output {
+    let custom = upstream::custom_tools(raw);
+    let calls = answer.calls.iter().map(|call| ToolUse {
+        id: call.id.clone(),
+        name: call.name.clone(),
+        arguments: call.args.clone(),
+        is_custom: custom.contains(&call.name),
+    });
+    let is_refusal = answer.stop == StopReason::Refusal;
+    let refusal = answer.text.strip_prefix(written).unwrap_or(&answer.text);
+    let refusal = if refusal.is_empty() {
+        "The model refused to answer."
+    } else {
+        refusal
+    };
+    let is_continued = !is_refusal && answer.text.starts_with(written);
+    Output {
+        text: if is_continued { &answer.text } else { written }.to_owned(),
+        refusal: is_refusal.then(|| refusal.to_owned()),
+        calls: calls.collect(),
+        stop: answer.stop,
+        usage: answer.tally.settle(request, answer.is_silent()).0,
+        reasoning_tokens: answer.tally.reasoning.unwrap_or(0),
+    }
+}
+
+/// The response to a request for embeddings or for a count of tokens.
+#[derive(Default)]
+pub(super) struct Single(Parts);
+
+impl Assembly for Single {
+    fn event(&mut self, sse: &SseEvent, _: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
+        let response = anthill_endpoint::json::Object::of(&sse.data);
+        if response
+            .get("data")
+            .or_else(|| response.get("input_tokens"))
+            .is_none()
+        {
+            self.0.read(sse)?;
+            return Err(Failure::malformed(
+                "the response has neither embeddings nor a count",
+            ));
+        }
+        let usage = response.read("usage");
+        self.0.name_model(&response.read("model"));
+        self.0.has_event = true;
+        self.0.tally = Tally {
+            tokens_in: count(&usage, "/prompt_tokens").or_else(|| count(&usage, "/total_tokens")),
+            tokens_out: Some(0),
+            ..Tally::default()
+        };
+        Ok(Progress::Ended)
+    }
+
+    fn parts(&self) -> &Parts {
+        &self.0
+    }
+
+    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
+        if !self.0.has_event {
+            return Err(self.0.cut());
+        }
+        Ok(self.0.into_answer(StopReason::End))
+    }
+}

@@ -1,0 +1,174 @@
+//! A task's model calls run at once within its budget, and its conversations are stored once.
+
+use std::sync::{Arc, Barrier};
+
+use anthill_kit::model_server::{Response, chunk, events};
+
+use super::endpoint::{CHAT, chat};
+use super::*;
+
+const CALLS: usize = 8;
+
+/// Sends one prompt from each of several threads, through the endpoint and as `ask` in turn, and returns the replies.
+fn in_parallel(task: &Task, prompts: impl Iterator<Item = usize>) -> Vec<String> {
+    let header = format!("anthill-task: {}\r\n", task.token);
+    let call = |number: usize| {
+        if number.is_multiple_of(2) {
+            task.send(&ask(&format!("Q{number}"))).text()
+        } else {
+            let body = chat(&json!({ "messages": [{ "role": "user", "content": format!("Q{number}") }] }));
+            task.worker.post_with(CHAT, &header, &body).text()
+        }
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = prompts.map(|number| scope.spawn(move || call(number))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().expect("a reply"))
+            .collect()
+    })
+}
+
+#[test]
+fn calls_are_in_flight_together_and_replay_in_any_order() {
+    let all_there = Arc::new(Barrier::new(CALLS));
+    let model = ModelServer::start(move |call| {
+        all_there.wait();
+        call.says(format!("Re: {}.", call.user()))
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    let task = worker.lease(NONE);
+    let replies = in_parallel(&task, 0..CALLS);
+    for (number, reply) in replies.iter().enumerate() {
+        assert!(reply.contains(&format!("Re: Q{number}.")), "{reply}");
+    }
+    task.done(&task.say(&step("refund", "a", "write")), "paid");
+
+    let served = served.after_kill();
+    let task = worker.at(&served).lease(NONE);
+    for number in (0..CALLS).rev() {
+        assert_eq!(in_parallel(&task, number..=number)[0], replies[number]);
+    }
+    task.say(&step("refund", "a", "write"));
+    task.say(&finish());
+    let spent = &served.wait_until(&job, "succeeded")["spent"];
+    assert_eq!(
+        (model.calls().len(), &spent["usd_micro"]),
+        (CALLS, &json!(1000 * CALLS))
+    );
+}
+
+#[test]
+fn calls_wait_for_each_others_reservations_and_end_before_a_pause() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    // Two reservations fit at once, and a call costs a tenth of one.
+    let limits = json!({ "budget": { "tokens_out": 1000 }, "work": { "answer_tokens_max": 500 } });
+    let job = worker.submit(NONE, &limits);
+    let task = worker.lease(NONE);
+    assert!(
+        in_parallel(&task, 0..CALLS)
+            .iter()
+            .all(|reply| reply.contains("Hello."))
+    );
+    in_parallel(&task, CALLS..2 * CALLS);
+    let paused = served.wait_until(&job, "paused");
+    let steps = rows(&served, &format!("/v1/jobs/{job}/steps")).len();
+    assert_eq!(
+        (model.calls().len(), steps, &paused["spent"]["tokens_out"]),
+        (11, 11, &json!(550))
+    );
+}
+
+#[test]
+fn a_call_that_ends_its_task_lets_the_others_be_recorded() {
+    let both_there = Arc::new(Barrier::new(2));
+    let model = ModelServer::start(move |call| {
+        both_there.wait();
+        if call.user() == "Q0" {
+            return Response::json(401, &json!({ "error": { "message": "invalid key" } }));
+        }
+        anthill_kit::wait::pause(std::time::Duration::from_millis(300));
+        call.says("Hello.")
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    in_parallel(&worker.lease(NONE), 0..2);
+    assert_eq!(served.wait_until(&job, "paused")["spent"]["usd_micro"], 1000);
+}
+
+#[test]
+fn interleaved_conversations_are_stored_once_also_across_a_restart() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, &json!({ "work": { "steps_per_task_max": 100 } }));
+    for turns in [10, 20] {
+        let task = worker.lease(NONE);
+        let header = format!("anthill-task: {}\r\n", task.token);
+        for turn in 1..=turns {
+            let texts = |name: &'static str| {
+                (0..turn).map(move |number| format!("{name}{number} {}", "x".repeat(4000)))
+            };
+            let messages: Vec<_> = texts("A")
+                .map(|text| json!({ "role": "user", "content": text }))
+                .collect();
+            assert_eq!(
+                worker
+                    .post_with(CHAT, &header, &chat(&json!({ "messages": messages })))
+                    .status,
+                200
+            );
+            task.say(&json!({ "ask": { "before": texts("B").map(|text| json!({ "asked": text })).collect::<Vec<_>>() } }));
+        }
+        task.say(&if turns == 20 {
+            finish()
+        } else {
+            json!({ "fail": { "message": "crashed", "again": true } })
+        });
+    }
+    served.wait_until(&job, "succeeded");
+    let steps = rows(&served, &format!("/v1/jobs/{job}/steps"));
+    assert_eq!((steps.len(), model.calls().len()), (40, 40));
+    for step in &steps {
+        let path = format!(
+            "/v1/jobs/{job}/bodies/{}",
+            step["request"].as_str().expect("a digest")
+        );
+        assert!(
+            (4000..5000).contains(&served.admin(("GET", &path), None).text().len()),
+            "{step}"
+        );
+    }
+    let task_id = steps[0]["task_id"].as_str().expect("an id");
+    let transcript = served.place.run(["job", "transcript", &job, task_id]).ok();
+    assert!(
+        transcript.contains("A19 x") && transcript.contains("B19 x"),
+        "{transcript:.500}"
+    );
+}
+
+#[test]
+fn a_pause_after_failed_tries_names_the_providers_error() {
+    let model = ModelServer::start(|_| {
+        let text = chunk(&json!({ "content": "Half. ".repeat(100) }), NONE, NONE);
+        Response::stream(events(&[
+            text,
+            json!({ "error": { "message": "the cluster is on fire" } }),
+        ]))
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(
+        NONE,
+        &json!({ "budget": { "tokens_out": 600 }, "work": { "answer_tokens_max": 500 } }),
+    );
+    worker.lease(NONE).send(&ask("Hi"));
+    served.wait_until(&job, "paused");
+    let why = served.place.run(["job", "why", &job]).ok();
+    assert!(why.contains("on fire"), "{why}");
+}

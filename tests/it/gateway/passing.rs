@@ -1,0 +1,379 @@
+//! What a client and a provider get of each other's words, and what later calls can refer to.
+
+use anthill_kit::model_server::{Call, DONE, Response, chunk, events, named_events};
+
+use super::endpoint::{CHAT, RESPONSES, chat, job_of};
+use super::*;
+
+fn daemon_of(model: &ModelServer, protocol: Protocol, more: &str) -> Served {
+    Served::start(&format!("drain = \"10ms\"\n{}", model.config(protocol, more)))
+}
+
+fn post_text(client: &Worker, path: &str, body: &str) -> Reply {
+    let headers = format!("x-api-key: {}\r\nanthropic-beta: new-thing\r\n", client.key);
+    Reply::of(&client.http, ("POST", path), (&headers, body))
+}
+
+#[test]
+fn a_request_and_its_response_pass_through_as_written() {
+    let unknown = r#""x_new":{"z":123456789012345678901,"a":1.10}"#;
+    let turn = r#"[{"role":"user","content":"Hi\u001b[0m\u0000"}]"#;
+    for (protocol, path, field, response) in [
+        (
+            Protocol::Openai,
+            CHAT,
+            "messages",
+            r#""choices":[{"message":{"content":null,"refusal":"No."},"finish_reason":"stop"}],"usage":{"prompt_tokens":9,"completion_tokens":7}"#,
+        ),
+        (
+            Protocol::Responses,
+            RESPONSES,
+            "input",
+            r#""object":"response","status":"completed","output":[],"usage":{"input_tokens":9,"output_tokens":7}"#,
+        ),
+        (
+            Protocol::Anthropic,
+            "/v1/messages",
+            "messages",
+            r#""type":"message","content":[],"stop_reason":"end_turn","usage":{"input_tokens":9,"output_tokens":7}"#,
+        ),
+    ] {
+        let response = format!(r#"{{"id":"own",{unknown},{response}}}"#);
+        let written = response.clone();
+        let model = ModelServer::start(move |_| Response::status(200, "application/json", written.as_str()));
+        let served = daemon_of(&model, protocol, "");
+        let reply = post_text(
+            &Worker::of(&served, "web"),
+            path,
+            &format!(r#"{{"model":"m",{unknown},"{field}":{turn}}}"#),
+        );
+        assert_eq!(reply.text(), response);
+        let call = &model.calls()[0];
+        let received = String::from_utf8_lossy(call.bytes());
+        assert!(
+            received.contains(unknown) && received.contains(turn),
+            "{received}"
+        );
+        let names: Vec<_> = call.body().as_object().expect("fields").keys().cloned().collect();
+        let expected: &[&str] = match protocol {
+            Protocol::Responses => &["include", "input", "max_output_tokens", "model", "store", "x_new"],
+            _ => &["max_tokens", "messages", "model", "x_new"],
+        };
+        assert_eq!(names, expected);
+        assert_eq!(
+            call.header("anthropic-beta").is_some(),
+            protocol == Protocol::Anthropic
+        );
+        assert_eq!(
+            served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+            79
+        );
+    }
+}
+
+#[test]
+fn a_stream_passes_through_event_for_event_and_is_not_retried_after_its_first_output() {
+    let text = events(&[chunk(&json!({ "content": "Hel", "x_new": 1 }), NONE, NONE)]);
+    let end = events(&[chunk(&json!({}), &json!("stop"), NONE)]);
+    let usage = events(&[json!({ "choices": [], "usage": { "prompt_tokens": 9, "completion_tokens": 7 } })]);
+    let expected = [text.as_str(), &end, DONE].concat();
+    let model = ModelServer::start(move |call| match call.user().as_str() {
+        "Hi" => Response::stream([text.as_str(), &end, &usage, DONE].concat()),
+        _ => Response::stream(text.clone() + &events(&[json!({ "error": { "message": "overloaded" } })])),
+    });
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    let reply = client.post_with(CHAT, "", &chat(&json!({ "stream": true })));
+    assert_eq!(reply.text(), expected);
+    assert!(
+        reply
+            .headers
+            .contains(&("x-accel-buffering".to_owned(), "no".to_owned()))
+    );
+    let failing = json!({ "stream": true, "messages": [{ "role": "user", "content": "Fail" }] });
+    let failed = client.post_with(CHAT, "", &chat(&failing)).text();
+    assert!(
+        failed.contains("overloaded") && !failed.contains(DONE) && model.calls().len() == 2,
+        "{failed}"
+    );
+}
+
+#[test]
+fn a_feature_with_a_price_is_refused_until_an_operator_sets_one() {
+    let model = model();
+    let served = daemon_of(
+        &model,
+        Protocol::Responses,
+        "allow = { web_search = 0.02 }\nrefuse_unknown_fields = true\n",
+    );
+    let client = Worker::of(&served, "web");
+    let send = |more: Value| {
+        client.post_with(
+            RESPONSES,
+            "",
+            &merged(json!({ "model": "m", "input": "Hi" }), &more),
+        )
+    };
+    for (more, name) in [
+        (
+            json!({ "tools": [{ "type": "code_interpreter" }] }),
+            "`code_interpreter`",
+        ),
+        (json!({ "conversation": "conv_1" }), "`conversation`"),
+        (json!({ "x_new": 1 }), "`x_new`"),
+    ] {
+        let reply = send(more);
+        assert!(
+            reply.status == 400 && reply.text().contains(name),
+            "{}",
+            reply.text()
+        );
+    }
+    let reply = send(json!({ "tools": [{ "type": "web_search" }], "store": true, "truncation": "auto" }));
+    assert_eq!(
+        served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+        21_000
+    );
+    assert_eq!(
+        (model.calls().len(), &model.calls()[0].body()["store"]),
+        (1, &json!(false))
+    );
+}
+
+#[test]
+fn a_refusal_keeps_its_code_and_a_task_may_go_on_after_it() {
+    let model = ModelServer::start(|call| match call.user().as_str() {
+        "Hi" => Response::json(
+            400,
+            &json!({ "error": { "message": "Too much.", "code": "context_length_exceeded", "param": "messages" } }),
+        ),
+        _ => call.says("Hello."),
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let plain = worker.post_with(RESPONSES, "", &json!({ "model": "m", "input": "Hi" }));
+    assert_eq!(
+        (
+            plain.status,
+            &plain.json()["error"]["code"],
+            &plain.json()["code"]
+        ),
+        (400, &json!("context_length_exceeded"), &json!("AH0310"))
+    );
+    served.wait_until(job_of(&plain), "failed");
+
+    let job = worker.submit(NONE, NONE);
+    for is_last in [false, true] {
+        let task = worker.lease(NONE);
+        let reply = worker.post_with(CHAT, &format!("anthill-task: {}\r\n", task.token), &chat(NONE));
+        assert_eq!(
+            (reply.status, &reply.json()["error"]["param"]),
+            (400, &json!("messages"))
+        );
+        task.say(&ask("Shorter"));
+        task.say(&if is_last {
+            finish()
+        } else {
+            json!({ "fail": { "message": "crashed", "again": true } })
+        });
+    }
+    served.wait_until(&job, "succeeded");
+    assert_eq!(model.calls().len(), 3, "the refusal is replayed too");
+}
+
+#[test]
+fn a_key_makes_one_call_and_a_failed_one_may_be_repeated() {
+    let model = ModelServer::start(|call| match call.user().as_str() {
+        "Wrong" => Response::json(400, &json!({ "error": { "message": "not like that" } })),
+        _ => call.says(format!("Call {}.", call.number())),
+    });
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    let send = |client: &Worker, key: &str, text: &str| {
+        let headers = format!(
+            "Idempotency-Key: {key}\r\ntraceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01\r\n"
+        );
+        client.post_with(RESPONSES, &headers, &json!({ "model": "m", "input": text }))
+    };
+    let replies = std::thread::scope(|scope| {
+        [(); 3]
+            .map(|()| scope.spawn(|| send(&client, "a", "Hi").text()))
+            .map(|thread| thread.join().expect("a reply"))
+    });
+    assert!(
+        replies
+            .iter()
+            .all(|reply| *reply == replies[0] && reply.contains("Call")),
+        "{replies:?}"
+    );
+    assert!(
+        model.calls()[0]
+            .header("traceparent")
+            .is_some_and(|span| span.contains("0af7651916cd43dd8448eb211c80319c"))
+    );
+    let served = served.after_kill();
+    let client = client.at(&served);
+    assert_eq!(
+        (send(&client, "a", "Hi").text(), model.calls().len()),
+        (replies[0].clone(), 1)
+    );
+    assert_eq!(send(&client, "a", "Other").status, 409);
+    assert_eq!(
+        (
+            [(); 2].map(|()| send(&client, "b", "Wrong").status),
+            model.calls().len()
+        ),
+        ([400; 2], 3)
+    );
+}
+
+/// Asks for a tool with reasoning in the form of its protocol, and then says "Hello.".
+fn reasoning_model(call: &Call) -> Response {
+    if !call.tool_outcomes().is_empty() {
+        return call.says("Hello.");
+    }
+    match call.protocol() {
+        Protocol::Openai => {
+            let asked = json!({ "index": 0, "id": "c1", "type": "function", "function": { "name": "look", "arguments": "{}" }, "extra_content": { "signature": "SIGNED" } });
+            Response::stream(events(&[chunk(
+                &json!({ "tool_calls": [asked] }),
+                &json!("tool_calls"),
+                NONE,
+            )]))
+        }
+        Protocol::Responses => {
+            let output = json!([
+                { "type": "reasoning", "id": "rs_1", "summary": [], "encrypted_content": "SIGNED" },
+                { "type": "function_call", "id": "fc_1", "call_id": "c1", "name": "look", "arguments": "{}" },
+            ]);
+            Response::stream(named_events(&[
+                json!({ "type": "response.completed", "response": { "id": "resp_1", "status": "completed", "output": output } }),
+            ]))
+        }
+        Protocol::Anthropic => {
+            let content = json!([{ "type": "thinking", "thinking": "Hm.", "signature": "SIGNED" }, { "type": "tool_use", "id": "c1", "name": "look", "input": {} }]);
+            Response::json(
+                200,
+                &json!({ "type": "message", "content": content, "stop_reason": "tool_use" }),
+            )
+        }
+    }
+}
+
+/// Calls `first`, and continues the conversation in each way that clients do at the node that `next` returns.
+pub(super) fn continue_a_conversation(
+    model: &ModelServer,
+    first: &Worker,
+    next: impl FnOnce() -> [Worker; 2],
+) {
+    let response = first.post(
+        RESPONSES,
+        &json!({ "model": "fake/m", "input": "Find it.", "instructions": "Once." }),
+    );
+    let [client, stranger] = next();
+    let result = json!({ "type": "function_call_output", "call_id": "c1", "output": "found" });
+    let items = response["output"].as_array().expect("items").iter();
+    let mut input: Vec<Value> = items
+        .map(|item| json!({ "type": "item_reference", "id": item["id"] }))
+        .collect();
+    input.insert(0, json!({ "role": "user", "content": "Find it." }));
+    input.push(result.clone());
+    let by_id = json!({ "model": "fake/m", "previous_response_id": response["id"], "input": [result] });
+    let by_items = json!({ "model": "fake/m", "input": input });
+    let rebuilt = chat(&json!({ "model": "fake/m", "messages": [
+        { "role": "user", "content": "Find it." },
+        { "role": "assistant", "tool_calls": [{ "id": "c1", "type": "function", "function": { "name": "look", "arguments": "{ }" } }] },
+        { "role": "tool", "tool_call_id": "c1", "content": "found" },
+    ] }));
+    let received = || model.calls().last().expect("a call").body().to_string();
+    for (path, body) in [(RESPONSES, &by_id), (RESPONSES, &by_items), (CHAT, &rebuilt)] {
+        client.post(path, body);
+        let places = ["Find it.", "SIGNED", "found"].map(|part| received().find(part));
+        assert!(places[0].is_some() && places.is_sorted(), "{}", received());
+        assert!(
+            !received().contains("Once.") && !received().contains("previous_response_id"),
+            "{}",
+            received()
+        );
+    }
+    for (body, code) in [
+        (&by_id, "previous_response_not_found"),
+        (&by_items, "item_not_found"),
+    ] {
+        let reply = stranger.post_with(RESPONSES, "", body);
+        assert_eq!(
+            (reply.status, &reply.json()["error"]["code"]),
+            (400, &json!(code))
+        );
+    }
+    stranger.post(CHAT, &rebuilt);
+    assert!(!received().contains("SIGNED"));
+}
+
+pub(super) fn thinker() -> ModelServer {
+    ModelServer::start(reasoning_model)
+}
+
+#[test]
+fn earlier_responses_and_their_reasoning_outlive_a_restart_and_belong_to_their_tenant() {
+    for protocol in Protocol::ALL {
+        let model = thinker();
+        let served = daemon_of(&model, protocol, "");
+        let client = Worker::of(&served, "web");
+        let mut restarted = None;
+        continue_a_conversation(&model, &client, || {
+            let served = restarted.insert(served.after_kill());
+            [client.at(served), Worker::of(served, "other")]
+        });
+    }
+}
+
+#[test]
+fn models_embeddings_and_counts_of_tokens_are_served_under_budgets() {
+    let model = ModelServer::start(|call| match call.target() {
+        "/v1/embeddings" => Response::json(
+            200,
+            &json!({ "data": [{ "embedding": [0.5] }], "usage": { "prompt_tokens": 8 } }),
+        ),
+        _ => Response::json(200, &json!({ "input_tokens": 42 })),
+    });
+    let tenants =
+        "[serve.tenants.web]\nmodels = [\"fake/m\"]\n[serve.tenants.poor]\nbudget.day = { tokens_in = 1 }";
+    let served = daemon(&model, tenants);
+    let client = Worker::of(&served, "web");
+    let listed = served.call(("GET", "/v1/models"), Some(&client.key), None).json();
+    assert_eq!(
+        (&listed["data"][0]["id"], &listed["data"][1]),
+        (&json!("fake/m"), NONE)
+    );
+    let texts = json!({ "model": "m", "input": ["An ant."] });
+    let reply = client.post_with("/v1/embeddings", "", &texts);
+    assert_eq!(
+        (&reply.json()["data"][0]["embedding"], model.calls()[0].body()),
+        (&json!([0.5]), &texts)
+    );
+    assert_eq!(
+        served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+        8
+    );
+    assert_eq!(
+        Worker::of(&served, "poor")
+            .post_with("/v1/embeddings", "", &texts)
+            .status,
+        402
+    );
+
+    let count = |served: &Served| {
+        let reply = Worker::of(served, "app").post_with("/v1/messages/count_tokens", "", &chat(NONE));
+        assert_eq!(
+            served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+            0
+        );
+        reply.json()["input_tokens"].as_u64().expect("a count")
+    };
+    assert!(
+        (1..20).contains(&count(&served)) && model.calls().len() == 1,
+        "an estimate"
+    );
+    assert_eq!(count(&daemon_of(&model, Protocol::Anthropic, "")), 42);
+}
