@@ -265,6 +265,14 @@ impl Inbox {
         self.lock().current.is_some()
     }
 
+    /// Whether the current request has come through the model endpoint, which has checked its form.
+    pub(crate) fn is_of_endpoint(&self) -> bool {
+        self.lock()
+            .current
+            .as_ref()
+            .is_some_and(|request| request.deltas.is_some())
+    }
+
     /// Takes the current request out of the way of the next ones.
     pub(crate) fn detach(&self) -> Option<Detached> {
         let mut state = self.lock();

@@ -60,7 +60,7 @@ pub type Writes = BTreeMap<ToolCallId, (String, Digest)>;
 pub struct Record {
     /// The number of the round's first step, if it has one.
     pub first_seq: Option<u32>,
-    /// The answers, oldest first.
+    /// The answers, in the order in which they were asked for.
     pub answers: Vec<Answered>,
     /// The requests whose unknown outcomes are not replayed.
     pub repeats: Vec<Digest>,
@@ -302,6 +302,11 @@ impl ProgramLoop {
     /// Notes that the work with this digest was rejected. If the program has stalled, returns what it has repeated.
     pub fn refused(&mut self, work: Digest, reasons: &str) -> Option<String> {
         self.stalls.refused(&work.to_string(), reasons)
+    }
+
+    /// Returns the number of the next step that ends.
+    pub const fn next_seq(&self) -> u32 {
+        self.next_seq
     }
 
     /// Returns the id of the step that would come next. Work that is posted now is named after it.

@@ -237,7 +237,13 @@ impl AgentHandle {
         let cell = actor.get_cell();
         Ok((
             Self {
-                mailbox: Mailbox::new(actor, MailboxBounds { data: 8, control: 4 }),
+                mailbox: Mailbox::new(
+                    actor,
+                    MailboxBounds {
+                        data: 8 + state::OPEN_CALLS_MAX,
+                        control: 4,
+                    },
+                ),
             },
             cell,
         ))

@@ -286,7 +286,11 @@ fn work(work: &WorkSpec) -> Result<(), UserError> {
         work.context_tokens_max,
         &(1_000..=2_000_000),
     )?;
-    within("work.answer_tokens_max", work.answer_tokens_max, &(16..=200_000))?;
+    within(
+        "work.answer_tokens_max",
+        work.answer_tokens_max,
+        &(16..=WorkSpec::ANSWER_TOKENS_MAX),
+    )?;
     within(
         "work.file_bytes_max",
         work.file_bytes_max,

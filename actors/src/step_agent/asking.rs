@@ -293,6 +293,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
         warnings: reply.warnings.clone(),
         new_conversation: request.starts_new_conversation(),
         mismatch: None,
+        arrival: None,
         of_program: false,
         failure: (reply.stop == StopReason::Failed).then(|| Trouble::message(&reply.text)),
         names: request

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Blob;
 use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{Message, ModelRequest};
 use ractor::ActorProcessingErr;
 use serde_json::Value;
@@ -93,7 +94,15 @@ impl AgentState {
 
     /// Pauses the job, because its task has not repeated a write.
     pub(super) fn diverge(&mut self, tool: &str, difference: &str) -> Result<(), ActorProcessingErr> {
-        let failure = AgentFailure::diverged(tool, difference);
+        let detail = format!(
+            "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
+             that asked for it, or cancel the job, and keep the time and random values inside steps"
+        );
+        let failure = AgentFailure {
+            reason: ReasonCode::Diverged,
+            detail,
+            concerns_job: true,
+        };
         self.say_last(AgentEvent::Failed { failure })
     }
 }

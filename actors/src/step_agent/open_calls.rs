@@ -3,73 +3,19 @@
 //! While any is open, the agent takes only further model calls from its inbox. So every other request, and every pause, finds the task
 //! with no call in flight.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use anthill_contracts::id::StepId;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::protocol::{Answer, Line};
-use anthill_contracts::ports::model::{AfterFailure, DeltaSink, ModelReply, ModelRequest};
+use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use ractor::ActorProcessingErr;
 
 use super::mismatch::without_state;
-use super::state::{AgentState, Stage};
+use super::state::{AgentState, OPEN_CALLS_MAX, OpenCall, Stage};
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::inbox::Detached;
 use crate::step_loop::{Action, Ending, Outcome};
-
-/// Maximum number of a task's model calls that are in flight.
-const OPEN_CALLS_MAX: usize = 64;
-
-/// The open calls of one program.
-#[derive(Default)]
-pub(super) struct OpenCalls {
-    /// Those that are being reserved or are in flight.
-    reserved: BTreeMap<StepId, OpenCall>,
-    /// Those for which the budget has no room until another has ended.
-    waiting: VecDeque<OpenCall>,
-    /// The answers that wait for their steps to be durable.
-    recorded: BTreeMap<StepId, (Option<Detached>, Answer)>,
-    /// The agent's last report, which waits for the calls in flight.
-    last: Option<AgentEvent>,
-}
-
-struct OpenCall {
-    request: Arc<ModelRequest>,
-    /// Its request in the inbox, unless the program has none and waits for the answer.
-    asker: Option<Detached>,
-    /// The sequel to its previous try.
-    previous: Option<Box<AfterFailure>>,
-    /// How it differs from the record.
-    mismatch: Option<String>,
-    /// Whether another call was open when it asked for its reservation.
-    is_beside: bool,
-}
-
-impl OpenCalls {
-    pub(super) fn is_empty(&self) -> bool {
-        self.reserved.is_empty() && self.waiting.is_empty() && self.recorded.is_empty()
-    }
-
-    /// Keeps a last report until the calls in flight have ended, or returns it if there are none.
-    pub(super) fn defer(&mut self, news: AgentEvent) -> Option<AgentEvent> {
-        if self.reserved.is_empty() {
-            return Some(self.last.take().unwrap_or(news));
-        }
-        self.last.get_or_insert(news);
-        None
-    }
-
-    /// Whether the agent ends as soon as it can.
-    pub(super) const fn is_ending(&self) -> bool {
-        self.last.is_some()
-    }
-
-    /// Returns the sink for the stream of a step's response.
-    pub(super) fn deltas(&self, step_id: StepId) -> Option<DeltaSink> {
-        self.reserved.get(&step_id)?.asker.as_ref()?.deltas.clone()
-    }
-}
 
 impl AgentState {
     /// Starts a call that is not on record.
@@ -77,8 +23,16 @@ impl AgentState {
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
+        running.calls.count += 1;
+        let is_alone = running.calls.is_empty();
         let call = OpenCall {
             request,
+            arrival: (
+                running.machine.next_seq(),
+                if is_alone { 0 } else { running.calls.count },
+            ),
+            is_relayed: Arc::default(),
+            is_broken: false,
             asker: running.inbox.as_ref().and_then(|inbox| inbox.detach()),
             previous: None,
             mismatch: running.mismatch.take(),
@@ -155,12 +109,16 @@ impl AgentState {
         };
         if reply.is_retried() {
             call.previous.clone_from(&reply.after_failure);
+            call.is_broken |= call.is_relayed.load(Ordering::Relaxed);
             running.calls.waiting.push_front(call);
         } else if reply.is_lost() {
             // It was paid for and is no answer; the same is asked again when the job goes on.
             let failure = Ending::of(reply).failure(self.arguments.spec.work.answer_tokens_max);
             let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
             return self.say_last(AgentEvent::Failed { failure });
+        } else if call.is_broken {
+            // The task starts again, and its replay gives the client this reply whole.
+            return self.say_last(AgentEvent::Stopped);
         } else {
             let answer = Answer::from(&**reply);
             running.note(&answer);
@@ -194,7 +152,8 @@ impl AgentState {
             return Ok(None);
         };
         let outcome = Outcome::Replied(without_state(&call.request), Arc::clone(reply));
-        self.keep_with((step_id, seq), &outcome, None, call.mismatch.take())?;
+        let arrival = Some(call.arrival).filter(|arrival| *arrival != (seq, 0));
+        self.keep_with((step_id, seq), &outcome, None, (call.mismatch.take(), arrival))?;
         Ok(Some(call))
     }
 
@@ -233,7 +192,8 @@ impl AgentState {
         if calls.is_empty() {
             return self.tell::<()>(None);
         }
-        let has_room = calls.waiting.is_empty() && calls.reserved.len() < OPEN_CALLS_MAX;
+        let has_room =
+            calls.waiting.is_empty() && calls.reserved.len() + calls.recorded.len() < OPEN_CALLS_MAX;
         match has_room.then(|| inbox.next_ask()).flatten() {
             Some(line) => self.on_line(&line),
             None => Ok(()),

@@ -19,8 +19,7 @@ use ractor::ActorProcessingErr;
 use serde::Serialize;
 
 use super::mismatch::{body_of, without_state};
-use super::open_calls::OpenCalls;
-use super::state::{AgentMessage, AgentState, Listened, OwnSteps, Running, Stage, json_blob};
+use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
 use super::{Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::inbox::{Loss, NOT_UTF8, filtered};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anthill_contracts::job::protocol::{Answer, Question};
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::model::{ModelRequest, RawRequest};
+use anthill_contracts::ports::model::{ModelApi, ModelRequest, RawRequest};
 use anthill_endpoint::references::name_of_call;
 use anthill_endpoint::view::question_of;
 use ractor::ActorProcessingErr;
@@ -24,6 +24,14 @@ impl AgentState {
         let Stage::Running(running) = &self.stage else {
             return Ok(());
         };
+        if !running.inbox.as_ref().is_some_and(|inbox| inbox.is_of_endpoint()) {
+            return self.reject_question("invalid `ask`: unknown field `raw`".to_owned());
+        }
+        raw.resolved.is_plain_call = self.arguments.ports.roles.bundle().name == CALL_BUNDLE;
+        if raw.api == ModelApi::Embeddings && !raw.resolved.is_plain_call {
+            let detail = "a task's calls go to the task's model, which has no embeddings: request them without the task, inside a step";
+            return self.reject_question(detail.to_owned());
+        }
         let as_question = running
             .machine
             .has_past()
@@ -37,7 +45,6 @@ impl AgentState {
         if question.lessons {
             anthill_endpoint::add_lessons(&mut raw, &running.told_lessons.join("\n"));
         }
-        raw.resolved.is_plain_call = self.arguments.ports.roles.bundle().name == CALL_BUNDLE;
         let limited = Question {
             answer_tokens_max: question.answer_tokens_max,
             ..Question::default()
@@ -93,6 +100,14 @@ impl AgentState {
             Err(Unresolved(reply)) => return self.tell(Some(&Answer::from(&*reply))),
         };
         let provider = self.arguments.ports.models.provider(&request.model);
+        // It is not recorded, so the task gets past it once an operator has changed the configuration.
+        if let Some(objection) = provider
+            .as_ref()
+            .ok()
+            .and_then(|provider| provider.objection(&request))
+        {
+            return self.reject_question(objection);
+        }
         let lacks_protocol = provider.is_ok_and(|provider| provider.api(&request.model).is_none());
         let Some(raw) = request.raw.as_ref().filter(|_| lacks_protocol) else {
             return self.want(Wanted::Model(Arc::new(request)));

@@ -95,7 +95,8 @@ impl Recording {
             let found = open
                 .iter()
                 .copied()
-                .find(|position| requests[*position] == Some(asked));
+                .filter(|position| requests[*position] == Some(asked))
+                .min_by_key(|position| task.steps[*position].arrival());
             open.retain(|position| found.is_some_and(|found| found != *position));
             found?
         };

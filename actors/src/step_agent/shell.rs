@@ -408,16 +408,16 @@ impl AgentState {
             Stage::Running(running) => running.mismatch.take(),
             Stage::Preparing | Stage::Working(_) => None,
         };
-        self.keep_with(step, outcome, next, mismatch)
+        self.keep_with(step, outcome, next, (mismatch, None))
     }
 
-    /// The same, with how its request differs from the one that a restarted program was expected to repeat.
+    /// The same, with how its request differs from the one that a restarted program was expected to repeat, and when it arrived.
     pub(super) fn keep_with(
         &mut self,
         (step_id, seq): (StepId, u32),
         outcome: &Outcome,
         next: Option<Reservation>,
-        mismatch: Option<String>,
+        (mismatch, arrival): (Option<String>, Option<(u32, u32)>),
     ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
@@ -472,8 +472,9 @@ impl AgentState {
         if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
             details.of_program = matches!(self.stage, Stage::Running(_));
         }
-        if mismatch.is_some() {
-            details.get_or_insert_default().mismatch = mismatch;
+        if mismatch.is_some() || arrival.is_some() {
+            let details = details.get_or_insert_default();
+            (details.mismatch, details.arrival) = (mismatch, arrival);
         }
         let step = StepRecord {
             step_id,

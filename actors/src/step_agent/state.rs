@@ -1,6 +1,7 @@
 //! What a step agent knows while it is at work, and the mails that it gets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anthill_contracts::digest::{Blob, Digest};
@@ -12,7 +13,8 @@ use anthill_contracts::job::protocol::{Answer, RequestedCall, StepEffect};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::model::{
-    AfterFailure, ModelError, ModelReply, ModelRequest, ProviderState, WorstCase,
+    AfterFailure, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ProviderState, Relayed,
+    WorstCase,
 };
 use anthill_contracts::ports::program::{Heard, Process};
 use anthill_contracts::ports::tool::ToolOutput;
@@ -23,11 +25,10 @@ use tokio::sync::{SetOnce, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::history::Unresolved;
-use super::open_calls::OpenCalls;
-use crate::agent::AgentFailure;
+use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::CallOrder;
 use crate::gate::AgentTurn;
-use crate::inbox::Inbox;
+use crate::inbox::{Detached, Inbox};
 use crate::program_loop::{ProgramLoop, Wanted};
 use crate::step_agent::{AgentArguments, AgentCommand, Arc, Composed, Prepared, Prompts};
 use crate::step_loop::{Action, Ending, StepLoop};
@@ -222,4 +223,74 @@ pub(super) struct Listened {
 
 pub(super) fn json_blob(value: &impl serde::Serialize) -> Result<Blob, ActorProcessingErr> {
     Ok(Blob::new(serde_json::to_vec(value)?))
+}
+
+/// Maximum number of a task's model calls that are open. Each may have one order of the lead in its agent's mailbox.
+pub(super) const OPEN_CALLS_MAX: usize = 64;
+
+/// The open calls of one program.
+#[derive(Default)]
+pub(super) struct OpenCalls {
+    /// Those that are being reserved or are in flight.
+    pub(super) reserved: BTreeMap<StepId, OpenCall>,
+    /// Those for which the budget has no room until another has ended.
+    pub(super) waiting: VecDeque<OpenCall>,
+    /// The answers that wait for their steps to be durable.
+    pub(super) recorded: BTreeMap<StepId, (Option<Detached>, Answer)>,
+    /// The number of calls that have been opened.
+    pub(super) count: u32,
+    /// The agent's last report, which waits for the calls in flight.
+    pub(super) last: Option<AgentEvent>,
+}
+
+pub(super) struct OpenCall {
+    pub(super) request: Arc<ModelRequest>,
+    /// Its request in the inbox, unless the program has none and waits for the answer.
+    pub(super) asker: Option<Detached>,
+    /// The sequel to its previous try.
+    pub(super) previous: Option<Box<AfterFailure>>,
+    /// How it differs from the record.
+    pub(super) mismatch: Option<String>,
+    /// The task's number of steps when it arrived, and how many calls its run had opened by then if it was not alone.
+    pub(super) arrival: (u32, u32),
+    /// Set when its client has been passed a part of a try's stream.
+    pub(super) is_relayed: Arc<AtomicBool>,
+    /// Whether such a try has failed, so that its client cannot get the reply.
+    pub(super) is_broken: bool,
+    /// Whether another call was open when it asked for its reservation.
+    pub(super) is_beside: bool,
+}
+
+impl OpenCalls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.reserved.is_empty() && self.waiting.is_empty() && self.recorded.is_empty()
+    }
+
+    /// Keeps a last report until the calls in flight have ended, or returns it if there are none.
+    pub(super) fn defer(&mut self, news: AgentEvent) -> Option<AgentEvent> {
+        if self.reserved.is_empty() {
+            return Some(self.last.take().unwrap_or(news));
+        }
+        self.last.get_or_insert(news);
+        None
+    }
+
+    /// Whether the agent ends as soon as it can.
+    pub(super) const fn is_ending(&self) -> bool {
+        self.last.is_some()
+    }
+
+    /// Returns the sink for the stream of a step's response.
+    pub(super) fn deltas(&self, step_id: StepId) -> Option<DeltaSink> {
+        let call = self.reserved.get(&step_id)?;
+        let client = call.asker.as_ref()?.deltas.clone()?;
+        let is_relayed = Arc::clone(&call.is_relayed);
+        Some(Arc::new(move |delta| {
+            is_relayed.fetch_or(
+                matches!(delta, ModelDelta::Relayed(Relayed::Events(_))),
+                Ordering::Relaxed,
+            );
+            client(delta);
+        }))
+    }
 }

@@ -209,13 +209,14 @@ pub(super) async fn past(
     ports: &AgentPorts,
     (task, craft): (&WorkerTask, &WorkerBehavior),
 ) -> Result<Record, AgentFailure> {
-    let steps: Vec<_> = task
+    let mut steps: Vec<_> = task
         .past
         .steps
         .iter()
         .filter(|step| step.round == round(task))
         .collect();
     let (first_seq, mut answers) = (steps.first().map(|step| step.seq), Vec::new());
+    steps.sort_by_key(|step| step.arrival());
     for step in steps {
         let mut request = step.request;
         let (answer, call) = match step.kind {

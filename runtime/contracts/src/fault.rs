@@ -59,18 +59,6 @@ impl AgentFailure {
             concerns_job: true,
         }
     }
-
-    /// A restarted task has not repeated its write with `tool`.
-    pub fn diverged(tool: &str, difference: &str) -> Self {
-        Self {
-            reason: ReasonCode::Diverged,
-            detail: format!(
-                "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
-                 that asked for it, or cancel the job, and keep the time and random values inside steps"
-            ),
-            concerns_job: true,
-        }
-    }
 }
 
 /// Codes of trouble with the machine: what is said of it names paths, and perhaps the work of any tenant.

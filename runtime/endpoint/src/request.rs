@@ -35,6 +35,13 @@ pub(crate) const fn conversation_field(api: ModelApi) -> &'static str {
 pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
     let mut fields: Object = serde_json::from_slice(body)
         .map_err(|error| format!("invalid request body: expected a JSON object: {error}"))?;
+    // The checks could not read a name or a URL that has one, although a provider might.
+    if has_lone_surrogate(body) {
+        return Err(
+            "invalid request body: it has half of a surrogate pair, such as `\\ud800`; send whole characters"
+                .to_owned(),
+        );
+    }
     let keyed = RandomState::new();
     let prefix = match api {
         ModelApi::Chat => "chatcmpl-",
@@ -73,6 +80,24 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
             resolved: Resolved::default(),
         },
     })
+}
+
+/// Whether valid JSON has an escaped surrogate without its other half.
+fn has_lone_surrogate(mut json: &[u8]) -> bool {
+    let half = |escape: &[u8]| match escape {
+        [b'\\', b'u', b'd' | b'D', digit, ..] => char::from(*digit).to_digit(16).map_or(0, |digit| digit / 4),
+        _ => 0,
+    };
+    while let Some(at) = json.iter().position(|byte| *byte == b'\\') {
+        json = &json[at..];
+        let length = match half(json) {
+            2 if json.get(6..).map(half) == Some(3) => 12,
+            2 | 3 => return true,
+            _ => 2,
+        };
+        json = json.get(length..).unwrap_or_default();
+    }
+    false
 }
 
 /// Removes the conversation if it is a list. A prompt that is one string stays among the fields.

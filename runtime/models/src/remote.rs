@@ -33,6 +33,7 @@ mod relay;
 mod responses;
 mod retries;
 mod schema;
+mod single;
 mod sse;
 mod state;
 mod target;
@@ -154,11 +155,8 @@ impl Remote {
         self.exchange.credentials()
     }
 
-    /// Refuses a client's request, or estimates its tokens where the provider has no way to count them.
+    /// Estimates a request's tokens, if that is all it asks and the provider has no way to count them.
     fn answer_without_provider(&self, request: &ModelRequest) -> Option<ModelReply> {
-        if let Some(objection) = passing::objection((&self.name, &self.config), request.raw.as_ref()?) {
-            return Some(passing::invalid(&objection));
-        }
         (counts_tokens(request) && self.config.kind != ProviderKind::Anthropic).then(|| ModelReply {
             raw: Some(Box::new(RawReply {
                 body: serde_json::json!({ "input_tokens": estimate::prompt_tokens_usual(request) })
@@ -225,6 +223,10 @@ impl Provider for Remote {
     fn api(&self, model: &ModelName) -> Option<ModelApi> {
         let (name, config, facts) = (&self.name, &self.config, &self.catalog.facts(model));
         Some(target::Target { name, config, facts }.api())
+    }
+
+    fn objection(&self, request: &ModelRequest) -> Option<String> {
+        passing::objection((&self.name, &self.config), request.raw.as_ref()?)
     }
 
     fn complete(

@@ -16,7 +16,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 3] = ["643af24e", "journal-12", "journal-13"];
+const WITH_OPEN_WORK: [&str; 4] = ["643af24e", "journal-12", "journal-13", "journal-14"];
 
 /// No lesson is withheld at random.
 const CONFIG: &str =

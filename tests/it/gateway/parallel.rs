@@ -1,5 +1,6 @@
 //! A task's model calls run at once within its budget, and its conversations are stored once.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Barrier};
 
 use anthill_kit::model_server::{Response, chunk, events};
@@ -58,6 +59,71 @@ fn calls_are_in_flight_together_and_replay_in_any_order() {
         (model.calls().len(), &spent["usd_micro"]),
         (CALLS, &json!(1000 * CALLS))
     );
+}
+
+#[test]
+fn many_calls_at_once_all_end() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, &json!({ "work": { "steps_per_task_max": 200 } }));
+    let task = worker.lease(NONE);
+    for first in [0, 60] {
+        assert!(
+            in_parallel(&task, first..first + 60)
+                .iter()
+                .all(|reply| reply.contains("Hello."))
+        );
+    }
+}
+
+#[test]
+fn equal_calls_replay_in_the_order_of_their_arrival() {
+    let is_released = Arc::new(AtomicBool::new(false));
+    let released = Arc::clone(&is_released);
+    let arrived = AtomicU64::new(0);
+    let model = ModelServer::start(move |call| {
+        let number = arrived.fetch_add(1, Ordering::SeqCst);
+        wait_for("the second reply", || {
+            (number > 0 || released.load(Ordering::SeqCst)).then_some(())
+        });
+        call.says(format!("Draft {number}."))
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, NONE);
+    let task = worker.lease(NONE);
+    let replies = std::thread::scope(|scope| {
+        let first = scope.spawn(|| task.say(&ask("Write.")));
+        wait_for("the first request", || model.calls().pop());
+        let second = task.say(&ask("Write."));
+        is_released.store(true, Ordering::SeqCst);
+        [first.join().expect("a reply"), second]
+    });
+    task.say(&json!({ "fail": { "message": "crashed", "again": true } }));
+    let task = worker.lease(NONE);
+    assert_ne!(replies[0], replies[1]);
+    assert_eq!([(); 2].map(|()| task.say(&ask("Write."))), replies);
+}
+
+#[test]
+fn a_stream_that_a_retry_cannot_continue_is_replayed_whole() {
+    let tries = AtomicU64::new(0);
+    let model = ModelServer::start(move |call| match tries.fetch_add(1, Ordering::SeqCst) {
+        0 => Response::stream(events(&[chunk(&json!({ "content": "Half" }), NONE, NONE)])),
+        _ => call.says("Hello."),
+    });
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.submit(NONE, NONE);
+    let stream = || {
+        let header = format!("anthill-task: {}\r\n", worker.lease(NONE).token);
+        worker
+            .post_with(CHAT, &header, &chat(&json!({ "stream": true })))
+            .text()
+    };
+    assert!(stream().contains("AH0721"));
+    assert!(stream().contains("Hello.") && model.calls().len() == 2);
 }
 
 #[test]

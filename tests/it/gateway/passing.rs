@@ -129,7 +129,13 @@ fn a_feature_with_a_price_is_refused_until_an_operator_sets_one() {
             reply.text()
         );
     }
-    let reply = send(json!({ "tools": [{ "type": "web_search" }], "store": true, "truncation": "auto" }));
+    let reply =
+        send(json!({ "tools": [{ "type": "web_search" }], "store": true, "max_output_tokens": 999_999 }));
+    assert!(
+        reply
+            .headers
+            .contains(&("anthill-ignored".to_owned(), "store".to_owned()))
+    );
     assert_eq!(
         served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
         21_000
@@ -137,6 +143,42 @@ fn a_feature_with_a_price_is_refused_until_an_operator_sets_one() {
     assert_eq!(
         (model.calls().len(), &model.calls()[0].body()["store"]),
         (1, &json!(false))
+    );
+}
+
+#[test]
+fn what_could_not_be_checked_or_would_reach_the_wrong_model_is_not_sent() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let with_key =
+        |key: &str| format!(r#"{{"model":"m","messages":[{{"role":"user","content":"Hi","{key}":1}}]}}"#);
+    for key in [r"\ud800", r"\udc00\ud800", r"\\\ud83dx"] {
+        assert_eq!(post_text(&worker, CHAT, &with_key(key)).status, 400, "{key}");
+    }
+    worker.submit(NONE, NONE);
+    let task = worker.lease(NONE);
+    let raw = json!({ "ask": { "raw": { "api": "chat", "fields": "{}", "items": ["{}"] } } });
+    assert!(task.say(&raw)["rejected"].is_array());
+    let header = format!("anthill-task: {}\r\n", task.token);
+    let embeddings = worker.post_with("/v1/embeddings", &header, &json!({ "model": "e", "input": "Hi" }));
+    assert_eq!((embeddings.status, model.calls().len()), (400, 0));
+    assert_eq!(
+        post_text(&worker, CHAT, &with_key(r"x_\ud83d\ude00\\ud800")).status,
+        200
+    );
+}
+
+#[test]
+fn a_response_that_is_too_large_is_paid_once() {
+    let model = ModelServer::start(|_| Response::json(200, &json!({ "data": ["0".repeat(17 << 20)] })));
+    let served = daemon(&model, "");
+    let reply =
+        Worker::of(&served, "web").post_with("/v1/embeddings", "", &json!({ "model": "m", "input": "Hi" }));
+    assert!(
+        reply.status == 400 && reply.text().contains("fewer inputs") && model.calls().len() == 1,
+        "{}",
+        reply.text()
     );
 }
 

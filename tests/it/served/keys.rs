@@ -47,7 +47,7 @@ fn least(method: &str, path: &str) -> &'static str {
             | "/v1/nodes/drain"
             | "/v1/authority/rotate",
         ) => "admin",
-        (_, "/v1/bundles/{name}" | "/v1/bundles/{name}/rollout/shadow") => "developer",
+        (_, "/v1/models" | "/v1/bundles/{name}" | "/v1/bundles/{name}/rollout/shadow") => "developer",
         (
             _,
             "/v1/knowledge/revocations"

@@ -32,8 +32,9 @@ use crate::ports::clock::Timestamp;
 /// each version. Format 2 adds the provider to [`JobEvent::JobPaused`]; format 3 adds model settings, the details of model calls
 /// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text; format 6 adds workspaces; format 7
 /// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls, cached answers and provenance; format 9
-/// adds the task and the credit of lessons to receipts; format 10 adds the identity of writes and the message of a failed call.
-pub const EVENT_FORMAT: u8 = 10;
+/// adds the task and the credit of lessons to receipts; format 10 adds the identity of writes and the message of a failed call;
+/// format 11 adds the arrival of a model call and the names of its response.
+pub const EVENT_FORMAT: u8 = 11;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -314,6 +314,11 @@ impl WorkSpec {
     }
 }
 
+impl WorkSpec {
+    /// The highest `answer_tokens_max`.
+    pub const ANSWER_TOKENS_MAX: u32 = 200_000;
+}
+
 impl Default for WorkSpec {
     fn default() -> Self {
         Self {

@@ -61,6 +61,12 @@ impl StepRecord {
         }
     }
 
+    /// Returns a key that sorts a task's steps in the order in which they were asked for. Equal requests are replayed in that order.
+    pub fn arrival(&self) -> (u32, u32) {
+        let arrival = self.details.as_ref().and_then(|details| details.arrival);
+        arrival.unwrap_or((self.seq, 0))
+    }
+
     /// Whether its request replaced the task's conversation with a shorter one.
     pub fn starts_new_conversation(&self) -> bool {
         self.details
@@ -100,6 +106,10 @@ pub struct CallDetails {
     /// The message with which a model call, or a call of one of the bundle's tools, has failed, shortened.
     #[serde(default)]
     pub failure: Option<String>,
+    /// For a model call that was not recorded in the place at which it arrived: the task's number of steps at its arrival, and its
+    /// rank among the calls in flight.
+    #[serde(default)]
+    pub arrival: Option<(u32, u32)>,
     /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<Digest>,

@@ -493,6 +493,11 @@ pub trait Provider: Send + Sync {
         None
     }
 
+    /// Returns why its configuration does not let a [`RawRequest`] be sent.
+    fn objection(&self, _request: &ModelRequest) -> Option<String> {
+        None
+    }
+
     /// Asks in turn, retries what is worth retrying, and answers within the provider's own time limit. Waiting for turns does
     /// not count for that. A failed try that may be billed ends the call with a reply; see [`AfterFailure`].
     fn complete(

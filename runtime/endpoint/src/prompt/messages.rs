@@ -66,13 +66,12 @@ fn read_message(prompt: &mut Prompt, mut message: Object) -> Read<()> {
                 is_custom: false,
             }),
             "tool_result" => {
-                if !block.read::<bool>("is_error") {
-                    block.remove("is_error");
+                let mut parts = prompt.content(block.remove("content"), read_part)?;
+                // No other protocol has a field for it.
+                if block.take("is_error")? == Some(true) {
+                    parts.insert(0, Part::Text("The tool failed:".to_owned()));
                 }
-                Item::Result(
-                    block.need("tool_use_id")?,
-                    prompt.content(block.remove("content"), read_part)?,
-                )
+                Item::Result(block.need("tool_use_id")?, parts)
             }
             "thinking" | "redacted_thinking" => {
                 prompt.ignored.insert("thinking".to_owned());

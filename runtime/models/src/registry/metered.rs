@@ -77,6 +77,10 @@ impl Provider for Metered {
         self.inner.api(model)
     }
 
+    fn objection(&self, request: &ModelRequest) -> Option<String> {
+        self.inner.objection(request)
+    }
+
     fn complete(
         &self,
         request: Arc<ModelRequest>,

@@ -233,7 +233,16 @@ impl Exchange {
         let mut on_text = |text: &str| deltas(ModelDelta::Text(text.to_owned()));
         while let Some(bytes) = next {
             received += bytes.len();
-            check_length(received)?;
+            check_length(received).map_err(|failure| {
+                if !assembly.is_whole() {
+                    return failure;
+                }
+                // The same request would get the same response, and be charged again.
+                Failure {
+                    kind: FailureKind::Refused,
+                    ..failure.map_detail(|detail| format!("{detail}; ask for less, such as fewer inputs"))
+                }
+            })?;
             let outcome = decoder.push(&bytes, &mut events);
             if take_in(&mut events, assembly, &mut on_text)? == Progress::Ended {
                 self.finish_connection(response).await;

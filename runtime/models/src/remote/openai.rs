@@ -202,6 +202,9 @@ enum End {
 /// `content_filter: RECITATION`; the last word that is known counts.
 fn end_by(finish: &str) -> Option<End> {
     let lower = finish.to_ascii_lowercase();
+    if lower == "other" {
+        return Some(End::Broken);
+    }
     lower.rsplit([':', ' ', '/', '.']).find_map(|reason| {
         Some(match reason {
             "length" | "max_tokens" | "max_output_tokens" => End::Stop(StopReason::Length),
@@ -232,7 +235,6 @@ fn end_by(finish: &str) -> Option<End> {
             | "malformed_function_call"
             | "malformed_response"
             | "continuation"
-            | "other"
             | "too_many_tool_calls"
             | "missing_thought_signature"
             | "finish_reason_unspecified"

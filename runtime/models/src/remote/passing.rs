@@ -97,7 +97,14 @@ impl Target<'_> {
         let keeps_states = !dialect.drops(dialect::THOUGHTS) && !dialect.drops(dialect::STALE_THOUGHTS);
         let states = raw.resolved.states.iter().filter(|_| keeps_states);
         let states = states.filter_map(|(name, kept)| Some((*name, state::of(self.name, Some(kept))?)));
-        let client = Upstream::new(&raw, api, states.collect())?;
+        let mut client = Upstream::new(&raw, api, states.collect())?;
+        if client.body.read::<bool>(STORE) && !self.config.allow.contains_key(STORE) {
+            client.ignored.push(STORE.to_owned());
+            // Chat Completions takes it only for what is stored.
+            if api == ModelApi::Chat && client.body.remove("metadata").is_some() {
+                client.ignored.push("metadata".to_owned());
+            }
+        }
         let mut limit = dialect.limit(request);
         if api == ModelApi::Responses && raw.api != api {
             limit = limit.max(RESPONSES_LIMIT_MIN);
@@ -220,17 +227,4 @@ impl Target<'_> {
             body["temperature"] = json!(temperature);
         }
     }
-}
-
-/// Sets anthill's fields in a client's body. Objects are merged.
-pub(super) fn merged(mut client: Object, own: &Value) -> Object {
-    for (name, value) in own.as_object().into_iter().flatten() {
-        match client.get(name) {
-            Some(known) if value.is_object() && known.get().starts_with('{') => {
-                client.set(name, &merged(client.object(name), value));
-            }
-            _ => client.set(name, value),
-        }
-    }
-    client
 }

@@ -10,7 +10,6 @@ use super::failure::Failure;
 use super::protocol::{Answer, Assembly, Parts, Progress};
 use super::sse::SseEvent;
 use super::target::Outgoing;
-use super::usage::{Tally, count};
 
 /// An assembly that also writes the client's response.
 pub(super) struct Relay<'a> {
@@ -219,45 +218,5 @@ fn output_of(answer: &Answer, (request, raw): (&ModelRequest, &RawRequest), writ
         stop: answer.stop,
         usage: answer.tally.settle(request, answer.is_silent()).0,
         reasoning_tokens: answer.tally.reasoning.unwrap_or(0),
-    }
-}
-
-/// The response to a request for embeddings or for a count of tokens.
-#[derive(Default)]
-pub(super) struct Single(Parts);
-
-impl Assembly for Single {
-    fn event(&mut self, sse: &SseEvent, _: &mut (dyn FnMut(&str) + Send)) -> Result<Progress, Failure> {
-        let response = anthill_endpoint::json::Object::of(&sse.data);
-        if response
-            .get("data")
-            .or_else(|| response.get("input_tokens"))
-            .is_none()
-        {
-            self.0.read(sse)?;
-            return Err(Failure::malformed(
-                "the response has neither embeddings nor a count",
-            ));
-        }
-        let usage = response.read("usage");
-        self.0.name_model(&response.read("model"));
-        self.0.has_event = true;
-        self.0.tally = Tally {
-            tokens_in: count(&usage, "/prompt_tokens").or_else(|| count(&usage, "/total_tokens")),
-            tokens_out: Some(0),
-            ..Tally::default()
-        };
-        Ok(Progress::Ended)
-    }
-
-    fn parts(&self) -> &Parts {
-        &self.0
-    }
-
-    fn finish(self: Box<Self>) -> Result<Answer, Failure> {
-        if !self.0.has_event {
-            return Err(self.0.cut());
-        }
-        Ok(self.0.into_answer(StopReason::End))
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use anthill_contracts::ports::model::{Message, ModelApi, ModelRequest};
+use anthill_endpoint::json::Object;
 use anthill_endpoint::upstream::Upstream;
 use reqwest::Url;
 use reqwest::header::HeaderMap;
@@ -14,7 +15,7 @@ use super::ordered::Ordered;
 use super::protocol::Assembly;
 use super::schema::{self, SchemaForm};
 use super::wire::{Marker, Wire};
-use super::{anthropic, openai, passing, relay, responses};
+use super::{anthropic, openai, responses, single};
 use crate::catalog::ModelFacts;
 use crate::config::{ProviderConfig, ProviderKind};
 
@@ -214,7 +215,7 @@ impl Outgoing {
     /// Returns its body as it is sent. A client's body is not kept any longer.
     pub(crate) fn take_text(&mut self) -> String {
         match &mut self.client {
-            Some(client) => passing::merged(std::mem::take(&mut client.body), &self.body).to_string(),
+            Some(client) => merged(std::mem::take(&mut client.body), &self.body).to_string(),
             None => serde_json::to_string(&Ordered::new(&self.body)).expect("a value is JSON"),
         }
     }
@@ -222,7 +223,7 @@ impl Outgoing {
     /// Returns the assembly for its response.
     pub(crate) fn assembly(&self) -> Box<dyn Assembly> {
         match self.kind {
-            _ if !self.api.generates() => Box::<relay::Single>::default(),
+            _ if !self.api.generates() => Box::<single::Single>::default(),
             ProviderKind::Anthropic => Box::<anthropic::Stream>::default(),
             ProviderKind::Openai => Box::<openai::Stream>::default(),
             ProviderKind::Responses => Box::<responses::Stream>::default(),
@@ -244,4 +245,17 @@ const fn path_of(kind: ProviderKind, api: ModelApi) -> &'static str {
         ModelApi::TokenCount => "messages/count_tokens",
         ModelApi::Chat | ModelApi::Responses | ModelApi::Messages => kind.path(),
     }
+}
+
+/// Sets anthill's fields in a client's body. Objects are merged.
+fn merged(mut client: Object, own: &Value) -> Object {
+    for (name, value) in own.as_object().into_iter().flatten() {
+        match client.get(name) {
+            Some(known) if value.is_object() && known.get().starts_with('{') => {
+                client.set(name, &merged(client.object(name), value));
+            }
+            _ => client.set(name, value),
+        }
+    }
+    client
 }

@@ -118,7 +118,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
 ",
     "
     -- Frames may have event format 10, and tools may be functions or have `once`, `repeatable`, `success` and `form`.
-    -- Model requests and replies may be raw JSON, and a step's id need not follow from its position.
+",
+    "
+    -- Frames may have event format 11, model requests and replies may be raw JSON, and a step's id need not follow from its position.
 ",
 ];
 

@@ -155,10 +155,18 @@ impl<B: Bugs> Lead<B> {
             .collect()
     }
 
-    /// Returns an approved write of a task's current run that has not been sent.
+    /// Returns an approved write of a task's current run that the task has not asked for again, under any id.
     pub(super) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
-        let mut calls = self.record.job.calls.of_task(task_id);
-        calls.find(|entry| is_approved_write(entry) && self.is_of_run(entry))
+        let calls: Vec<_> = self.record.job.calls.of_task(task_id).collect();
+        let mut unsent = calls.iter().enumerate().filter(|(place, entry)| {
+            let is_equal =
+                |later: &&LedgerEntry| later.tool == entry.tool && later.requested == entry.requested;
+            is_approved_write(entry)
+                && self.is_of_run(entry)
+                && !self.has_step(entry)
+                && !calls[place + 1..].iter().any(is_equal)
+        });
+        unsent.next().map(|(_, entry)| *entry)
     }
 
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
@@ -171,14 +179,16 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a call of its task's current run never got its step, because the program went another way after a restart.
     pub(super) fn is_orphan(&self, entry: &LedgerEntry, intent: &CallIntent) -> bool {
+        !self.has_step(entry) && entry.call_id != intent.call_id && self.is_of_run(entry)
+    }
+
+    fn has_step(&self, entry: &LedgerEntry) -> bool {
         let task = self.record.job.tasks.get(&entry.task_id);
         // Parallel requests may be recorded between the decision on a call and its step.
         let mut steps = task
             .into_iter()
             .flat_map(|task| task.steps.iter().skip(entry.seq as usize));
-        let has_step =
-            steps.any(|step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id));
-        !has_step && entry.call_id != intent.call_id && self.is_of_run(entry)
+        steps.any(|step| matches!(step.kind, StepKind::Tool { call_id, .. } if call_id == entry.call_id))
     }
 
     /// Whether a write has already answered a call of a task's current run.

@@ -134,7 +134,15 @@ impl<B: Bugs> Lead<B> {
             return self.park(task_id);
         }
         if let Some(write) = self.unsent_approved_write(task_id) {
-            let failure = AgentFailure::diverged(&write.tool, "it finished without it");
+            let failure = AgentFailure {
+                reason: ReasonCode::Diverged,
+                detail: format!(
+                    "the task finished without its approved write `{}`, which has not been made: restore the code that asked for it and \
+                     resume the job, or cancel the job, which withdraws the write",
+                    write.tool
+                ),
+                concerns_job: true,
+            };
             return self.on_failed(from, failure);
         }
         let known = self

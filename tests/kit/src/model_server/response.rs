@@ -257,7 +257,7 @@ fn responses(items: &[Value], usage: Value) -> Vec<Value> {
     for (index, item) in items.iter().enumerate() {
         all.push(json!({ "type": "response.output_item.added", "output_index": index, "item": item }));
         if let Some(text) = item["content"][0].get("text") {
-            all.push(json!({ "type": "response.output_text.delta", "output_index": index, "delta": text }));
+            all.push(json!({ "type": "response.output_text.delta", "output_index": index, "content_index": 0, "delta": text }));
         }
         all.push(json!({ "type": "response.output_item.done", "output_index": index, "item": item }));
     }

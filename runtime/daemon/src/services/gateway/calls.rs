@@ -61,7 +61,7 @@ impl Shared {
             "bundle": CALL_BUNDLE,
             "model": self.model_named(caller, &call.model)?,
             "knowledge": { "use": false },
-            "work": { "answer_tokens_max": limit.max(WorkSpec::default().answer_tokens_max) },
+            "work": { "answer_tokens_max": limit.clamp(WorkSpec::default().answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX) },
         });
         let mut spec: JobSpec =
             serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
@@ -153,7 +153,10 @@ impl Shared {
         }
         <[_; 1]>::try_from(candidates).map(|[model]| model).map_err(|_| {
             let choices = match tenant.models.as_slice() {
-                [] => "PROVIDER/NAME".to_owned(),
+                [] => format!(
+                    "PROVIDER/NAME, with one of the providers {}",
+                    Vec::from_iter(models.providers_with_keys()).join(", ")
+                ),
                 listed => format!("one that the tenant may use: {}", listed.join(", ")),
             };
             let message = format!(
