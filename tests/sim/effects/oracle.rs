@@ -89,12 +89,10 @@ impl Oracle {
                 by,
                 verdict,
                 ..
-            } => {
+            } if !matches!(verdict, Verdict::Deny(_)) => {
                 let mut shown = self.shown[approval_id].clone();
-                match verdict {
-                    Verdict::Approve => {}
-                    Verdict::Edit(args) => shown.arguments = arguments_blob(args).digest(),
-                    Verdict::Deny(_) => return,
+                if let Verdict::Edit(args) = verdict {
+                    shown.arguments = arguments_blob(args).digest();
                 }
                 self.calls
                     .entry(*call_id)
