@@ -114,10 +114,13 @@ class _Handler(BaseHTTPRequestHandler):
         part = "delta" if body.get("stream") else "message"
         choice = {"index": 0, part: {"role": "assistant", **message}, "finish_reason": reason}
         usage = {"prompt_tokens": len(json.dumps(body)) // 4, "completion_tokens": 100}
-        text = json.dumps({"id": "1", "model": "mock", "choices": [choice], "usage": usage})
+        usage["total_tokens"] = usage["prompt_tokens"] + 100
+        head = {"id": uuid.uuid4().hex, "object": "chat.completion" + ".chunk" * (part == "delta"), "created": 1}
+        response = {**head, "model": "mock", "choices": [choice]}
         if body.get("stream"):
-            return self._respond("text/event-stream", f"data: {text}\n\ndata: [DONE]\n\n")
-        self._respond("application/json", text)
+            events = json.dumps(response), json.dumps({**response, "choices": [], "usage": usage}), "[DONE]"
+            return self._respond("text/event-stream", "".join(f"data: {event}\n\n" for event in events))
+        self._respond("application/json", json.dumps({**response, "usage": usage}))
 
     def _respond(self, kind, text):
         self.send_response(200)
