@@ -1,4 +1,4 @@
-//! Histories of jobs with widths, debates, subtasks and coordination: the real lead among agents and nodes that crash.
+//! Histories of jobs with widths, debates, subtasks, coordination and workers: the real lead among agents and nodes that crash.
 //!
 //! An answer depends only on its task, so each history is compared with the same one without faults.
 
@@ -14,13 +14,16 @@ use world::World;
 mod agents;
 mod oracle;
 mod scenario;
+mod workers;
 mod world;
 
 /// Number of histories unless `SIM_SEEDS` is set: by default, and in full.
 const SEEDS: (u64, u64) = (400, 20_000);
 
 /// Situations that a run must reach.
-const REQUIRED: [&str; 19] = [
+const REQUIRED: [&str; 21] = [
+    "calls in flight together",
+    "a call waits for its own task",
     "FirstValid",
     "Check",
     "Majority",

@@ -15,6 +15,7 @@ use anthill_contracts::ports::tool::ToolCall;
 use anthill_supervisors::lead::machine::{AgentPlan, AgentTask, LeadInput};
 use serde_json::{Value, json};
 
+use super::workers::{WORKER_ROLE, Worker};
 use super::world::{Event, World};
 use crate::agent::blob_of;
 use crate::dice::Dice;
@@ -22,9 +23,9 @@ use crate::schedule::{AgentNo, Channel};
 use crate::swarm::TOOL_COST;
 
 /// Output tokens that a model call reserves, and that it uses.
-const TOKENS: (u64, u64) = (100, 40);
+pub(super) const TOKENS: (u64, u64) = (100, 40);
 
-/// A running worker.
+/// A running agent.
 #[derive(Debug)]
 pub(super) struct Agent {
     pub(super) key: AgentKey,
@@ -32,7 +33,9 @@ pub(super) struct Agent {
     script: Vec<Option<ToolCall>>,
     /// Its work; `None` fails.
     answer: Option<String>,
-    seq: u32,
+    pub(super) seq: u32,
+    /// Its calls, if it is a worker.
+    pub(super) worker: Option<Worker>,
     pub(super) is_asking: bool,
 }
 
@@ -47,7 +50,7 @@ impl Agent {
     }
 }
 
-const fn model_call(tokens_out: u64) -> Amount {
+pub(super) const fn model_call(tokens_out: u64) -> Amount {
     Amount {
         tokens_out,
         steps: 1,
@@ -121,6 +124,15 @@ impl World {
             script,
             answer: Some(answer).filter(|_| !fails),
             seq: plan.next_seq,
+            worker: (role == WORKER_ROLE).then(|| {
+                Worker::new(
+                    key.task_id,
+                    dice.between(2, 6),
+                    &work.past.steps,
+                    plan.next_seq,
+                    &mut self.dice,
+                )
+            }),
             is_asking: false,
         };
         self.agents.insert(no, agent);
@@ -129,24 +141,39 @@ impl World {
 
     fn next_step(&mut self, no: AgentNo) {
         let agent = &self.agents[&no];
-        let news = match (agent.script.get(agent.seq as usize), &agent.answer) {
-            (Some(call), _) => AgentEvent::Reserve(Reservation {
-                step_id: agent.step_id(),
-                amount: if call.is_some() {
-                    TOOL_COST
-                } else {
-                    model_call(TOKENS.0)
-                },
-                floor: None,
-            }),
-            (None, Some(answer)) => posted(agent, answer),
-            (None, None) => failed(ReasonCode::ContractViolation),
+        if agent.worker.is_some() {
+            return self.continue_worker(no);
+        }
+        let Some(call) = agent.script.get(agent.seq as usize) else {
+            return self.conclude(no);
+        };
+        let amount = if call.is_some() {
+            TOOL_COST
+        } else {
+            model_call(TOKENS.0)
+        };
+        let wanted = Reservation {
+            step_id: agent.step_id(),
+            amount,
+            floor: None,
+        };
+        self.say(no, AgentEvent::Reserve(wanted));
+    }
+
+    pub(super) fn conclude(&mut self, no: AgentNo) {
+        let agent = &self.agents[&no];
+        let news = match &agent.answer {
+            Some(answer) => posted(agent, answer),
+            None => failed(ReasonCode::ContractViolation),
         };
         self.say(no, news);
     }
 
     pub(super) fn on_order(&mut self, no: AgentNo, order: AgentCommand) {
         let agent = self.agents.get_mut(&no).expect("only running agents get orders");
+        if agent.worker.is_some() {
+            return self.on_worker_order(no, &order);
+        }
         match (order, agent.call()) {
             (AgentCommand::Granted(_), Some((call_id, call))) => {
                 let intent = CallIntent {
@@ -179,40 +206,16 @@ impl World {
 
     pub(super) fn record_step(&mut self, no: AgentNo, ok: bool) {
         let agent = self.agents.get_mut(&no).expect("only running agents take steps");
-        let asked = StepKind::Model {
-            model: "sim/chance".to_owned(),
-            counted: Counted::Provider,
-            alias: None,
-        };
         let called = agent
             .call()
             .map(|(call_id, ToolCall { tool, .. })| (StepKind::Tool { call_id, tool, ok }, TOOL_COST));
-        let ((kind, cost), body) = (
-            called.unwrap_or((asked, model_call(TOKENS.1))),
+        let news = taken(
+            (agent.step_id(), agent.seq),
+            called.unwrap_or_else(asked),
             blob_of(&agent.seq),
         );
-        let step = Box::new(StepRecord {
-            step_id: agent.step_id(),
-            seq: agent.seq,
-            phase: Phase::Work,
-            round: 0,
-            kind,
-            request: body.digest(),
-            answer: body.digest(),
-            cost,
-            details: None,
-        });
         (agent.seq, agent.is_asking) = (agent.seq + 1, false);
-        let (bodies, edit, next) = (vec![body], None, None);
-        self.say(
-            no,
-            AgentEvent::StepTaken {
-                step,
-                bodies,
-                edit,
-                next,
-            },
-        );
+        self.say(no, news);
     }
 
     /// Ends an agent without a last report. The news may overtake its earlier reports.
@@ -228,7 +231,7 @@ impl World {
         }
     }
 
-    fn say(&mut self, no: AgentNo, news: AgentEvent) {
+    pub(super) fn say(&mut self, no: AgentNo, news: AgentEvent) {
         let from = self.agents[&no].key;
         if news.is_final() {
             self.agents.remove(&no);
@@ -267,7 +270,41 @@ fn posted(agent: &Agent, answer: &str) -> AgentEvent {
     }
 }
 
-fn failed(reason: ReasonCode) -> AgentEvent {
+/// Returns the kind and the cost of a model call.
+pub(super) fn asked() -> (StepKind, Amount) {
+    let kind = StepKind::Model {
+        model: "sim/chance".to_owned(),
+        counted: Counted::Provider,
+        alias: None,
+    };
+    (kind, model_call(TOKENS.1))
+}
+
+pub(super) fn taken(
+    (step_id, seq): (StepId, u32),
+    (kind, cost): (StepKind, Amount),
+    body: Blob,
+) -> AgentEvent {
+    let step = Box::new(StepRecord {
+        step_id,
+        seq,
+        phase: Phase::Work,
+        round: 0,
+        kind,
+        request: body.digest(),
+        answer: body.digest(),
+        cost,
+        details: None,
+    });
+    AgentEvent::StepTaken {
+        step,
+        bodies: vec![body],
+        edit: None,
+        next: None,
+    }
+}
+
+pub(super) fn failed(reason: ReasonCode) -> AgentEvent {
     let (detail, concerns_job) = (String::new(), false);
     AgentEvent::Failed {
         failure: AgentFailure {

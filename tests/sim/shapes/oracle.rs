@@ -17,6 +17,7 @@ pub(super) const SAME_SELECTION: &str = "a resumed job makes the same selection"
 pub(super) const RETURNED: &str = "a cancelled task holds no budget";
 pub(super) const ONE_HOLDER: &str = "a lock or a leadership has one holder";
 const WITHIN_BUDGET: &str = "a node with all its parts stays within its budget";
+const REPLAYED: &str = "a recorded call is not sent again";
 const CHARGED: &str = "every model call is charged";
 const ONCE: &str = "a call delegates once, and a node selects once";
 
@@ -34,6 +35,9 @@ pub(super) struct Oracle {
     winner: Option<Value>,
     delegated: BTreeSet<ToolCallId>,
     selected: BTreeSet<TaskId>,
+    /// The requests of all durable steps, and one that a worker has sent again all the same.
+    recorded: BTreeSet<Digest>,
+    repeated: Option<Digest>,
 }
 
 impl Oracle {
@@ -47,6 +51,8 @@ impl Oracle {
             winner: None,
             delegated: BTreeSet::new(),
             selected: BTreeSet::new(),
+            recorded: BTreeSet::new(),
+            repeated: None,
         }
     }
 
@@ -56,6 +62,11 @@ impl Oracle {
 
     pub(super) fn bill(&mut self, task_id: TaskId, tokens: u64) {
         *self.billed.entry(task_id).or_default() += tokens;
+    }
+
+    /// Notes that a worker sends a request to its model.
+    pub(super) fn ask(&mut self, request: Digest) {
+        self.repeated = self.repeated.or_else(|| self.recorded.get(&request).copied());
     }
 
     /// Checks an event that has become durable, and folds it.
@@ -76,6 +87,10 @@ impl Oracle {
                 Some(Part::Subtask { call_id, .. }) => self.delegated.insert(*call_id),
                 _ => true,
             }),
+            JobEvent::StepRecorded { step, .. } => {
+                self.recorded.insert(step.request);
+                true
+            }
             JobEvent::WaitEnded { task_id, outcome } => {
                 self.check_outcome(*task_id, outcome, now_ms)?;
                 true
@@ -145,6 +160,9 @@ impl Oracle {
     pub(super) fn concluded(mut self) -> Result<Self, Breach> {
         self.note_if(!self.job.status.is_terminal(), "job out of budget");
         let (job, billed) = (&self.job, self.billed.values().sum::<u64>());
+        ensure(self.repeated.is_none(), REPLAYED, || {
+            format!("{:?}", self.repeated)
+        })?;
         let limit = job.spec.as_ref().and_then(|spec| spec.budget.tokens_out);
         ensure(billed <= job.spent.tokens_out, CHARGED, || {
             format!("{billed} billed, {:?} spent", job.spent)

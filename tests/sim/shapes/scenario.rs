@@ -3,24 +3,39 @@
 use std::sync::{Arc, OnceLock};
 
 use anthill_bundle::roles::Roles;
-use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, TEXT};
+use anthill_contracts::job::bundle::{Bundle, CheckSpec, RoleSpec, Run, TEXT, WorkerRun};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::shape::SELECTION;
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::wait::LEAD_TOOLS;
 use serde_json::{Value, json};
 
+use super::workers::WORKER_ROLE;
 use crate::dice::Dice;
 
 /// Returns the roles of every job.
 pub(super) fn roles() -> &'static Arc<Roles> {
     static ROLES: OnceLock<Arc<Roles>> = OnceLock::new();
     ROLES.get_or_init(|| {
-        let roles = ["plain", "checked", "picker", "parent", "peer", "watcher"].map(|name| {
+        let roles = [
+            "plain",
+            "checked",
+            "picker",
+            "parent",
+            "peer",
+            "watcher",
+            WORKER_ROLE,
+        ]
+        .map(|name| {
             let role = RoleSpec {
                 output: if name == "picker" { SELECTION } else { TEXT }.to_owned(),
                 checks: Vec::from_iter((name == "checked").then(check)),
                 tools: LEAD_TOOLS.map(str::to_owned).into(),
+                run: if name == WORKER_ROLE {
+                    Run::Worker(WorkerRun::default())
+                } else {
+                    Run::Model
+                },
                 ..RoleSpec::default()
             };
             (name.to_owned(), Arc::new(role))
@@ -51,7 +66,7 @@ pub(super) fn draw(dice: &mut Dice) -> (Arc<JobSpec>, Plan) {
 
 fn node(dice: &mut Dice, index: u64) -> Value {
     let judge = dice.pick(&[None, Some("picker")]);
-    let mut node = match dice.index(10) {
+    let mut node = match dice.index(13) {
         0..4 => {
             let (n, select) = (
                 dice.between(2, 6),
@@ -60,7 +75,7 @@ fn node(dice: &mut Dice, index: u64) -> Value {
             let role = if select == "check" {
                 "checked"
             } else {
-                dice.pick(&["plain", "plain", "parent"])
+                dice.pick(&["plain", "plain", "parent", WORKER_ROLE])
             };
             let (wave, grace) = (dice.between(1, n), dice.pick(&["0s", "50ms", "30s"]));
             let judge = judge.filter(|_| select == "judge");
@@ -73,6 +88,8 @@ fn node(dice: &mut Dice, index: u64) -> Value {
         }
         6 => json!({ "role": "parent" }),
         7 if index > 0 => json!({ "role": "watcher" }),
+        10 | 11 => json!({ "role": WORKER_ROLE }),
+        12 => json!({ "kind": "map", "role": WORKER_ROLE, "items": ["a", "b", "c"] }),
         _ => json!({ "kind": "map", "role": "peer", "items": ["a", "b", "c"] }),
     };
     node["id"] = format!("n{index}").into();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentKey};
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::id::{JobId, NodeId, StepId};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::spec::JobSpec;
@@ -37,6 +37,8 @@ pub(super) enum Event {
     Order(AgentNo, AgentCommand),
     /// An agent's model call ends.
     Reply(AgentNo),
+    /// One of a worker's model calls ends.
+    WorkerReply(AgentNo, StepId),
 }
 
 #[derive(Debug)]
@@ -126,10 +128,14 @@ impl World {
                 );
             }
             Event::Input(input) => self.feed(*input)?,
-            Event::Order(no, _) | Event::Reply(no) if !self.agents.contains_key(&no) => {}
-            Event::Order(no, _) | Event::Reply(no) if agent_crashes => self.end_agent(no),
+            Event::Order(no, _) | Event::Reply(no) | Event::WorkerReply(no, _)
+                if !self.agents.contains_key(&no) => {}
+            Event::Order(no, _) | Event::Reply(no) | Event::WorkerReply(no, _) if agent_crashes => {
+                self.end_agent(no);
+            }
             Event::Order(no, order) => self.on_order(no, order),
             Event::Reply(no) => self.record_step(no, true),
+            Event::WorkerReply(no, step_id) => self.on_worker_reply(no, step_id),
         }
         Ok(())
     }
