@@ -28,6 +28,7 @@ use anthill_contracts::ports::operations::Hold;
 use anthill_contracts::ports::store::JobRow;
 use anthill_contracts::ports::tool::ToolOutput;
 use disk::Disk;
+use futures::future::OptionFuture;
 use holds::Holds;
 use lease::Trust;
 use levels::Levels;
@@ -82,7 +83,7 @@ pub enum Callee<'a> {
 
 /// The turn of an agent. It is over when this value is dropped.
 pub struct AgentTurn {
-    _turn: Turn,
+    _turn: Option<Turn>,
     _agent: Noted,
 }
 
@@ -217,7 +218,9 @@ impl Gate {
         parts.disk.go_on(&origin.tenant).await?;
         let agent = parts.under_way.begin(origin.job_id, Activity::Agent);
         let _waits = parts.under_way.begin(origin.job_id, Activity::Wait);
-        let waiting = parts.trust.after(parts.turns.agent(origin));
+        // A plain call waits only for its provider, so that calls cannot keep the agents of jobs waiting.
+        let turn = OptionFuture::from((!origin.job_id.is_call()).then(|| parts.turns.agent(origin)));
+        let waiting = parts.trust.after(turn);
         let turn = parts.holds.unless_held(origin, None, waiting).await?;
         Ok(Some(AgentTurn {
             _turn: turn,

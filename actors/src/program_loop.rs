@@ -119,7 +119,7 @@ pub struct ProgramLoop {
     /// The step after the latest that was replayed.
     replayed_to: u32,
     has_mismatched: bool,
-    /// The steps under way. Only model calls run beside each other.
+    /// The steps in flight. Only model calls run concurrently.
     steps: BTreeMap<StepId, Action>,
     /// The number of this run's first step, and the count of the steps that it has begun beside others.
     beside: (u32, u32),

@@ -2,8 +2,8 @@
 //! Parent: `Lead`, temporary; a crash is an event for the lead, which starts the next attempt.
 //! Talks to: its lead, a `Provider`, the `Executor`; what it is for is its [`Behavior`].
 //! Survives a restart: nothing; the journal holds its steps, and the next attempt reads them back.
-//! Invariants: at most one step under way, except for a program's model calls; no model, tool or disk is waited for in a handler; the last word of an
-//! agent is a report, or the lead hears of its death.
+//! Invariants: at most one step in flight, except for a program's model calls; no model, tool or disk is waited for in a handler; an agent
+//! ends with a report, or the lead is notified of its death.
 
 use std::sync::Arc;
 use std::time::Duration;

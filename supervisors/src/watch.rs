@@ -30,6 +30,9 @@ mod pages;
 /// Pieces of answers that may wait for a slow watcher.
 const LIVE_MAX: usize = 256;
 
+/// The same for a plain call of the model endpoint.
+const CALL_LIVE_MAX: usize = 16;
+
 /// Least time between two reads of a paced watcher.
 const PACE: Duration = Duration::from_millis(25);
 
@@ -55,9 +58,20 @@ pub(crate) struct JobProgress {
 
 impl Default for JobProgress {
     fn default() -> Self {
+        Self::with_backlog(LIVE_MAX)
+    }
+}
+
+impl JobProgress {
+    /// Returns the progress of a job. The queue of live text is allocated whole, and a plain call's client has a stream of its own.
+    pub(crate) fn of(job_id: JobId) -> Self {
+        Self::with_backlog(if job_id.is_call() { CALL_LIVE_MAX } else { LIVE_MAX })
+    }
+
+    fn with_backlog(pieces: usize) -> Self {
         let (progress, _) = watch::channel(Progress::default());
         let (ending, _) = watch::channel(());
-        let (live, _) = broadcast::channel(LIVE_MAX);
+        let (live, _) = broadcast::channel(pieces);
         Self {
             progress,
             ending,

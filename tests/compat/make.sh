@@ -121,8 +121,27 @@ open_work() {
     order_data
     rollout_data
     leased_task_data
+    if post 'jobs?calls=false' >/dev/null 2>&1; then calls_data; fi
     anthill knowledge list --scope office --json >listed/lessons.json
     date +%s >listed/time.json
+}
+
+# Leaves a plain call of the model endpoint, whose request is stored as a chain of two links.
+calls_data() {
+    python3 - "$model_port" <<'EOF' &
+import http.server, sys
+class Model(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["content-length"]))
+        self.wfile.write(b'HTTP/1.0 200 OK\r\ncontent-type: application/json\r\n\r\n')
+        self.wfile.write(b'{"choices": [{"message": {"content": "Noted."}, "finish_reason": "stop"}]}')
+http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Model).handle_request()
+EOF
+    model=$!
+    jq -n '{model: "open/m", messages: [range(2) | {role: "user", content: ("Turn \(.). " * 600)}]}' >call.json
+    sleep 1
+    post chat/completions --data @call.json >/dev/null
+    wait "$model"
 }
 
 contribute() {
@@ -321,6 +340,7 @@ mkdir listed
 ln -s "$program" anthill
 
 closed_port=$(free_port)
+model_port=$(free_port)
 cat >anthill.toml <<EOF
 [models.scripts]
 "script.toml" = "script.toml"
@@ -328,6 +348,9 @@ cat >anthill.toml <<EOF
 kind = "openai"
 base_url = "http://127.0.0.1:$closed_port/v1"
 retries_max = 0
+[models.providers.open]
+kind = "openai"
+base_url = "http://127.0.0.1:$model_port/v1"
 EOF
 cat >script.toml <<'EOF'
 [[rules]]

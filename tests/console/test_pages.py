@@ -13,6 +13,19 @@ def button(scope, name):
     return scope.get_by_role("button", name=name, exact=True)
 
 
+def test_model_calls_are_listed_apart_from_jobs(daemon, page):
+    daemon.script([{"text": "Hello."}])
+    daemon.start()
+    key = daemon.key()
+    messages = [{"role": "user", "content": "Name an ant."}]
+    call = {"model": "scripted/script", "messages": messages}
+    daemon.api("chat/completions", call, key)
+    sign_in(page, f"{daemon.url}/console/jobs", key)
+    expect(page.get_by_text("No jobs yet")).to_be_visible()
+    page.get_by_role("link", name="Model calls").click()
+    expect(page.locator("#jobs")).to_contain_text("Name an ant.")
+
+
 def test_submit_watch_cite_and_revoke(daemon, page):
     daemon.start()
     sign_in(page, f"{daemon.url}/console/jobs", daemon.key())

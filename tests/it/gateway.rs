@@ -5,6 +5,7 @@ mod endpoint;
 mod leases;
 mod parallel;
 mod passing;
+mod plain_calls;
 mod replay;
 mod sandbox;
 

@@ -127,7 +127,7 @@ impl KnowledgeHandle {
 
     /// Returns the embedding of a task, if a model provides one in time.
     pub async fn embed_task(&self, text: &str) -> Option<Vector> {
-        meaning::of_text(self.embedder.as_deref()?, text).await
+        meaning::of_text(self.embedder.as_deref()?, None, text).await
     }
 
     /// Pins or unpins a lesson for a tenant.

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anthill_contracts::id::TenantId;
 use anthill_contracts::knowledge::recall::RecallRequest;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use anthill_signals::base::KnowledgeBase;
@@ -38,16 +39,25 @@ pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Opt
     if !ask.reads_text {
         return None;
     }
-    of_text(embedder, ask.own_text()).await
+    of_text(embedder, Some(&ask.tenant), ask.own_text()).await
 }
 
-pub(super) async fn of_text(embedder: &dyn Embedder, text: &str) -> Option<Vector> {
+pub(super) async fn of_text(
+    embedder: &dyn Embedder,
+    tenant: Option<&TenantId>,
+    text: &str,
+) -> Option<Vector> {
     let text = email::without_envelope(text);
     if text.trim().is_empty() {
         return None;
     }
     let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-    let answer = timeout(TASK_DEADLINE, embedder.embed(vec![text.to_owned()])).await;
+    let texts = vec![text.to_owned()];
+    let embedding = match tenant {
+        Some(tenant) => embedder.embed_for(tenant, texts),
+        None => embedder.embed(texts),
+    };
+    let answer = timeout(TASK_DEADLINE, embedding).await;
     let vector = whole(answer.unwrap_or(Err(KnowledgeError::Away)), 1);
     metrics::knowledge_embedded("task", &vector, 1);
     match vector {

@@ -300,6 +300,7 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
             .raw
             .as_ref()
             .map_or_else(Vec::new, |raw| names_of(raw.api, reply)),
+        chains: Vec::new(),
         summary: reply.is_summary,
         cached: reply.cache.as_deref() == Some(&CacheUse::Served),
         cache_key: match reply.cache.as_deref() {

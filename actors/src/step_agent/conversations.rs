@@ -1,9 +1,10 @@
-//! The recorded form of an agent's requests: each adds to the latest one of its conversation.
+//! The recorded form of an agent's requests: each adds to the latest one of its conversation. A plain call has no earlier
+//! request, and shares chains with the tenant's other calls instead.
 
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::job::request::{Addition, KeptRequest, shared_turns};
+use anthill_contracts::job::request::{Addition, ChainedRequest, KeptRequest, shared_turns};
 use anthill_contracts::ports::model::ModelRequest;
 use ractor::ActorProcessingErr;
 
@@ -15,9 +16,44 @@ const CONVERSATIONS_MAX: usize = 64;
 /// The number of last turns that a client may rewrite, as it does to move a cache marker, without starting another conversation.
 const REWRITTEN_TURNS_MAX: usize = 3;
 
+/// A request as it is stored.
+pub(super) struct StoredRequest {
+    pub(super) body: Blob,
+    /// The last links of its chains.
+    pub(super) chains: Vec<Digest>,
+    /// All their links.
+    pub(super) links: Vec<Blob>,
+}
+
+impl From<Blob> for StoredRequest {
+    fn from(body: Blob) -> Self {
+        Self {
+            body,
+            chains: Vec::new(),
+            links: Vec::new(),
+        }
+    }
+}
+
 impl AgentState {
-    /// Returns the body under which a request is recorded.
-    pub(super) fn request_body(&mut self, request: &Arc<ModelRequest>) -> Result<Blob, ActorProcessingErr> {
+    /// Returns the form in which a request is recorded.
+    pub(super) fn stored_request(
+        &mut self,
+        request: &Arc<ModelRequest>,
+    ) -> Result<StoredRequest, ActorProcessingErr> {
+        if request.raw.as_ref().is_some_and(|raw| raw.resolved.is_plain_call)
+            && let Some((chained, links)) = ChainedRequest::of(request, &self.arguments.spec.tenant)?
+        {
+            return Ok(StoredRequest {
+                body: json_blob(&chained)?,
+                chains: chained.fields.into_iter().chain(chained.items).collect(),
+                links,
+            });
+        }
+        Ok(self.request_body(request)?.into())
+    }
+
+    fn request_body(&mut self, request: &Arc<ModelRequest>) -> Result<Blob, ActorProcessingErr> {
         if !matches!(self.stage, Stage::Running(_)) {
             let before = self.recorded.first().map(|(digest, before)| (*digest, &**before));
             let body = Blob::new(KeptRequest::body(request, before)?);

@@ -7,7 +7,7 @@ use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::read_request;
 use anthill_contracts::ports::model::{ModelApi, ModelReply, ModelRequest, ProviderState, RawRequest};
 use anthill_contracts::ports::store::Store;
 use anthill_endpoint::json::Object;
@@ -15,6 +15,7 @@ use anthill_endpoint::references::{
     name_of, output_items, previous_response, reference_in, turns_with_calls,
 };
 use anthill_endpoint::{own_items, refused};
+use futures::{FutureExt as _, TryFutureExt as _};
 use serde::de::DeserializeOwned;
 
 /// Maximum size of a conversation with its references filled in.
@@ -36,29 +37,10 @@ impl RequestReader {
     }
 
     pub(super) async fn read(&mut self, body: Digest) -> Result<&ModelRequest, UserError> {
-        let mut additions = Vec::new();
-        let mut at = body;
-        let mut request = loop {
-            if let Some((_, known)) = self.last.take_if(|(digest, _)| *digest == at) {
-                break known;
-            }
-            match load(&*self.store, at).await? {
-                KeptRequest::Whole(request) => break *request,
-                KeptRequest::Added(addition) => {
-                    at = addition.after;
-                    additions.push(addition);
-                }
-            }
-        };
-        while let Some(addition) = additions.pop() {
-            let damaged = || {
-                UserError::new(
-                    &codes::DEFECT,
-                    format!("the request {body} extends more messages than exist"),
-                )
-            };
-            request = addition.added_to(request).ok_or_else(damaged)?;
-        }
+        let store = &*self.store;
+        let load = |digest| store.blob(digest).err_into().boxed();
+        let known = |at| Some(self.last.take_if(|(digest, _)| *digest == at)?.1);
+        let request = read_request(body, &load, known).await?;
         Ok(&self.last.insert((body, request)).1)
     }
 }

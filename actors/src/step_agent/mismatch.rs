@@ -60,7 +60,10 @@ impl AgentState {
                 Some((seq, digest)) => {
                     let parse = |blob: &Blob| serde_json::from_slice(blob.bytes()).unwrap_or_default();
                     let mut old = store.blob(digest).await.ok().map(|blob| parse(&blob));
-                    if old.as_ref().is_some_and(|old: &Value| old.get("after").is_some()) {
+                    if old
+                        .as_ref()
+                        .is_some_and(|old: &Value| old.get("model").is_none() && old.get("tool").is_none())
+                    {
                         let mut reader = RequestReader::new(store);
                         let whole = reader
                             .read(digest)

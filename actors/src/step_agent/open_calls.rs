@@ -112,7 +112,7 @@ impl AgentState {
             call.is_broken |= call.is_relayed.load(Ordering::Relaxed);
             running.calls.waiting.push_front(call);
         } else if reply.is_lost() {
-            // It was paid for and is no answer; the same is asked again when the job goes on.
+            // The failed try is booked, and the request is sent again when the job resumes.
             let failure = Ending::of(reply).failure(self.arguments.spec.work.answer_tokens_max);
             let failure = failure.unwrap_or_else(|| AgentFailure::defect("the provider failed"));
             return self.say_last(AgentEvent::Failed { failure });

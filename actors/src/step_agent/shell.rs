@@ -421,10 +421,10 @@ impl AgentState {
     ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
-                let asked = self.request_body(request)?;
+                let asked = self.stored_request(request)?;
                 let mut reply = Cow::Borrowed(&**reply);
                 if reply.raw.is_some() {
-                    reply.to_mut().raw.get_or_insert_default().request = Some(asked.digest());
+                    reply.to_mut().raw.get_or_insert_default().request = Some(asked.body.digest());
                 }
                 // A refusal has not come from a model.
                 if reply.model.is_empty() {
@@ -446,7 +446,7 @@ impl AgentState {
                     ok: output.ok,
                 };
                 let cost = self.cost_of_calling(&call.tool);
-                (kind, json_blob(&**call)?, json_blob(&**output)?, cost)
+                (kind, json_blob(&**call)?.into(), json_blob(&**output)?, cost)
             }
         };
         let (mut details, edit) = match outcome {
@@ -472,9 +472,11 @@ impl AgentState {
         if let Some(details) = details.as_mut().filter(|details| details.cache_key.is_some()) {
             details.of_program = matches!(self.stage, Stage::Running(_));
         }
-        if mismatch.is_some() || arrival.is_some() {
+        if mismatch.is_some() || arrival.is_some() || !request.chains.is_empty() {
             let details = details.get_or_insert_default();
-            (details.mismatch, details.arrival) = (mismatch, arrival);
+            details.mismatch = mismatch;
+            details.arrival = arrival;
+            details.chains = request.chains;
         }
         let step = StepRecord {
             step_id,
@@ -482,14 +484,14 @@ impl AgentState {
             phase: phase_of(self.arguments.key.kind),
             round: self.arguments.round,
             kind,
-            request: request.digest(),
+            request: request.body.digest(),
             answer: answer.digest(),
             cost,
             details,
         };
         self.say(AgentEvent::StepTaken {
             step: Box::new(step),
-            bodies: vec![request, answer],
+            bodies: [request.body, answer].into_iter().chain(request.links).collect(),
             edit,
             next,
         })

@@ -218,6 +218,7 @@ async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Js
         before: query.before,
         rows_max: if is_filtered { PAGE_ROWS_MAX } else { rows_max },
         forks_of: None,
+        skips_calls: query.calls == Some(false),
     };
     let mut rows = Vec::new();
     'search: for _ in 0..SEARCHED_JOBS_MAX / PAGE_ROWS_MAX {

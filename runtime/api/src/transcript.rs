@@ -9,7 +9,7 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, SignalId, TaskId};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::read_request;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::knowledge::signal::Arm;
 use anthill_contracts::ports::colony::JobReads;
@@ -144,23 +144,8 @@ impl<'a> StepReader<'a> {
 
     /// Returns a request with all earlier ones that it extends.
     async fn request(&mut self, body: Digest) -> Result<ModelRequest, UserError> {
-        let (mut added, mut at) = (Vec::new(), body);
-        let mut request = loop {
-            if let Some(known) = self.requests.get(&at) {
-                break known.clone();
-            }
-            match self.body::<KeptRequest>(at).await? {
-                KeptRequest::Whole(request) => break *request,
-                KeptRequest::Added(addition) => {
-                    at = addition.after;
-                    added.push(addition);
-                }
-            }
-        };
-        for addition in added.into_iter().rev() {
-            let fits = addition.added_to(request);
-            request = fits.ok_or_else(|| damaged(body, "it extends more messages than exist"))?;
-        }
+        let load = |digest| self.jobs.body(self.job_id, digest);
+        let mut request = read_request(body, &load, |at| self.requests.get(&at).cloned()).await?;
         self.requests.insert(body, request.clone());
         anthill_endpoint::view::make_readable(&mut request);
         Ok(request)

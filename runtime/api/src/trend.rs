@@ -58,6 +58,7 @@ pub struct ArmTotals {
 /// Reads the trend of a caller's jobs.
 pub(crate) async fn read(jobs: &dyn JobReads) -> Result<Vec<TrendPeriod>, UserError> {
     let filter = JobFilter {
+        skips_calls: true,
         rows_max: JOBS_MAX,
         ..JobFilter::default()
     };

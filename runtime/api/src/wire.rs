@@ -68,6 +68,9 @@ pub(crate) struct JobsQuery {
     /// Only jobs of this bundle. The limit of `search` applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bundle: Option<String>,
+    /// Whether the plain calls of the model endpoint are listed. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) calls: Option<bool>,
     /// Only jobs older than this one: `next` from the previous page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) before: Option<JobId>,

@@ -161,7 +161,24 @@ impl ApprovalId {
 impl JobId {
     /// Makes the id of a new job from milliseconds since the epoch and a random number.
     pub fn new(now_ms: u64, random: u128) -> Self {
-        Self(Ulid::from_parts(now_ms, random).to_bytes())
+        let mut id = Self(Ulid::from_parts(now_ms, random).to_bytes());
+        id.0[6] ^= u8::from(id.is_call());
+        id
+    }
+
+    /// The marker after the time in the id of a plain call. The stores' indexes and SQL functions test for it too.
+    const CALL: [u8; 4] = *b"call";
+
+    /// Returns this id with the marker of a plain call of the model endpoint.
+    #[must_use]
+    pub fn of_call(mut self) -> Self {
+        self.0[6..10].copy_from_slice(&Self::CALL);
+        self
+    }
+
+    /// Whether the job is a plain call of the model endpoint, which takes no job slot.
+    pub fn is_call(self) -> bool {
+        self.0[6..10] == Self::CALL
     }
 
     /// The marker after the time in a shadow's id. A random id has it once in 2^48.

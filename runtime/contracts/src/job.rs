@@ -4,6 +4,7 @@ pub mod artifact;
 pub mod budget;
 pub mod bundle;
 pub mod call;
+pub mod chain;
 pub mod choice;
 pub mod comparison;
 pub mod coverage;

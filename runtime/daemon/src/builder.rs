@@ -19,6 +19,7 @@ use anthill_rules::LivePolicy;
 use anthill_store::{ControlDb, Engine, KnowledgeDb, SqliteStore};
 use anthill_supervisors::node::{BundlePorts, NodeArguments, OpenSources};
 
+use crate::booked_embedder::BookedEmbedder;
 use crate::boot::{self, NodeDependencies};
 use crate::config::Config;
 use crate::own_node::OwnNode;
@@ -153,13 +154,16 @@ impl<'a> NodeBuilder<'a> {
         if let Some(shares) = shares.as_ref().filter(|_| !is_daemon) {
             load_controls(shares, holds, &parts.policy).await?;
         }
+        let booked = embeddings
+            .as_ref()
+            .map(|client| BookedEmbedder::start(client, &models, shares.as_ref(), &stores.prompt, &clock));
         let programs = Arc::new(bundles::host(&config.data.dir));
         let dependencies = NodeDependencies {
             store: Arc::clone(&stores.of_jobs) as _,
             knowledge: Arc::clone(&stores.knowledge) as _,
             archive,
             models: Arc::clone(&models),
-            embedder,
+            embedder: booked.or(embedder),
             clock: Arc::clone(&clock),
             bundles: BundlePorts {
                 programs: Arc::clone(&programs) as _,

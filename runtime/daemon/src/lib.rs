@@ -2,6 +2,7 @@
 //!
 //! It may depend on every crate except the command line, and knows nothing of terminals.
 
+mod booked_embedder;
 pub mod boot;
 pub mod builder;
 pub mod bundles;

@@ -1,7 +1,7 @@
 //! Responses in a client's protocol: written from a model's output, spread into a stream of events, or gathered from one.
 
 use anthill_contracts::job::protocol::Reply;
-use anthill_contracts::ports::model::{ModelApi, RawRequest, StopReason, Usage};
+use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, StopReason, Usage};
 
 use serde_json::Value;
 
@@ -166,6 +166,8 @@ pub struct Gatherer {
     /// Its choices, items or blocks.
     parts: Vec<Gathered>,
     is_whole: bool,
+    /// The number of tool calls that were given an index.
+    calls: u64,
 }
 
 /// A choice, an item or a block.
@@ -186,7 +188,13 @@ impl Gatherer {
             head: Object::default(),
             parts: Vec::new(),
             is_whole: false,
+            calls: 0,
         }
+    }
+
+    /// Returns the data of an event with the required fields that its server has left out, or `None` if it lacks none.
+    pub fn completed(&mut self, data: &str, delivery: &Delivery) -> Option<String> {
+        (self.api == ModelApi::Chat).then(|| chat::completed(data, delivery, &mut self.calls))?
     }
 
     /// Takes in the data of an event.

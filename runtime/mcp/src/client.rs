@@ -287,7 +287,11 @@ impl McpClient for Client {
                         return outcome;
                     }
                 };
-            let called = timeout(limit, calls::call(&connection, locked, call, arguments)).await;
+            let called = timeout(
+                limit,
+                calls::call(&connection, locked, call, arguments, context.span),
+            )
+            .await;
             drop(connection);
             match called.unwrap_or_else(|_| WriteOutcome::Unknown(late("did not respond"))) {
                 // The session has ended, and the next try starts a new one.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use anthill_contracts::id::ModelName;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::knowledge::{Embedder, KnowledgeError};
 use anthill_contracts::ports::model::ModelError;
@@ -20,7 +21,7 @@ use metrics::counter;
 use reqwest::Url;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use crate::config::{KeyResolver, ModelsConfig, ProviderConfig, ProviderKind};
@@ -38,6 +39,9 @@ const TEXTS_MAX: usize = 4096;
 const TEXT_BYTES_MAX: usize = 8192;
 /// Most numbers of a vector.
 const DIMENSIONS_MAX: usize = 4096;
+
+/// Vectors, and the tokens of their texts if the server has counted them.
+pub(crate) type CountedVectors = (Vec<Vec<i8>>, Option<u64>);
 
 /// The embedding model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -108,6 +112,8 @@ pub struct EmbeddingsServer {
 #[derive(Deserialize)]
 struct Answer {
     data: Vec<Embedded>,
+    #[serde(default)]
+    usage: Value,
 }
 
 #[derive(Deserialize)]
@@ -168,6 +174,39 @@ impl Embeddings {
 
     /// The direction of each text, in order: numbers from -127 to 127, of which the largest is one of the two.
     pub async fn embed(&self, texts: &[String]) -> Result<Vec<Vec<i8>>, ModelError> {
+        Ok(self.batches(texts).await?.0)
+    }
+
+    /// Returns the vectors with their tokens, and reports the first of a series of failures.
+    pub async fn embed_counted(&self, texts: &[String]) -> Result<CountedVectors, KnowledgeError> {
+        let vectors = self.batches(texts).await;
+        let was_failing = self.is_failing.swap(vectors.is_err(), Ordering::Relaxed);
+        if let (Err(error), false) = (&vectors, was_failing) {
+            (self.report)(&format!(
+                "warning: embeddings are failing, so lessons are matched by keywords only; check \
+                     `knowledge.embeddings`: {error}"
+            ));
+        }
+        vectors.map_err(|error| match error {
+            ModelError::Unavailable { .. } => KnowledgeError::Away,
+            // What the provider said may repeat a text.
+            ModelError::Refused { provider, .. } => KnowledgeError::Refused {
+                detail: format!("the provider `{provider}` rejected the embedding request"),
+            },
+            other => KnowledgeError::Refused {
+                detail: other.to_string(),
+            },
+        })
+    }
+
+    /// Returns the name under which the model has its price.
+    pub fn model(&self) -> ModelName {
+        format!("{}/{}", self.provider, self.config.model)
+            .parse()
+            .unwrap_or_default()
+    }
+
+    async fn batches(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
         if texts.len() > TEXTS_MAX || texts.iter().any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(ModelError::Refused {
                 provider: self.provider.clone(),
@@ -177,13 +216,18 @@ impl Embeddings {
             });
         }
         let mut vectors = Vec::with_capacity(texts.len());
+        let mut tokens = Some(0_u64);
         for batch in texts.chunks(BATCH_MAX) {
-            vectors.extend(self.batch(batch).await?);
+            let (more, counted) = self.batch(batch).await?;
+            vectors.extend(more);
+            tokens = tokens
+                .zip(counted)
+                .map(|(sum, counted)| sum.saturating_add(counted));
         }
-        Ok(vectors)
+        Ok((vectors, tokens))
     }
 
-    async fn batch(&self, texts: &[String]) -> Result<Vec<Vec<i8>>, ModelError> {
+    async fn batch(&self, texts: &[String]) -> Result<CountedVectors, ModelError> {
         let server = Arc::clone(&self.server());
         let _permit = server
             .permits
@@ -213,7 +257,7 @@ impl Embeddings {
         server: &EmbeddingsServer,
         (body, texts): (&str, usize),
         attempts: &mut u32,
-    ) -> Result<Vec<Vec<i8>>, ModelError> {
+    ) -> Result<CountedVectors, ModelError> {
         let provider = &self.provider;
         loop {
             *attempts += 1;
@@ -239,7 +283,7 @@ impl Embeddings {
     }
 
     /// The vectors of an answer, in the order of the texts.
-    fn vectors(&self, bytes: &[u8], texts: usize) -> Result<Vec<Vec<i8>>, Failure> {
+    fn vectors(&self, bytes: &[u8], texts: usize) -> Result<CountedVectors, Failure> {
         // The answer itself is not shown: it may hold the texts.
         let mut answer: Answer = serde_json::from_slice(bytes).map_err(|error| {
             Failure::malformed(format!(
@@ -272,7 +316,7 @@ impl Embeddings {
                 "an embedding has {} dimensions, but earlier ones had {dimensions}",
                 other.len()
             ))),
-            None => Ok(vectors),
+            None => Ok((vectors, answer.usage["prompt_tokens"].as_u64())),
         }
     }
 }
@@ -327,26 +371,7 @@ impl Embedder for Embeddings {
     }
 
     fn embed(&self, texts: Vec<String>) -> BoxFuture<'_, Result<Vec<Vec<i8>>, KnowledgeError>> {
-        Box::pin(async move {
-            let vectors = Self::embed(self, &texts).await;
-            let was_failing = self.is_failing.swap(vectors.is_err(), Ordering::Relaxed);
-            if let (Err(error), false) = (&vectors, was_failing) {
-                (self.report)(&format!(
-                    "warning: embeddings are failing, so lessons are matched by keywords only; check \
-                     `knowledge.embeddings`: {error}"
-                ));
-            }
-            vectors.map_err(|error| match error {
-                ModelError::Unavailable { .. } => KnowledgeError::Away,
-                // What the provider said may repeat a text.
-                ModelError::Refused { provider, .. } => KnowledgeError::Refused {
-                    detail: format!("the provider `{provider}` rejected the embedding request"),
-                },
-                other => KnowledgeError::Refused {
-                    detail: other.to_string(),
-                },
-            })
-        })
+        Box::pin(async move { Ok(self.embed_counted(&texts).await?.0) })
     }
 }
 

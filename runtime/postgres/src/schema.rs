@@ -9,7 +9,7 @@ use crate::url::DatabaseUrl;
 
 /// The scripts that lead to each version of the schema. A released version is never edited. Older nodes may still be
 /// running when a script does, so it may only add to the schema.
-const MIGRATIONS: [&[&str]; 2] = [
+const MIGRATIONS: [&[&str]; 3] = [
     &[
         "CREATE TABLE anthill.formats (name text PRIMARY KEY, number integer NOT NULL);",
         include_str!("schema/ownership.sql"),
@@ -20,6 +20,11 @@ const MIGRATIONS: [&[&str]; 2] = [
         include_str!("schema/migration.sql"),
     ],
     &[include_str!("schema/receipts.sql")],
+    &[
+        include_str!("schema/calls.sql"),
+        include_str!("schema/chains.sql"),
+        include_str!("schema/totals.sql"),
+    ],
 ];
 
 /// The name of the schema's version among the formats.

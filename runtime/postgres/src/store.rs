@@ -10,12 +10,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anthill_contracts::digest::{Blob, Digest};
-use anthill_contracts::id::{JobId, NodeId};
+use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
 use anthill_contracts::ports::cluster::Stored;
 use anthill_contracts::ports::store::{
-    Append, AuditReport, BlobStore, Close, Durable, Freed, JournalStore, Lease, Snapshot, StoreError,
+    Append, AuditReport, BlobStore, Close, Costs, Durable, Freed, JournalStore, Lease, Snapshot, StoreError,
 };
 use anthill_store::journal::{FrameHeader, Verdict, taken_over};
 use anthill_store::metrics::{REMOVED_BYTES, REMOVED_JOBS};
@@ -266,6 +266,18 @@ impl BlobStore for PgStore {
 }
 
 impl Engine for PgStore {
+    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()> {
+        Box::pin(async move {
+            let sql = "INSERT INTO anthill.spending AS s VALUES ('', $1, $2, $3::text::numeric[])
+                       ON CONFLICT (job_id, hour, tenant) DO UPDATE SET costs = anthill.add_costs(s.costs, excluded.costs)";
+            let costs = rows::costs_array(costs);
+            self.db
+                .execute(sql, &[&bigint(hour.0), &tenant.as_str(), &costs.as_str()])
+                .await
+                .map(drop)
+        })
+    }
+
     fn failure(&self) -> Option<StoreError> {
         let has_ended = self.shared.queue.is_abandoned() || self.shared.requests.is_closed();
         has_ended.then(|| StoreError::Stopped {

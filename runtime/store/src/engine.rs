@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use anthill_contracts::id::JobId;
+use anthill_contracts::id::{JobId, TenantId};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::cluster::Stored;
-use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::ports::store::{Costs, Store, StoreError};
 use futures::future::BoxFuture;
 
 use crate::{Grown, SqliteStore};
@@ -40,11 +40,18 @@ pub trait Engine: Store {
         Box::pin(async { Ok(BTreeSet::new()) })
     }
 
+    /// Adds costs that belong to no job to a tenant's spending in the hour that starts then.
+    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()>;
+
     /// Returns the jobs that have a journal.
     fn job_ids(&self) -> Stored<'_, BTreeSet<JobId>>;
 }
 
 impl Engine for SqliteStore {
+    fn book(&self, hour: Timestamp, tenant: TenantId, costs: Costs) -> Stored<'_, ()> {
+        Box::pin(self.book((hour, tenant, costs)))
+    }
+
     fn failure(&self) -> Option<StoreError> {
         self.failure()
     }

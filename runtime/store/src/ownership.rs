@@ -34,6 +34,10 @@ struct TenantIndex {
 }
 
 impl TenantIndex {
+    fn slots_taken(&self) -> usize {
+        self.owned.iter().filter(|job_id| !job_id.is_call()).count()
+    }
+
     fn due(&self, now: Timestamp) -> impl Iterator<Item = &(Timestamp, JobId)> {
         self.waking.iter().take_while(move |(wake_at, _)| *wake_at <= now)
     }
@@ -147,7 +151,7 @@ impl Tables {
     pub fn acquire(&mut self, acquisition: &Acquisition) -> Result<Acquired, StoreError> {
         let (node_id, job_id, tenant) = (acquisition.node_id, acquisition.job_id, &acquisition.tenant);
         self.check_live(node_id)?;
-        let running = self.tenants.get(tenant).map_or(0, |tenant| tenant.owned.len());
+        let running = self.tenants.get(tenant).map_or(0, TenantIndex::slots_taken);
         let row = self.jobs.get(&job_id).cloned();
         let row = row.unwrap_or_else(|| Assignment::new(job_id, tenant.clone()));
         Ok(match row.owner {
@@ -179,7 +183,7 @@ impl Tables {
         let mut due = Vec::new();
         for (name, tenant) in &self.tenants {
             let most = claim.tenant_jobs_max.get(name);
-            let room = most.map_or(usize::MAX, |most| most.saturating_sub(tenant.owned.len()));
+            let room = most.map_or(usize::MAX, |most| most.saturating_sub(tenant.slots_taken()));
             let woken = tenant.due(claim.now);
             let suitable = woken.filter(|(_, job_id)| self.jobs[job_id].needs.is_subset(&claim.offers));
             due.extend(suitable.take(room.min(claim.jobs_max)).copied());

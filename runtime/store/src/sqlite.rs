@@ -296,6 +296,11 @@ impl SqliteStore {
         self.owner()?.writer.submit(work).await
     }
 
+    /// Records costs that belong to no job, beside those of removed jobs.
+    pub(crate) async fn book(&self, costs: views::HourlyCosts) -> Result<(), StoreError> {
+        self.write_removal(|| Work::Book(costs.clone())).await
+    }
+
     /// Opens the journals to look through them for what can be given back.
     async fn open_sweep(&self) -> Result<Sweep, StoreError> {
         let (readers, folder) = (Arc::clone(&self.readers), Arc::clone(&self.folder));

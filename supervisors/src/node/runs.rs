@@ -56,7 +56,9 @@ impl Runs {
                 self.untold().retain(|(ended, _)| *ended != job_id);
                 let run = Run {
                     tenant: tenant.clone(),
-                    ..Run::default()
+                    job_progress: JobProgress::of(job_id),
+                    slot: Arc::default(),
+                    blackboard: BlackboardHandle::default(),
                 };
                 Ok(vacant.insert(run).clone())
             }

@@ -6,7 +6,6 @@ use std::process::Command;
 use anthill_contracts::ports::clock::{Clock as _, SystemClock};
 use anthill_kit::cli::Workplace;
 use anthill_kit::cluster::Cluster;
-use anthill_kit::counterparts::{installed, missing};
 use anthill_kit::postgres::Postgres;
 use anthill_kit::served::Served;
 use anthill_kit::wait::wait_for;
@@ -16,7 +15,7 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 4] = ["643af24e", "journal-12", "journal-13", "journal-14"];
+const WITH_OPEN_WORK: [&str; 5] = ["643af24e", "journal-12", "journal-13", "journal-14", "journal-15"];
 
 /// No lesson is withheld at random.
 const CONFIG: &str =
@@ -24,26 +23,33 @@ const CONFIG: &str =
 
 const DOWNTIME_SECONDS: u64 = 3600;
 
-/// Unpacks a fixture, and sets the program's clock to shortly after it was written. Returns `None` if the test may be skipped.
-fn unpack_after_downtime(fixture: &str) -> Option<Workplace> {
-    let Some(faketime) = installed("faketime") else {
-        missing("faketime");
-        return None;
-    };
-    let library = Command::new(faketime)
-        .args(["-m", "now", "printenv", "LD_PRELOAD"])
-        .output();
-    let library = library.expect("faketime runs").stdout;
+/// A library that shifts the wall clock by `OFFSET` seconds. libfaketime would leave a semaphore behind for each killed daemon, and
+/// fail in a later process with the same id.
+const SHIFTED_CLOCK: &str = "
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int result = syscall(SYS_clock_gettime, clock, time);
+    if (result == 0 && clock == CLOCK_REALTIME) time->tv_sec += OFFSET;
+    return result;
+}
+";
+
+/// Unpacks a fixture, and sets the program's clock to shortly after it was written.
+fn unpack_after_downtime(fixture: &str) -> Workplace {
     let place = unpack(Workplace::default(), fixture);
     place.write("script.toml", "[[rules]]\ntext = \"A note.\"\n");
     let written = listed(&place, "time").as_u64().expect("a Unix time");
     let offset = i128::from(written + DOWNTIME_SECONDS) - i128::from(SystemClock::new().now().0 / 1000);
-    Some(
-        place
-            .with_variable("LD_PRELOAD", String::from_utf8_lossy(&library).trim())
-            .with_variable("FAKETIME", &format!("{offset:+}"))
-            .with_variable("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
-    )
+    place.write("clock.c", SHIFTED_CLOCK);
+    let library = place.path("clock.so");
+    let built = Command::new("cc")
+        .args(["-shared", "-fPIC", &format!("-DOFFSET={offset}"), "-o"])
+        .args([&library, &place.path("clock.c")])
+        .status();
+    assert!(built.expect("cc runs").success());
+    place.with_variable("LD_PRELOAD", &library.to_string_lossy())
 }
 
 #[track_caller]
@@ -223,6 +229,24 @@ fn complete_rollout(served: &Served) {
     );
 }
 
+/// Fixtures from journal 15 on have plain calls, whose messages are stored in a chain.
+fn read_last_call(served: &Served) {
+    let get = |path: &str| served.admin(("GET", path), None).json();
+    let calls = get("/v1/jobs?bundle=anthill-endpoint");
+    let Some(call) = calls["rows"].get(0) else { return };
+    let job = format!("/v1/jobs/{}", text(&call["job_id"]));
+    let steps = get(&format!("{job}/steps"));
+    let transcript = get(&format!(
+        "{job}/tasks/{}/transcript",
+        text(&steps["rows"][0]["task_id"])
+    ))
+    .to_string();
+    assert_eq!(
+        ["Turn 0.", "Turn 1."].map(|turn| transcript.matches(turn).count()),
+        [600; 2]
+    );
+}
+
 fn continue_open_work(served: &Served) {
     contribute_stored_lessons(served);
     contribute_revoked_lessons(served);
@@ -230,15 +254,14 @@ fn continue_open_work(served: &Served) {
     approve_and_resolve(served);
     finish_worker_task(served);
     complete_rollout(served);
+    read_last_call(served);
     run(served, "audit verify");
 }
 
 fn continue_from_dump(prepare: fn(&Workplace)) {
     let Some(postgres) = Postgres::start() else { return };
     for fixture in WITH_OPEN_WORK {
-        let Some(place) = unpack_after_downtime(&format!("{fixture}.postgres")) else {
-            return;
-        };
+        let place = unpack_after_downtime(&format!("{fixture}.postgres"));
         let url = postgres.database();
         postgres.psql(&url, &format!("\\i '{}'", place.path("dump.sql").display()));
         prepare(&place);
@@ -249,9 +272,7 @@ fn continue_from_dump(prepare: fn(&Workplace)) {
 #[test]
 fn a_daemon_continues_from_a_data_directory() {
     for fixture in WITH_OPEN_WORK {
-        let Some(place) = unpack_after_downtime(fixture) else {
-            return;
-        };
+        let place = unpack_after_downtime(fixture);
         // The second start reads what the first has migrated.
         continue_open_work(&Served::start_on_data(place, CONFIG).again());
     }

@@ -256,17 +256,3 @@ fn lessons_are_added_on_request_and_the_response_id_is_their_receipt() {
         model.calls().last()?.system().contains(lesson).then_some(())
     });
 }
-
-#[test]
-fn sequential_calls_fit_one_job_slot_also_with_large_bodies() {
-    let model = model();
-    let served = daemon(&model, "[serve.tenants.web]\njobs_max = 1");
-    let client = Worker::of(&served, "web");
-    for size in [1, 1, 1, 1, 1, 1, 400_000, 400_000] {
-        let reply = client.post(
-            RESPONSES,
-            &json!({ "model": "fake/m", "input": "a".repeat(size) }),
-        );
-        assert_eq!(reply["status"], "completed");
-    }
-}

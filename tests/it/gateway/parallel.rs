@@ -227,14 +227,19 @@ fn a_pause_after_failed_tries_names_the_providers_error() {
             json!({ "error": { "message": "the cluster is on fire" } }),
         ]))
     });
-    let served = daemon(&model, "");
-    let worker = Worker::of(&served, "web");
-    let job = worker.submit(
-        NONE,
-        &json!({ "budget": { "tokens_out": 600 }, "work": { "answer_tokens_max": 500 } }),
+    let served = daemon(
+        &model,
+        "[serve.tenants.poor]\nbudget.month = { tokens_out = 600 }",
     );
-    worker.lease(NONE).send(&ask("Hi"));
-    served.wait_until(&job, "paused");
-    let why = served.place.run(["job", "why", &job]).ok();
-    assert!(why.contains("on fire"), "{why}");
+    for (tenant, budget) in [("web", json!({ "tokens_out": 600 })), ("poor", json!({}))] {
+        let worker = Worker::of(&served, tenant);
+        let job = worker.submit(
+            NONE,
+            &json!({ "budget": budget, "work": { "answer_tokens_max": 500 } }),
+        );
+        worker.lease(NONE).send(&ask("Hi"));
+        served.wait_until(&job, "paused");
+        let why = served.place.run(["job", "why", &job]).ok();
+        assert!(why.contains("on fire"), "{why}");
+    }
 }

@@ -23,7 +23,7 @@ fn a_request_and_its_response_pass_through_as_written() {
             Protocol::Openai,
             CHAT,
             "messages",
-            r#""choices":[{"message":{"content":null,"refusal":"No."},"finish_reason":"stop"}],"usage":{"prompt_tokens":9,"completion_tokens":7}"#,
+            r#""object":"chat.completion","created":1,"model":"m","choices":[{"index":0,"message":{"role":"assistant","content":null,"refusal":"No."},"finish_reason":"x_new"}],"usage":{"prompt_tokens":9,"completion_tokens":7}"#,
         ),
         (
             Protocol::Responses,
@@ -95,6 +95,86 @@ fn a_stream_passes_through_event_for_event_and_is_not_retried_after_its_first_ou
     assert!(
         failed.contains("overloaded") && !failed.contains(DONE) && model.calls().len() == 2,
         "{failed}"
+    );
+}
+
+#[test]
+fn required_fields_that_a_server_omits_are_added() {
+    let model = ModelServer::start(|call| {
+        let calls = json!({ "tool_calls": [{ "function": { "name": "look", "arguments": "{}" } }] });
+        if call.body()["stream"] != true {
+            return Response::json(
+                200,
+                &json!({ "choices": [{ "message": calls, "finish_reason": "stop" }] }),
+            );
+        }
+        let asked = json!({ "choices": [{ "delta": calls }] });
+        Response::stream(events(&[
+            asked.clone(),
+            asked,
+            chunk(&json!({}), &json!("stop"), NONE),
+        ]))
+    });
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    let whole = client.post(CHAT, &chat(NONE));
+    for path in [
+        "/id",
+        "/object",
+        "/created",
+        "/model",
+        "/choices/0/index",
+        "/choices/0/message/role",
+        "/choices/0/message/tool_calls/0/id",
+    ] {
+        assert!(whole.pointer(path).is_some(), "{path}: {whole}");
+    }
+    let stream = client
+        .post_with(CHAT, "", &chat(&json!({ "stream": true })))
+        .text();
+    let chunks = stream
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+    let indexes = chunks.filter_map(|chunk| chunk["choices"][0]["delta"]["tool_calls"][0]["index"].as_u64());
+    assert_eq!(indexes.collect::<Vec<_>>(), [0, 1], "{stream}");
+}
+
+#[test]
+fn the_documented_changes_reach_the_provider() {
+    let model = model();
+    let sent = |protocol, config, more: Value| {
+        let served = daemon_of(&model, protocol, config);
+        let reply = Worker::of(&served, "web").post_with(CHAT, "", &chat(&more));
+        assert_eq!(reply.status, 200, "{}", reply.text());
+        (model.calls().pop().expect("a call"), reply.headers)
+    };
+    let schema = json!({ "type": "json_schema", "json_schema": { "name": "a", "schema": { "type": "object", "title": "Ants" } } });
+    let more = json!({ "response_format": schema, "store": true, "metadata": { "a": "b" } });
+    let (call, headers) = sent(Protocol::Openai, "structured_output = false\n", more);
+    assert!(call.system().contains("Ants"), "{}", call.body());
+    assert_eq!(
+        (&call.body()["response_format"], &call.body()["metadata"]),
+        (NONE, NONE)
+    );
+    assert!(headers.contains(&("anthill-ignored".to_owned(), "store, metadata".to_owned())));
+    let (call, _) = sent(Protocol::Responses, "", json!({ "max_tokens": 1 }));
+    assert_eq!(call.body()["max_output_tokens"], 16);
+}
+
+#[test]
+fn an_hour_in_the_cache_costs_twice_the_input_price() {
+    let usage = json!({ "input_tokens": 0, "output_tokens": 0, "cache_creation_input_tokens": 100, "cache_creation": { "ephemeral_1h_input_tokens": 100 } });
+    let model = ModelServer::start(move |_| {
+        Response::json(
+            200,
+            &json!({ "type": "message", "content": [], "stop_reason": "end_turn", "usage": usage }),
+        )
+    });
+    let served = daemon_of(&model, Protocol::Anthropic, "");
+    let reply = Worker::of(&served, "web").post_with("/v1/messages", "", &chat(NONE));
+    assert_eq!(
+        served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
+        200
     );
 }
 

@@ -19,6 +19,7 @@ fn read(colony: &Colony, body: Digest) -> BoxFuture<'_, ModelRequest> {
         let blob = colony.store.blob(body).await.expect("it is kept");
         match serde_json::from_slice(blob.bytes()).expect("a kept request") {
             KeptRequest::Whole(request) => *request,
+            KeptRequest::Chained(_) => panic!("only a plain call has chains"),
             KeptRequest::Added(addition) => {
                 let earlier = read(colony, addition.after).await;
                 addition.added_to(earlier).expect("it fits")

@@ -28,6 +28,13 @@ fn progress_keeps_a_call_alive_and_a_hung_one_is_cancelled() {
 }
 
 #[test]
+fn a_call_carries_its_span() {
+    let Some(place) = locked(|_| ()) else { return };
+    let result = call(&place, &doing("look", &["trace"])).remove(0);
+    assert!(result.starts_with("00-") && result.len() == 55, "{result}");
+}
+
+#[test]
 fn a_server_that_dies_or_floods_fails_only_that_call() {
     let Some(place) = locked(|_| ()) else { return };
     let results = call(&place, &doing("look", &["pid", "die", "pid", "flood", "pid"]));

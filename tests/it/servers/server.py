@@ -47,6 +47,8 @@ def call(params):
     do = params["arguments"].get("do", "")
     with (FOLDER / "log").open("a") as log:
         log.write(f"{params['name']} {do}\n")
+    if do == "trace":
+        do = params["_meta"]["traceparent"]
     if do == "die":
         sys.exit("the disk is on fire")
     if do == "hang":

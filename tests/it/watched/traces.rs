@@ -245,7 +245,8 @@ fn a_job_is_one_trace_from_its_submitter_to_models_tools_and_programs() {
     assert_eq!(sum("gen_ai.usage.output_tokens"), 2 * USAGE_OUT);
     for span in spans.values().filter(|span| span.name == "chat large") {
         assert!(
-            attribute(span, "gen_ai.response.finish_reasons").contains("\"stop\""),
+            attribute(span, "gen_ai.response.finish_reasons").contains("\"stop\"")
+                && attribute(span, "gen_ai.response.id").contains("c1"),
             "{span:?}"
         );
     }

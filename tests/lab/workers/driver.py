@@ -106,13 +106,13 @@ class Daemon:
 
 
 @contextmanager
-def serving(folder: Path, provider_port: int = 1) -> Iterator[Daemon]:
+def serving(folder: Path, provider_port: int = 1, more: str = "") -> Iterator[Daemon]:
     (folder / "bench/roles").mkdir(parents=True)
     (folder / "bench/bundle.toml").write_text('name = "bench"\n')
     (folder / "bench/roles/nothing.md").write_text(ROLE % "item")
     (folder / "bench/roles/chain.md").write_text(ROLE % "none")
     (folder / "anthill.toml").write_text(
-        f'{CONFIG}base_url = "http://127.0.0.1:{provider_port}/v1"\n'
+        f'{CONFIG}base_url = "http://127.0.0.1:{provider_port}/v1"\n{more}'
     )
     command = [os.environ["ANTHILL"], "--config", "anthill.toml"]
     with subprocess.Popen(

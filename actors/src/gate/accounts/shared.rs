@@ -13,7 +13,7 @@ use anthill_contracts::ports::cluster::{Coordinator, Poll};
 use anthill_contracts::ports::control::{ControlRow, ControlSpace, ControlStore};
 use anthill_contracts::ports::model::WorstCase;
 use anthill_contracts::ports::operations::PeriodLimits;
-use anthill_contracts::ports::store::{Store, StoreError};
+use anthill_contracts::ports::store::{Costs, Store, StoreError};
 use anthill_policy::chunks::{Account, Chunk, Count, Lack};
 use anthill_policy::periods::{Period, Shortage};
 use futures::{StreamExt as _, stream};
@@ -283,13 +283,19 @@ impl Chunks {
 
     /// Returns the spending since the start of each period, according to the journals.
     async fn sums(&self, whose: Option<&TenantId>, now: Timestamp) -> Result<[Amount; 3], StoreError> {
+        let journals = &self.store.journals;
         let mut sums = [Amount::ZERO; 3];
         for (period, sum) in Period::ALL.into_iter().zip(&mut sums) {
-            for (tenant, costs) in self.store.journals.spent(period.start(now)).await? {
-                if whose.is_none_or(|whose| *whose == tenant) {
-                    *sum = sum.plus(costs.known).plus(costs.unknown);
-                }
-            }
+            let since = period.start(now);
+            let costs = match whose {
+                Some(tenant) => journals.spent_by(tenant.clone(), since).await?,
+                None => journals
+                    .spent(since)
+                    .await?
+                    .into_values()
+                    .fold(Costs::default(), Costs::plus),
+            };
+            *sum = costs.known.plus(costs.unknown);
         }
         Ok(sums)
     }

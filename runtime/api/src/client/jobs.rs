@@ -129,6 +129,7 @@ impl JobReads for Jobs {
                     state: filter.state,
                     search: None,
                     bundle: None,
+                    calls: filter.skips_calls.then_some(false),
                     before,
                     limit: Some(limit),
                 };

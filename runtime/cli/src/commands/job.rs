@@ -65,6 +65,7 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
                     before: None,
                     rows_max: limit as usize,
                     forks_of: None,
+                    skips_calls: false,
                 };
                 list(&*jobs, filter, console).await
             }

@@ -4,6 +4,7 @@ use anthill_api::Page;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
 use anthill_contracts::ports::colony::{BundleRow, JobView};
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::store::{JobRow, JobStatus};
 use anthill_text::figures::{count, counted};
@@ -24,6 +25,7 @@ const PREVIEW_JOBS: usize = 50;
 
 async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Result<Page<JobView>, UserError> {
     let (search, bundle) = (visit.query.get("search"), visit.query.get("bundle"));
+    let wants_calls = bundle == CALL_BUNDLE || search.parse().is_ok_and(JobId::is_call);
     visit
         .api
         .get(
@@ -32,6 +34,7 @@ async fn matching(visit: &Visit, state: &str, before: &str, limit: &str) -> Resu
                 ("state", state),
                 ("search", search),
                 ("bundle", bundle),
+                ("calls", if wants_calls { "true" } else { "false" }),
                 ("before", before),
                 ("limit", limit),
             ],
@@ -59,6 +62,7 @@ pub(super) async fn list(visit: &Visit) -> View {
             label { "Bundle" input name="bundle" value=(query.get("bundle")) placeholder="any" size="12"; }
             (tenant_field(visit, "all").await)
             button { "Filter" }
+            a.button href=(visit.link("jobs", &[("bundle", CALL_BUNDLE)])) { "Model calls" }
         }
         div #jobs { (loaded(&page, |page| html! {
             (rows(visit, page.rows.iter(), match (&page.next, is_filtered) {

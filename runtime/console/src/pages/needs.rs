@@ -139,7 +139,7 @@ async fn open_jobs(visit: &Visit, job: Option<JobId>) -> Result<(Vec<JobRow>, bo
     let list = async |state| {
         visit
             .api
-            .get::<Page<JobView>>("jobs", &[("state", state), ("limit", "1000")])
+            .get::<Page<JobView>>("jobs", &[("state", state), ("calls", "false"), ("limit", "1000")])
             .await
     };
     let (paused, mut running) = (list("paused").await?, list("running").await?.rows);

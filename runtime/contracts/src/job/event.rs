@@ -33,8 +33,8 @@ use crate::ports::clock::Timestamp;
 /// and fallbacks; format 4 adds the effect ledger; format 5 adds extracted text; format 6 adds workspaces; format 7
 /// adds mismatches of replay; format 8 adds shapes of nodes, choices, waiting calls, cached answers and provenance; format 9
 /// adds the task and the credit of lessons to receipts; format 10 adds the identity of writes and the message of a failed call;
-/// format 11 adds the arrival of a model call and the names of its response.
-pub const EVENT_FORMAT: u8 = 11;
+/// format 11 adds the arrival of a model call and the names of its response; format 12 adds the chains of its request.
+pub const EVENT_FORMAT: u8 = 12;
 
 /// An event in a job's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -608,10 +608,18 @@ impl JobEvent {
         matches!(self, Self::JobSubmitted { spec } if spec.workspace.is_some())
     }
 
+    /// Returns the last links of the [chains](super::chain) that it names. Their earlier links are stored for it too.
+    pub fn chains(&self) -> &[Digest] {
+        match self {
+            Self::StepRecorded { step, .. } => step.details.as_ref().map_or(&[], |details| &details.chains),
+            _ => &[],
+        }
+    }
+
     /// Addresses of the bodies that it names; each is kept beside the journal. The bundle of a job is named by its spec.
     pub fn bodies(&self) -> Vec<Digest> {
         match self {
-            Self::StepRecorded { step, .. } => vec![step.request, step.answer],
+            Self::StepRecorded { step, .. } => [&[step.request, step.answer], self.chains()].concat(),
             Self::JobSubmitted { spec } => spec.workspace.iter().flat_map(|copy| copy.base.clone()).collect(),
             Self::ArtifactPosted { version, .. }
             | Self::TextExtracted { version }

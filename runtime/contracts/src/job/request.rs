@@ -6,10 +6,15 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::digest::Digest;
-use crate::id::ModelName;
+use super::chain::{Link, links_of};
+use crate::codes;
+use crate::digest::{Blob, Digest};
+use crate::fault::UserError;
+use crate::id::{ModelName, TenantId};
 use crate::ports::model::{
     AnswerSchema, Delivery, Message, ModelApi, ModelRequest, ModelSettings, RawRequest, Resolved,
 };
@@ -21,6 +26,8 @@ use crate::ports::tool::ToolSpec;
 pub enum KeptRequest {
     /// What it adds to an earlier one.
     Added(Addition),
+    /// All that its chains do not hold.
+    Chained(Box<ChainedRequest>),
     /// All of it.
     Whole(Box<ModelRequest>),
 }
@@ -40,6 +47,110 @@ pub struct Addition {
     /// The digest of the whole request, by which a program's is replayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Digest>,
+}
+
+/// The request of a plain call, whose large parts are stored in [chains](super::chain).
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ChainedRequest {
+    /// The chain whose one text is its fields, such as its tools.
+    pub fields: Option<Digest>,
+    /// The chain of its first items.
+    pub items: Option<Digest>,
+    /// The request without these parts.
+    pub rest: ModelRequest,
+    /// The digest of the whole request, by which it is replayed.
+    pub whole: Digest,
+}
+
+/// Returns the blob with a digest.
+pub type LoadBlob<'a> = dyn Fn(Digest) -> BoxFuture<'a, Result<Blob, UserError>> + Sync + 'a;
+
+/// Reads a recorded request whole. `known` may return a request that was read before, which this one may add to.
+pub async fn read_request(
+    body: Digest,
+    load: &LoadBlob<'_>,
+    mut known: impl FnMut(Digest) -> Option<ModelRequest> + Send,
+) -> Result<ModelRequest, UserError> {
+    let mut additions = Vec::new();
+    let mut at = body;
+    let first = loop {
+        if let Some(request) = known(at) {
+            break request;
+        }
+        match decoded(load, at).await? {
+            KeptRequest::Whole(request) => break *request,
+            KeptRequest::Chained(request) => break request.read(load).await?,
+            KeptRequest::Added(addition) => {
+                at = addition.after;
+                additions.push(addition);
+            }
+        }
+    };
+    let request = additions
+        .into_iter()
+        .try_rfold(first, |earlier, addition| addition.added_to(earlier));
+    request.ok_or_else(|| damaged(body, "it extends more messages than exist"))
+}
+
+async fn decoded<T: DeserializeOwned>(load: &LoadBlob<'_>, digest: Digest) -> Result<T, UserError> {
+    serde_json::from_slice(load(digest).await?.bytes()).map_err(|error| damaged(digest, &error.to_string()))
+}
+
+fn damaged(digest: Digest, detail: &str) -> UserError {
+    UserError::new(
+        &codes::DEFECT,
+        format!("cannot read the request {digest}: {detail}"),
+    )
+}
+
+async fn texts_of(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec<String>, UserError> {
+    let mut texts = Vec::new();
+    while let Some(digest) = last {
+        let link: Link<'static> = decoded(load, digest).await?;
+        texts.extend(link.texts.into_owned().into_iter().rev());
+        last = link.after;
+    }
+    texts.reverse();
+    Ok(texts)
+}
+
+impl ChainedRequest {
+    /// Splits a call of the model endpoint, and returns it with all its links. Returns `None` if it is too small for any.
+    pub fn of(request: &ModelRequest, tenant: &TenantId) -> serde_json::Result<Option<(Self, Vec<Blob>)>> {
+        let Some(raw) = &request.raw else { return Ok(None) };
+        let (of_fields, fields) = links_of(tenant, std::slice::from_ref(&raw.fields))?;
+        let (of_items, items) = links_of(tenant, &raw.items)?;
+        if of_fields.is_empty() && of_items.is_empty() {
+            return Ok(None);
+        }
+        let rest = RawRequest {
+            api: raw.api,
+            fields: fields.concat(),
+            items: items.to_vec(),
+            betas: raw.betas.clone(),
+            delivery: Delivery::default(),
+            resolved: Resolved::default(),
+        };
+        let chained = Self {
+            fields: of_fields.last().map(Blob::digest),
+            items: of_items.last().map(Blob::digest),
+            rest: ModelRequest {
+                raw: Some(Arc::new(rest)),
+                ..request.clone()
+            },
+            whole: Digest::of(&KeptRequest::body(request, None)?),
+        };
+        Ok(Some((chained, [of_fields, of_items].concat())))
+    }
+
+    /// Returns the whole request.
+    pub async fn read(mut self, load: &LoadBlob<'_>) -> Result<ModelRequest, UserError> {
+        if let Some(raw) = self.rest.raw.as_mut().map(Arc::make_mut) {
+            raw.fields.extend(texts_of(load, self.fields).await?);
+            raw.items.splice(..0, texts_of(load, self.items).await?);
+        }
+        Ok(self.rest)
+    }
 }
 
 #[derive(Serialize)]

@@ -111,8 +111,11 @@ pub struct CallDetails {
     #[serde(default)]
     pub arrival: Option<(u32, u32)>,
     /// The hashes of the ids by which later calls of the model endpoint can refer to the response.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default)]
     pub names: Vec<Digest>,
+    /// The last blobs of the chains that hold parts of the request, which other calls may share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub chains: Vec<Digest>,
 }
 
 /// Kind of step.

@@ -411,6 +411,11 @@ pub trait Admission: Send + Sync {
         needs
     }
 
+    /// Returns the number of plain calls of the model endpoint that the node may have in flight.
+    fn calls_max(&self) -> usize {
+        1
+    }
+
     /// Most jobs that a tenant may run at once, where that is limited.
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
         let _ = tenant;

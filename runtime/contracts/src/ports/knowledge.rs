@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::codes::{self, Code};
 use crate::fault::UserError;
-use crate::id::{JobId, ReceiptId};
+use crate::id::{JobId, ReceiptId, TenantId};
 use crate::knowledge::recall::{Cut, RecallRequest, RunReport};
 use crate::knowledge::signal::Receipt;
 use crate::ports::clock::Timestamp;
@@ -34,6 +34,15 @@ pub trait Embedder: Send + Sync {
     /// names and to no other, and an error never repeats them. [`KnowledgeError::Busy`] and [`KnowledgeError::Away`]
     /// may pass.
     fn embed(&self, texts: Vec<String>) -> BoxFuture<'_, Result<Vec<Vec<i8>>, KnowledgeError>>;
+
+    /// Embeds the texts of one tenant, which pays for them.
+    fn embed_for(
+        &self,
+        _tenant: &TenantId,
+        texts: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<Vec<i8>>, KnowledgeError>> {
+        self.embed(texts)
+    }
 
     /// What makes them: directions of two makers cannot be compared, and those of one maker can be kept.
     fn maker(&self) -> String;

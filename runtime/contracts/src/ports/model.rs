@@ -252,6 +252,12 @@ pub struct ModelReply {
     /// Bytes of reasoning that the provider sent apart from the text; they are no part of the answer.
     #[serde(default)]
     pub thought_bytes: u64,
+    /// The part of the output tokens that the provider reported as reasoning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reasoning_tokens: Option<u64>,
+    /// The provider's id of the response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub response_id: Option<String>,
     /// What the provider wants back with this answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<ProviderState>,

@@ -209,6 +209,12 @@ pub trait ReadModels: Close + Send + Sync {
     /// tenant that has spent nothing since is left out.
     fn spent(&self, since: Timestamp) -> BoxFuture<'_, Result<BTreeMap<TenantId, Costs>, StoreError>>;
 
+    /// Returns one tenant's entry of [`Self::spent`].
+    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> BoxFuture<'_, Result<Costs, StoreError>> {
+        let spent = self.spent(since);
+        Box::pin(async move { Ok(spent.await?.remove(&tenant).unwrap_or_default()) })
+    }
+
     /// How many jobs have not ended. What has just changed may be missing: this is asked again and again, and keeps no writer busy.
     fn open_jobs(&self) -> BoxFuture<'_, Result<OpenJobs, StoreError>>;
 
@@ -260,6 +266,8 @@ pub struct JobFilter {
     pub before: Option<JobId>,
     /// Only the forks of this job. No index serves it.
     pub forks_of: Option<JobId>,
+    /// Whether the plain calls of the model endpoint are left out.
+    pub skips_calls: bool,
     /// Most rows of the answer, up to 10 000; 0 means 100.
     pub rows_max: usize,
 }

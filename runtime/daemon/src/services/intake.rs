@@ -222,6 +222,11 @@ impl Admission for Intake {
         needs
     }
 
+    /// A call continues after its client has disconnected, so the limit on connections alone does not limit calls.
+    fn calls_max(&self) -> usize {
+        self.serve.now().connections_max
+    }
+
     fn jobs_max(&self, tenant: &TenantId) -> Option<usize> {
         self.serve.now().tenant(tenant).jobs_max
     }

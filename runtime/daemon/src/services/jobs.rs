@@ -14,6 +14,7 @@ use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::OpenCalls;
 use anthill_contracts::ports::clock::{Clock, Timestamp};
@@ -115,6 +116,8 @@ struct Shared {
     admission: Arc<dyn Admission>,
     clock: Arc<dyn Clock>,
     places: Arc<Places>,
+    /// The slots of the model endpoint's plain calls, which take none of `places`.
+    call_places: Arc<Places>,
     turns: Turns,
     ownership: Ownership,
     /// Wakes the claim loop.
@@ -148,18 +151,20 @@ impl Room {
     }
 
     /// Waits for the end of a run, releases its job, and counts it for its rollout.
-    async fn follow(self, run: JobRun) {
-        let (job_id, rollouts) = (run.job_id, self.shared.rollouts.get().cloned());
-        self.release_at_end(run).await;
+    async fn follow(self, JobRun { job_id, watch }: JobRun) {
+        let rollouts = self.shared.rollouts.get().cloned();
+        self.shared.changed.notify_waiters();
+        let end = watch.into_end().await;
+        // Boxed, so that a running job does not hold their memory.
+        Box::pin(self.release(job_id, end)).await;
         if let Some(rollouts) = rollouts {
             Box::pin(rollouts.ended(job_id)).await;
         }
     }
 
-    async fn release_at_end(self, JobRun { job_id, watch }: JobRun) {
-        let (shared, tenant) = (&self.shared, self.place.tenant.clone());
-        shared.changed.notify_waiters();
-        let end = watch.into_end().await;
+    async fn release(self, job_id: JobId, end: JobEnd) {
+        let shared = &self.shared;
+        let tenant = self.place.tenant.clone();
         // Released at once: a command has room for one job, and may already be answering what this one paused for.
         drop(self.place);
         if let Some(problem) = &end.problem {
@@ -197,6 +202,7 @@ impl JobService {
             control: arguments.control.clone(),
             submissions: arguments.control.clone().map(Submissions::new),
             starts: Starts::new(arguments.control.filter(|_| is_alone)),
+            call_places: Arc::new(Places::new(arguments.admission.calls_max())),
             admission: arguments.admission,
             clock: arguments.clock,
             places: Arc::new(Places::new(arguments.jobs_max)),
@@ -421,6 +427,34 @@ impl Shared {
         asking
             .await
             .map_err(|error| UserError::new(&codes::DEFECT, error))
+    }
+
+    /// Takes room for a run of this job.
+    fn room_of(
+        self: &Arc<Self>,
+        job_id: JobId,
+        caller: &Caller,
+        tenant: &TenantId,
+    ) -> Result<Room, UserError> {
+        if !job_id.is_call() || self.places.is_closed() {
+            return self.room(caller, tenant);
+        }
+        let place = self.call_places.take(Pool::All, tenant, None).map_err(|_| {
+            let most = self.call_places.jobs_max();
+            let message = format!(
+                "the limit of {most} concurrent model calls is reached: raise `serve.connections_max`"
+            );
+            UserError::new(&codes::SERVER_BUSY, message)
+        })?;
+        if caller.tenant.is_some() && !places::leaves_room(place.number, self.call_places.free(Pool::All)) {
+            refused_action(tenant, "quota");
+            let message = format!(
+                "tenant `{tenant}` is making {} model calls, and {RESERVED}",
+                place.number - 1
+            );
+            return Err(UserError::new(&codes::TENANT_LIMIT, message));
+        }
+        Ok(Room::new(self, place))
     }
 
     /// Room for one more job of a tenant. Callers of all tenants may fill the daemon; one that belongs to a tenant leaves room

@@ -329,7 +329,7 @@ impl Exporter {
         for Finished { mut span, bodies } in finished {
             span.attributes.extend(match bodies {
                 Some(Bodies::All(request, answer)) => content::of_step(&*self.store, (request, answer)).await,
-                Some(Bodies::Reply(answer)) => Vec::from_iter(content::of_reply(&*self.store, answer).await),
+                Some(Bodies::Reply(answer)) => content::of_reply(&*self.store, answer).await,
                 None => Vec::new(),
             });
             self.batch.push(span);

@@ -91,6 +91,56 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
     writer.events += &event("", "[DONE]");
 }
 
+/// Adds the fields that typed clients require and some compatible servers omit. `calls` counts the streamed calls without an index.
+pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut u64) -> Option<String> {
+    let mut response = Object::of(data);
+    response.get("choices")?;
+    let mut has_changed = false;
+    let mut fill = |object: &mut Object, defaults: Object| {
+        for (name, value) in defaults.fields() {
+            if object.get(name).is_none() {
+                object.set(name, value);
+                has_changed = true;
+            }
+        }
+    };
+    let mut choices = response.list("choices");
+    let is_whole = choices
+        .iter()
+        .any(|choice| choice.get("delta").is_none() && choice.get("message").is_some());
+    let part = if is_whole { "message" } else { "delta" };
+    for (index, choice) in choices.iter_mut().enumerate() {
+        let mut message = choice.object(part);
+        let mut tool_calls = message.list("tool_calls");
+        for (place, call) in tool_calls.iter_mut().enumerate() {
+            if is_whole {
+                fill(
+                    call,
+                    object! { "id" => format!("call_{}_{place}", delivery.id), "type" => "function" },
+                );
+            } else if call.get("index").is_none() {
+                *calls += u64::from(!call.object("function").text("name").is_empty());
+                fill(call, object! { "index" => calls.saturating_sub(1) });
+            }
+        }
+        if !tool_calls.is_empty() {
+            message.set("tool_calls", &tool_calls);
+        }
+        if is_whole {
+            fill(&mut message, object! { "role" => "assistant" });
+        }
+        choice.set(part, &message);
+        fill(choice, object! { "index" => index });
+    }
+    let kind = if is_whole {
+        "chat.completion"
+    } else {
+        "chat.completion.chunk"
+    };
+    fill(&mut response, head(delivery).with("object", kind));
+    has_changed.then(|| response.with("choices", &choices).to_string())
+}
+
 pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
     let choices: Vec<Value> = chunk.read("choices");
     if gatherer.parts.is_empty()

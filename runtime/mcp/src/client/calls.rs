@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, McpCall};
 use anthill_contracts::ports::tool::{OwnTool, WriteOutcome, canonical_json};
+use anthill_contracts::trace::TraceParent;
 use rmcp::model::{
     CallToolRequest, CallToolRequestParams, CancelledNotificationParam, ClientRequest, ErrorCode, RequestId,
+    RequestParamsMeta as _,
 };
 use rmcp::service::PeerRequestOptions;
 use rmcp::{Peer, RoleClient, ServiceError};
@@ -44,10 +46,14 @@ pub(super) async fn call(
     locked: &OwnTool,
     call: &McpCall,
     arguments: &Value,
+    span: Option<TraceParent>,
 ) -> WriteOutcome {
     let reporter = &connection.reporter;
     let mut params = CallToolRequestParams::new(call.tool.clone());
     params.arguments = locked.declared(arguments).as_object().cloned();
+    if let Some(span) = span {
+        params.set_traceparent(&span.to_string());
+    }
     for _ in 0..ROUNDS_MAX {
         let result = match request(connection, params.clone()).await {
             Ok(result) => result,

@@ -124,7 +124,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     fn start(&mut self, message: &Value) {
-        self.parts.name_model(&message["model"]);
+        self.parts.identify(message);
         // Of the answer, nothing is written yet: its count there is a placeholder.
         self.count(&message["usage"], None);
     }
@@ -279,6 +279,10 @@ impl Assembly for Stream {
         Ok(Progress::More)
     }
 
+    fn pass_through(&mut self) {
+        self.parts.passes_through = true;
+    }
+
     fn parts(&self) -> &Parts {
         &self.parts
     }
@@ -296,7 +300,7 @@ impl Assembly for Stream {
                         .counted(),
                 );
             }
-            _ => self.parts.own_end(),
+            reason => self.parts.end_by(reason)?,
         };
         let has_thoughts = self
             .blocks

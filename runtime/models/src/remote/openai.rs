@@ -185,7 +185,7 @@ impl Stream {
             ))
             .counted()),
             Some(End::Stop(stop)) => Ok(stop),
-            None => Ok(self.parts.own_end()),
+            None => self.parts.end_by(finish),
         }
     }
 }
@@ -264,13 +264,17 @@ impl Assembly for Stream {
         let Some(data) = self.parts.read(event)? else {
             return Ok(Progress::More);
         };
-        self.parts.name_model(&data["model"]);
+        self.parts.identify(&data);
         self.parts.tally.merge(Tally::of_openai(&data["usage"]));
         if let Some(choice) = data.pointer("/choices/0") {
             self.choice(choice, on_text)?;
         }
         self.parts.has_event = true;
         Ok(Progress::More)
+    }
+
+    fn pass_through(&mut self) {
+        self.parts.passes_through = true;
     }
 
     fn parts(&self) -> &Parts {

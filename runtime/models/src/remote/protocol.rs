@@ -27,6 +27,9 @@ pub(crate) trait Assembly: Send {
     /// The finished answer, when the end marker or the end of the body has come. Fails where the model had not ended.
     fn finish(self: Box<Self>) -> Result<Answer, Failure>;
 
+    /// Sets [`Parts::passes_through`], where that matters.
+    fn pass_through(&mut self) {}
+
     /// Whether the response is one JSON value, which the provider sends only when the model has ended.
     fn is_whole(&self) -> bool {
         false
@@ -52,6 +55,13 @@ pub(crate) trait Assembly: Send {
     }
 }
 
+/// The words with which servers report that a model ended by itself.
+#[rustfmt::skip]
+const OWN_ENDS: [&str; 22] = [
+    "stop", "stop_sequence", "stop_sequences", "stop_word", "stopped", "eos", "eos_token", "eot", "end", "end_turn", "end_of_turn", "endoftext",
+    "complete", "completed", "done", "finished", "normal", "success", "tool_calls", "tool_call", "tool_use", "function_call",
+];
+
 /// The parts of an answer that every protocol has.
 #[derive(Default)]
 pub(crate) struct Parts {
@@ -63,6 +73,10 @@ pub(crate) struct Parts {
     pub(crate) tally: Tally,
     /// The model that answers, if the provider names it.
     pub(crate) model: Option<String>,
+    /// The provider's id of the response.
+    pub(crate) id: Option<String>,
+    /// Whether a client of the model endpoint gets the provider's own response, and so judges its finish reason itself.
+    pub(crate) passes_through: bool,
     /// Whether any event other than an error has arrived.
     pub(crate) has_event: bool,
     /// Whether the model has started on output that `content` and `calls` do not show yet.
@@ -92,14 +106,29 @@ impl Parts {
             + self.content.thought_bytes()
     }
 
-    /// Notes the first model name that the provider reports.
-    pub(crate) fn name_model(&mut self, model: &Value) {
-        if self.model.is_none() {
-            self.model = model
-                .as_str()
-                .filter(|model| !model.is_empty())
-                .map(str::to_owned);
+    /// Notes the first model name and the first id that the provider reports.
+    pub(crate) fn identify(&mut self, response: &Value) {
+        for (known, name) in [(&mut self.model, "model"), (&mut self.id, "id")] {
+            if known.is_none() {
+                *known = response[name]
+                    .as_str()
+                    .filter(|text| !text.is_empty())
+                    .map(str::to_owned);
+            }
         }
+    }
+
+    /// Returns the stop reason for a provider's word that is no known way to fail. A word that is not known at all is no success.
+    pub(crate) fn end_by(&self, reason: &str) -> Result<StopReason, Failure> {
+        let lower = reason.to_ascii_lowercase();
+        let is_own = lower
+            .split([':', ' ', '/', '.'])
+            .any(|word| OWN_ENDS.contains(&word));
+        if is_own || self.passes_through {
+            return Ok(self.own_end());
+        }
+        let message = format!("the provider ended the response with the unknown reason `{reason:.100}`");
+        Err(Failure::passing(message).counted())
     }
 
     /// Returns the stop reason of a model that ended by itself. Some servers report a plain end beside tool calls.
@@ -145,6 +174,7 @@ impl Parts {
             stop,
             tally: self.tally,
             model: self.model,
+            id: self.id,
             state: None,
             raw: None,
         }
@@ -175,6 +205,8 @@ pub(crate) struct Answer {
     pub(crate) tally: Tally,
     /// The model that has answered, where the provider says it.
     pub(crate) model: Option<String>,
+    /// The provider's id of the response.
+    pub(crate) id: Option<String>,
     /// What the provider wants back with this answer.
     pub(crate) state: Option<Value>,
     /// The response for a client of the model endpoint.

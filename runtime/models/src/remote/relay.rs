@@ -47,7 +47,9 @@ impl<'a> Relay<'a> {
             .map(|client| client.ignored.clone())
             .unwrap_or_default();
         deltas(ModelDelta::Relayed(Relayed::Begin(ignored.clone())));
+        let mut inner = outgoing.assembly();
         let mode = if outgoing.api == raw.api {
+            inner.pass_through();
             Mode::Passing(Passing {
                 gatherer: Gatherer::new(raw.api),
                 opening: Some(String::new()),
@@ -57,7 +59,7 @@ impl<'a> Relay<'a> {
             Mode::Translating(EventWriter::new(raw))
         };
         Self {
-            inner: outgoing.assembly(),
+            inner,
             request,
             raw,
             ignored,
@@ -70,12 +72,14 @@ impl<'a> Relay<'a> {
 impl Passing {
     /// Returns what an event lets the client have.
     fn take(&mut self, raw: &RawRequest, sse: &SseEvent) -> Option<Relayed> {
-        let stage = self.gatherer.take(&sse.data);
+        let completed = self.gatherer.completed(&sse.data, &raw.delivery);
+        let data = completed.as_ref().unwrap_or(&sse.data);
+        let stage = self.gatherer.take(data);
         let is_unwanted = stage == Stage::Usage && !raw.delivery.streams_usage;
         if !raw.delivery.streams || stage == Stage::Whole || is_unwanted {
             return None;
         }
-        let mut events = event(&sse.name, &sse.data);
+        let mut events = event(&sse.name, data);
         if raw.delivery.is_receipt {
             events = with_receipt(&events, &self.gatherer.id(), raw);
         }

@@ -130,7 +130,7 @@ enum End {
 impl Stream {
     /// Takes in the finished response; `status` is what its event calls it.
     fn end(&mut self, status: &str, response: &Value) -> Result<Progress, Failure> {
-        self.parts.name_model(&response["model"]);
+        self.parts.identify(response);
         self.parts.tally.merge(Tally::of_openai(&response["usage"]));
         if let Some(output) = response["output"]
             .as_array()

@@ -3,6 +3,8 @@
 use anthill_contracts::ports::model::StopReason;
 use anthill_endpoint::json::Object;
 
+use serde_json::json;
+
 use super::failure::Failure;
 use super::protocol::{Answer, Assembly, Parts, Progress};
 use super::sse::SseEvent;
@@ -26,7 +28,7 @@ impl Assembly for Single {
             ));
         }
         let usage = response.read("usage");
-        self.0.name_model(&response.read("model"));
+        self.0.identify(&json!({ "model": response.text("model") }));
         self.0.has_event = true;
         self.0.tally = Tally {
             tokens_in: count(&usage, "/prompt_tokens").or_else(|| count(&usage, "/total_tokens")),

@@ -435,6 +435,8 @@ impl<'a> Tries<'a> {
             tool_calls: calls::finished(request, answer.calls),
             text: answer.text,
             thought_bytes: answer.thought_bytes,
+            reasoning_tokens: answer.tally.reasoning,
+            response_id: answer.id,
             state: answer.state.map(|value| ProviderState {
                 provider: model.provider().to_owned(),
                 value,

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
 use anthill_store::journal::{Flaw, JournalHead, WalkError};
@@ -106,6 +107,17 @@ impl Audit<'_> {
     async fn frame(&mut self, frame: &Frame) -> Result<(), StoreError> {
         self.report.frames += 1;
         self.report.events += frame.events.len() as u64;
+        for last in frame.events.iter().flat_map(JobEvent::chains) {
+            // A link counts as sound only with all its predecessors.
+            let mut read = Vec::new();
+            let mut link = Some(*last);
+            while let Some(digest) = link.filter(|digest| !self.sound.contains(digest)) {
+                link = predecessor(&blobs::read(self.db, digest).await?);
+                read.push(digest);
+            }
+            self.report.blobs += read.len() as u64;
+            self.sound.extend(read);
+        }
         let digests: Vec<Digest> = frame.events.iter().flat_map(JobEvent::bodies).collect();
         for digest in digests {
             if self.sound.len() >= SOUND_MAX {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::StoreError;
 use anthill_store::journal::{FrameHeader, JournalHead, chain};
@@ -74,6 +75,9 @@ impl Run {
     }
 }
 
+/// A link of a chain, and its predecessor.
+type PackedLink<'a> = (&'a Packed, Option<Digest>);
+
 /// The parameters of `anthill.append` that describe frames.
 #[derive(Default)]
 struct Columns<'a> {
@@ -84,6 +88,8 @@ struct Columns<'a> {
     /// Whether the blob must exist already, by job and digest.
     references: BTreeMap<(&'a [u8], Digest), bool>,
     blobs: BTreeMap<Digest, &'a Packed>,
+    /// The links of chains, by digest and job.
+    links: BTreeMap<(Digest, &'a [u8]), PackedLink<'a>>,
     memos: (Vec<&'a [u8]>, Vec<i64>, Vec<String>),
 }
 
@@ -102,9 +108,21 @@ impl<'a> Columns<'a> {
         }
         self.hashes.push(hash.as_bytes());
         self.bodies.push(&frame.body);
-        for blob in &frame.blobs {
-            self.blobs.insert(blob.blob.digest(), blob);
-            self.references.entry((id, blob.blob.digest())).or_default();
+        let mut blobs: BTreeMap<_, _> = frame
+            .blobs
+            .iter()
+            .map(|blob| (blob.blob.digest(), blob))
+            .collect();
+        for last in frame.events.iter().flat_map(JobEvent::chains) {
+            let mut next = Some(*last);
+            while let Some(link) = next.and_then(|digest| blobs.remove(&digest)) {
+                next = predecessor(&link.blob);
+                self.links.insert((link.blob.digest(), id), (link, next));
+            }
+        }
+        for (digest, blob) in blobs {
+            self.blobs.insert(digest, blob);
+            self.references.entry((id, digest)).or_default();
         }
         for event in &*frame.events {
             for digest in event.bodies() {
@@ -180,8 +198,23 @@ async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result
             )
         })
         .collect();
+    let links = columns.links.iter();
+    let links: (Vec<_>, Vec<_>, Vec<_>, Vec<_>, Vec<_>) = links
+        .map(|((digest, id), (packed, after))| {
+            let after = after.as_ref().map(|after| after.as_bytes().as_slice());
+            (
+                *id,
+                digest.as_bytes().as_slice(),
+                after,
+                bigint(packed.blob.bytes().len()),
+                packed.body(),
+            )
+        })
+        .collect();
     let ([seqs, epochs, ats, sizes], memos) = (&columns.numbers, &columns.memos);
-    let sql = "SELECT anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21)";
+    let sql = "SELECT anthill.store_links(
+                   anthill.append($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21),
+                   $22, $23, $24, $25, $26)";
     #[rustfmt::skip]
     let rows = db.query(sql, &[
         &author, &ids, &fences, &afters, &prevs,
@@ -189,6 +222,7 @@ async fn send(db: &Database, author: i64, runs: &BTreeMap<JobId, Run>) -> Result
         &references.0, &references.1, &references.2,
         &blobs.0, &blobs.1, &blobs.2,
         &memos.0, &memos.1, &memos.2,
+        &links.0, &links.1, &links.2, &links.3, &links.4,
     ]).await?;
     job_ids(only(&rows), 0)
 }

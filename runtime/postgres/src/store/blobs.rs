@@ -57,6 +57,8 @@ pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, Stor
     let sql = "DELETE FROM anthill.spending s
                WHERE hour < $1 AND NOT EXISTS (SELECT FROM anthill.journals j WHERE j.job_id = s.job_id)";
     db.execute(sql, &[&bigint(month.0)]).await?;
+    let sql = "DELETE FROM anthill.spending_totals WHERE hour < $1 AND 0 = ALL (costs)";
+    db.execute(sql, &[&bigint(month.0)]).await?;
     let mut freed = Freed::default();
     loop {
         let rows = db.query("SELECT * FROM anthill.sweep()", &[]).await?;
@@ -70,15 +72,20 @@ pub(super) async fn sweep(db: &Database, month: Timestamp) -> Result<Freed, Stor
 
 /// Returns what a sweep would free after the removal of these jobs.
 pub(super) async fn would_free(db: &Database, jobs: &[JobId]) -> Result<Freed, StoreError> {
-    let sql = "WITH going AS (SELECT DISTINCT unnest($1) AS job_id), candidates AS (
-                   SELECT digest FROM anthill.released
-                   UNION SELECT digest FROM anthill.blob_references JOIN going USING (job_id))
+    // Links reference their predecessors, so both sets follow the chains.
+    let sql = "WITH RECURSIVE going AS (SELECT DISTINCT unnest($1) AS job_id), candidates AS (
+                   SELECT digest FROM anthill.released WHERE digest IS NOT NULL
+                   UNION SELECT digest FROM anthill.blob_references JOIN going USING (job_id)
+                   UNION SELECT r.digest FROM anthill.blob_references r JOIN candidates c ON r.job_id = c.digest
+               ), kept AS (
+                   SELECT digest FROM candidates c WHERE EXISTS (
+                       SELECT FROM anthill.blob_references r
+                       WHERE r.digest = c.digest AND NOT EXISTS (SELECT FROM going g WHERE g.job_id = r.job_id)
+                           AND NOT EXISTS (SELECT FROM candidates link WHERE link.digest = r.job_id))
+                   UNION SELECT r.digest FROM anthill.blob_references r JOIN kept k ON r.job_id = k.digest)
                SELECT count(*), (coalesce(sum(length(body)), 0) + (SELECT coalesce(sum(bytes), 0) FROM anthill.released)
                    + (SELECT coalesce(sum(length(body)), 0) FROM anthill.frames JOIN going USING (job_id)))::bigint
-               FROM candidates JOIN anthill.blobs b USING (digest)
-               WHERE NOT EXISTS (
-                   SELECT FROM anthill.blob_references r
-                   WHERE r.digest = b.digest AND NOT EXISTS (SELECT FROM going g WHERE g.job_id = r.job_id))";
+               FROM (SELECT digest FROM candidates EXCEPT SELECT digest FROM kept) freed JOIN anthill.blobs USING (digest)";
     let rows = db
         .query(sql, &[&jobs.iter().map(key).collect::<Vec<_>>()])
         .await?;

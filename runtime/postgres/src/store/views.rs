@@ -80,6 +80,38 @@ impl PgStore {
         rows.iter().map(|row| parse(row.get(0))).collect()
     }
 
+    /// Returns the spending of one tenant, or of each.
+    async fn totals(
+        &self,
+        tenant: Option<&TenantId>,
+        since: Timestamp,
+    ) -> Result<BTreeMap<TenantId, Costs>, StoreError> {
+        let sum = |index| format!("least(sum(costs[{index}]), {})", u64::MAX);
+        let [known, unknown] = [[1, 2, 3], [4, 5, 6]].map(|indexes| indexes.map(sum).join(", "));
+        let sql = format!(
+                "SELECT json_build_array(tenant, ARRAY[[{known}], [{unknown}]])::text FROM anthill.spending_totals
+                 WHERE ($1 IS NULL OR tenant = $1) AND hour >= $2 GROUP BY tenant"
+            );
+        let rows: Vec<(TenantId, [[u64; 3]; 2])> = self
+            .read(
+                Scope::Tenant,
+                &sql,
+                &[&tenant.map(TenantId::as_str), &bigint(since.0)],
+            )
+            .await?;
+        let amount = |[tokens_in, tokens_out, usd_micro]: [u64; 3]| Amount {
+            tokens_in,
+            tokens_out,
+            usd_micro,
+            ..Amount::ZERO
+        };
+        let spent = rows.into_iter().map(|(tenant, sums)| {
+            let [known, unknown] = sums.map(amount);
+            (tenant, Costs { known, unknown })
+        });
+        Ok(spent.filter(|(_, costs)| !costs.is_zero()).collect())
+    }
+
     async fn details<T: DeserializeOwned>(
         &self,
         job_id: JobId,
@@ -125,6 +157,7 @@ impl ReadModels for PgStore {
             let sql = "SELECT summary FROM anthill.journals
                        WHERE summary IS NOT NULL AND ($1 IS NULL OR tenant = $1) AND ($2 IS NULL OR status = $2)
                            AND ($3 IS NULL OR job_id < $3) AND ($5::text IS NULL OR strpos(summary, $5) > 0)
+                           AND (NOT $6 OR substr(job_id, 7, 4) <> 'call')
                        ORDER BY job_id DESC LIMIT $4";
             let tenant = filter.tenant.as_ref().map(TenantId::as_str);
             let (status, before) = (
@@ -140,6 +173,7 @@ impl ReadModels for PgStore {
                     &before,
                     &bigint(jobs_max(&filter)),
                     &filter.fork_text(),
+                    &filter.skips_calls,
                 ],
             )
             .await
@@ -241,27 +275,16 @@ impl ReadModels for PgStore {
     }
 
     fn spent(&self, since: Timestamp) -> Stored<'_, BTreeMap<TenantId, Costs>> {
+        Box::pin(self.totals(None, since))
+    }
+
+    fn spent_by(&self, tenant: TenantId, since: Timestamp) -> Stored<'_, Costs> {
         Box::pin(async move {
-            let sum = |index| format!("least(sum(costs[{index}]), {})", u64::MAX);
-            let [known, unknown] = [[1, 2, 3], [4, 5, 6]].map(|indexes| indexes.map(sum).join(", "));
-            let sql = format!(
-                "SELECT json_build_array(tenant, ARRAY[[{known}], [{unknown}]])::text FROM anthill.spending
-                 WHERE hour >= $2 GROUP BY tenant"
-            );
-            let rows: Vec<(TenantId, [[u64; 3]; 2])> = self
-                .read(Scope::Tenant, &sql, &[&None::<&str>, &bigint(since.0)])
-                .await?;
-            let amount = |[tokens_in, tokens_out, usd_micro]: [u64; 3]| Amount {
-                tokens_in,
-                tokens_out,
-                usd_micro,
-                ..Amount::ZERO
-            };
-            let spent = rows.into_iter().map(|(tenant, sums)| {
-                let [known, unknown] = sums.map(amount);
-                (tenant, Costs { known, unknown })
-            });
-            Ok(spent.filter(|(_, costs)| !costs.is_zero()).collect())
+            Ok(self
+                .totals(Some(&tenant), since)
+                .await?
+                .remove(&tenant)
+                .unwrap_or_default())
         })
     }
 

@@ -25,6 +25,11 @@ def test_a_job_from_submission_to_result(client, run):
     assert client.jobs(state="failed") == []
 
 
+def test_a_job_joins_the_trace_of_its_submitter(client, run):
+    job = run(lambda task: task.traceparent, traceparent=f"00-{'ab' * 16}-{'cd' * 8}-01")
+    assert client.result(job).startswith(f"00-{'ab' * 16}-")
+
+
 def test_wait_times_out_and_a_cancelled_job_has_no_result(client, run, world):
     world.hold("model0")
     job = run(echo)

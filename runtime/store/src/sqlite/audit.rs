@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{AuditFlaw, AuditReport, StoreError};
 
@@ -101,11 +102,11 @@ impl Audit<'_> {
             at = frame.seq;
             self.report.frames += 1;
             self.report.events += frame.events.len() as u64;
-            broken_body = frame
-                .events
-                .iter()
-                .flat_map(JobEvent::bodies)
-                .find_map(|digest| self.check_body(digest).err());
+            let mut chains = frame.events.iter().flat_map(JobEvent::chains);
+            let mut bodies = frame.events.iter().flat_map(JobEvent::bodies);
+            broken_body = chains
+                .find_map(|last| self.check_chain(*last).err())
+                .or_else(|| bodies.find_map(|digest| self.check_body(digest).err()));
             Ok(if broken_body.is_some() || !(self.is_wanted)() {
                 ControlFlow::Break(())
             } else {
@@ -132,6 +133,21 @@ impl Audit<'_> {
             );
         } else if let Err(error) = load_snapshot(tx, lease) {
             self.flaw(lease.job_id, lease.head.last_seq, &error);
+        }
+        Ok(())
+    }
+
+    /// Reads the links of a chain up to the first that is known to be sound.
+    fn check_chain(&mut self, last: Digest) -> Result<(), StoreError> {
+        let mut read = Vec::new();
+        let mut link = Some(last);
+        while let Some(digest) = link.filter(|digest| !self.sound.contains(digest)) {
+            link = predecessor(&self.reader.blob(digest)?);
+            read.push(digest);
+        }
+        self.report.blobs += read.len() as u64;
+        for digest in read {
+            remember(&mut self.sound, digest);
         }
         Ok(())
     }

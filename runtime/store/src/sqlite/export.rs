@@ -62,6 +62,7 @@ fn page(reader: &Reader, job_id: JobId, from_seq: u64) -> Result<Exported, Store
     let (mut frames, mut bytes) = (Vec::new(), 0);
     let walked = frames::walk_raw(&tx, &lease, from_seq, |frame, raw| {
         let mut blobs = Vec::new();
+        reading.forget_links();
         for digest in reading.named_by(&frame.events, &tx)? {
             match reader.blob(digest) {
                 Ok(blob) => blobs.push(blob),

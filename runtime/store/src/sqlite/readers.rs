@@ -518,6 +518,7 @@ fn passes(filter: &JobFilter, row: &JobRow) -> bool {
     filter.tenant.as_ref().is_none_or(|tenant| *tenant == row.tenant)
         && filter.state.is_none_or(|state| state == row.status)
         && filter.before.is_none_or(|before| row.job_id < before)
+        && !(filter.skips_calls && row.job_id.is_call())
         && filter.forks_of.is_none_or(|parent| {
             let fork = row.provenance.as_ref().and_then(|provenance| provenance.fork);
             fork.is_some_and(|fork| fork.parent == parent)

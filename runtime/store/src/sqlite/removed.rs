@@ -1,4 +1,4 @@
-//! What removed jobs have cost: budgets count it until its month is over, so jobs may go before.
+//! What removed jobs have cost: budgets count it until its month is over, so jobs may go before. Costs without a job are added here too.
 //!
 //! It is written in the transaction that removes a job, so each call is counted once whenever the process dies. To keep these sums
 //! in the file of the daemon's small facts was rejected for that: one of two files is always written first.

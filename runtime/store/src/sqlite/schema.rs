@@ -122,6 +122,9 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     "
     -- Frames may have event format 11, model requests and replies may be raw JSON, and a step's id need not follow from its position.
 ",
+    "
+    -- Frames may have event format 12, whose steps name chains of blobs, and `removed_costs` holds the cost of knowledge embeddings too.
+",
 ];
 
 /// Opens the journal for its one writer and brings its tables up to date.

@@ -6,7 +6,7 @@
 //! that names a body takes it out of `released` in its own transaction, so what is taken up again meanwhile stays. The way
 //! rejected was a count of uses beside each body: every append would write it, and one wrong count loses a body.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{Freed, StoreError};
 use anthill_contracts::stored;
@@ -33,6 +34,9 @@ const PIECE_BYTES: u64 = 1024 * 1024;
 
 /// Bundles whose files are remembered.
 const BUNDLES_KEPT: usize = 1024;
+
+/// Number of links that are remembered.
+const LINKS_KEPT: usize = 200_000;
 
 /// What a removed row adds to the write-ahead log: a page of a table or an index.
 const ROW_LOG_BYTES: u64 = 4096;
@@ -222,6 +226,7 @@ impl Sweep {
     fn look_through(&mut self, without: &BTreeSet<i64>) -> Result<(), StoreError> {
         let released = "INSERT OR IGNORE INTO unnamed SELECT digest FROM released";
         self.conn.execute(released, []).map_err(own_failure)?;
+        self.reading.forget_links();
         let mut keys = 0..i64::MAX;
         while self.has_unnamed().map_err(read_failure)? {
             let page = self.page(keys.clone(), without)?;
@@ -325,17 +330,25 @@ pub(crate) struct Reading {
     folder: Arc<BlobFolder>,
     /// The files of bundles by their addresses.
     bundles: BTreeMap<Digest, Vec<Digest>>,
+    /// Links that it has returned with all their predecessors, and does not follow again.
+    links: HashSet<Digest>,
 }
 
 impl Reading {
-    pub(crate) const fn new(folder: Arc<BlobFolder>) -> Self {
+    pub(crate) fn new(folder: Arc<BlobFolder>) -> Self {
         Self {
             folder,
             bundles: BTreeMap::new(),
+            links: HashSet::new(),
         }
     }
 
-    /// The bodies that a frame names: those of its events, the bundle of its job, and the files of that bundle.
+    /// Makes it return whole chains again.
+    pub(crate) fn forget_links(&mut self) {
+        self.links.clear();
+    }
+
+    /// The bodies that a frame names: those of its events, the new links of their chains, the bundle of its job, and the files of that bundle.
     pub(crate) fn named_by(
         &mut self,
         events: &[JobEvent],
@@ -343,6 +356,9 @@ impl Reading {
     ) -> Result<Vec<Digest>, StoreError> {
         let mut named: Vec<Digest> = events.iter().flat_map(JobEvent::bodies).collect();
         for event in events {
+            for last in event.chains() {
+                named.extend(self.new_links(*last, conn)?);
+            }
             if let JobEvent::JobSubmitted { spec } = event
                 && let Some(BundleRef::Kept { address, .. }) = &spec.bundle
             {
@@ -351,6 +367,25 @@ impl Reading {
             }
         }
         Ok(named)
+    }
+
+    /// Returns the predecessors of a link, up to the first that it has followed before.
+    fn new_links(&mut self, last: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {
+        if self.links.len() >= LINKS_KEPT {
+            self.forget_links();
+        }
+        let mut found = Vec::new();
+        let mut link = Some(last);
+        while let Some(address) = link.filter(|address| self.links.insert(*address)) {
+            link = match blobs::read(conn, &self.folder, address) {
+                Ok(body) => predecessor(&body),
+                // No reader gets past it either.
+                Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
+                Err(error) => return Err(error),
+            };
+            found.extend(link);
+        }
+        Ok(found)
     }
 
     fn files_of(&mut self, address: Digest, conn: &Connection) -> Result<Vec<Digest>, StoreError> {

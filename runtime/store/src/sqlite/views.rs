@@ -57,6 +57,8 @@ const SCHEMA: &str = "
     ) STRICT, WITHOUT ROWID;
     -- A daemon that starts looks for its open jobs among all that have ended.
     CREATE INDEX jobs_by_status ON jobs (status, job_id);
+    -- The jobs whose ids lack the marker `call`. Plain calls may outnumber them by far.
+    CREATE INDEX jobs_without_calls ON jobs (job_id, tenant, status) WHERE substr(job_id, 7, 4) <> x'63616c6c';
     -- They are counted every few seconds, and there may be a hundred thousand of them.
     CREATE INDEX open_jobs ON jobs (tenant, reason, status) WHERE status IN ('running', 'paused');
     -- What a tenant takes on the disk is summed again and again.
@@ -280,8 +282,13 @@ pub(crate) fn jobs(conn: &Connection, filter: &JobFilter, rows_max: usize) -> ru
         Some(_) => "status = ?2",
         None => "?2 IS NULL",
     };
+    let of_kind = if filter.skips_calls {
+        "substr(job_id, 7, 4) <> x'63616c6c'"
+    } else {
+        "true"
+    };
     let sql = format!(
-        "SELECT row FROM jobs WHERE {of_state} AND job_id < ?3 AND (?1 IS NULL OR tenant = ?1)
+        "SELECT row FROM jobs WHERE {of_state} AND {of_kind} AND job_id < ?3 AND (?1 IS NULL OR tenant = ?1)
              AND (?5 IS NULL OR instr(row, ?5) > 0)
          ORDER BY job_id DESC LIMIT ?4"
     );

@@ -95,6 +95,8 @@ pub(crate) enum Work {
         /// What it has cost since budgets count.
         costs: Vec<HourlyCosts>,
     },
+    /// Records costs that belong to no job.
+    Book(HourlyCosts),
     /// Gives back a part of what removed jobs have held.
     Sweep(Piece),
     /// Writes nothing, and shows that the writer gets to it.
@@ -107,7 +109,7 @@ impl Work {
             Self::Append(append) => {
                 append.body.len() + append.blobs.iter().map(PreparedBlob::stored_bytes).sum::<usize>()
             }
-            Self::TakeLease { .. } | Self::Remove { .. } | Self::Sweep(_) | Self::Probe => 0,
+            Self::TakeLease { .. } | Self::Remove { .. } | Self::Book(_) | Self::Sweep(_) | Self::Probe => 0,
             Self::PutSnapshot { snapshot, .. } => snapshot.state.len(),
         }
     }

@@ -103,7 +103,7 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Returns the words that name the provider's error, if a task's latest model calls have failed at a cost.
-    fn failed_tries(&self) -> Option<String> {
+    pub(super) fn failed_tries(&self) -> Option<String> {
         self.record.job.tasks.values().find_map(|task| {
             let failures = task.steps.iter().rev().map_while(|step| {
                 let is_try = matches!(step.kind, StepKind::Model { .. }) && step.cost.steps == 0;

@@ -241,7 +241,10 @@ impl<B: Bugs> Lead<B> {
                     None => self.on_partial(cx, None),
                 }
             }
-            Some(pause) => {
+            Some(mut pause) => {
+                if matches!(&closing, Closing::Held(obstacle) if matches!(**obstacle, Obstacle::Budget(_))) {
+                    pause.detail.extend(self.failed_tries());
+                }
                 let until = questions::goes_on_at(&self.record.job, pause.reason);
                 self.record.emit(pause.event(None, cx.run_ms, until));
                 self.end();

@@ -45,7 +45,7 @@ pub(super) enum Closing {
 #[derive(Debug)]
 pub(super) struct Pause {
     pub(super) reason: ReasonCode,
-    detail: String,
+    pub(super) detail: String,
     obstacle: Option<Box<Obstacle>>,
     provider: Option<String>,
 }

@@ -163,6 +163,7 @@ pub fn chunk(delta: &Value, finish: &Value, usage: &Value) -> Value {
     let mut whole = json!({
         "id": "c1",
         "object": "chat.completion.chunk",
+        "created": 1,
         "model": "m",
         "choices": [{ "index": 0, "delta": delta, "finish_reason": finish }],
     });

@@ -33,6 +33,7 @@ fn kept(requests: &[ModelRequest]) -> Vec<usize> {
 fn read(bodies: &[(Digest, Vec<u8>)], position: usize) -> ModelRequest {
     match serde_json::from_slice(&bodies[position].1).expect("a kept request") {
         KeptRequest::Whole(request) => *request,
+        KeptRequest::Chained(_) => panic!("only a plain call has chains"),
         KeptRequest::Added(addition) => {
             let earlier = bodies.iter().position(|(digest, _)| *digest == addition.after);
             let earlier = read(bodies, earlier.expect("it is kept"));

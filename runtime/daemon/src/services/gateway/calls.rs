@@ -1,5 +1,5 @@
 //! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
-//! budgets, models, turns and holds, and a journal. The request is that job's worker.
+//! budgets, models and holds, and a journal. The request is that job's worker. It takes neither a job slot nor an agent's turn.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use tracing::debug;
 use super::Shared;
 use crate::words;
 
-/// The longest wait for a job slot and a turn, in seconds.
+/// The longest wait for a call's task to start, in seconds.
 const START_SECONDS_MAX: u64 = 60;
 
 /// The time after which a job that has not started is watched, in case it has stopped.
@@ -35,8 +35,8 @@ const WATCH_AFTER: Duration = Duration::from_millis(20);
 /// The length of the lease, in seconds. No heartbeats are sent, and the provider's timeout ends a call sooner.
 const LEASE_SECONDS: u64 = 24 * 60 * 60;
 
-/// The waits for one of the tenant's job slots. The job of a call ends just after its reply, so its client may be back first.
-const SLOT_WAITS_MS: [u64; 4] = [10, 50, 250, 1000];
+/// How often a request waits that long for another one with its key.
+const KEYED_WAITS_MAX: u32 = 10;
 
 /// The number of calls that may fail under one idempotency key.
 const ATTEMPTS_OF_KEY_MAX: u32 = 20;
@@ -66,14 +66,15 @@ impl Shared {
         let mut spec: JobSpec =
             serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
         spec.trace = call.trace;
+        let control = self.parts.jobs.control(caller);
         let Some((key, _)) = &call.key else {
-            return self.submit_in_turn(caller, Submission { spec, key: None }).await;
+            return control.submit(Submission { spec, key: None }).await;
         };
         check_key(key)?;
         for attempt in 0..ATTEMPTS_OF_KEY_MAX {
             let key = Some(format!("model-call:{}:{attempt}", Digest::of(key.as_bytes())));
             let spec = spec.clone();
-            let job_id = self.submit_in_turn(caller, Submission { spec, key }).await?;
+            let job_id = control.submit(Submission { spec, key }).await?;
             let status = self.parts.jobs.reads(caller).show(job_id).await?.row.status;
             if !matches!(status, JobStatus::Failed | JobStatus::Cancelled) {
                 return Ok(job_id);
@@ -82,19 +83,6 @@ impl Shared {
         let message =
             format!("{ATTEMPTS_OF_KEY_MAX} calls with this idempotency key have failed: use a new key");
         Err(UserError::new(&codes::REQUEST_INVALID, message))
-    }
-
-    async fn submit_in_turn(&self, caller: &Caller, submission: Submission) -> Result<JobId, UserError> {
-        let control = self.parts.jobs.control(caller);
-        for wait_ms in SLOT_WAITS_MS {
-            match control.submit(submission.clone()).await {
-                Err(error) if error.code == &codes::TENANT_LIMIT => {
-                    tokio::time::sleep(Duration::from_millis(wait_ms)).await;
-                }
-                submitted => return submitted,
-            }
-        }
-        control.submit(submission).await
     }
 
     /// Returns the known models that a caller may use.
@@ -250,17 +238,19 @@ impl Shared {
             lease_seconds: LEASE_SECONDS,
             ..LeaseRequest::default()
         };
+        let mut waits = 0;
         // The task starts again if its model is replaced by a fallback.
         loop {
             let task = tokio::select! {
-                leased = self.lease(caller, &request) => leased?.tasks.pop(),
-                stopped = self.stop_of(caller, job_id) => {
+                leased = Box::pin(self.lease(caller, &request)) => leased?.tasks.pop(),
+                stopped = Box::pin(self.stop_of(caller, job_id)) => {
                     stopped?;
                     return Ok((None, self.recorded_reply(caller, job_id).await?));
                 }
             };
             // The other request may be waiting for the model.
-            if task.is_none() && call.key.is_some() {
+            if task.is_none() && call.key.is_some() && waits < KEYED_WAITS_MAX {
+                waits += 1;
                 continue;
             }
             let queued = || {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
+use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::run::JobEnd;
@@ -13,6 +14,7 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::Resumption;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
 use anthill_supervisors::lead::machine::JobRequest;
@@ -112,13 +114,11 @@ impl Acting {
                 .get()
                 .filter(|rollouts| rollouts.may_shadow(&spec));
             let shadowed = shadowed.map(|rollouts| (Arc::clone(rollouts), Box::new(spec.clone())));
-            let (job_id, begun) = match shared.submissions.as_ref().zip(name) {
-                Some((submissions, name)) => acting.submit_once(submissions, spec, name).await?,
-                None => {
-                    acting
-                        .begin(spec, shared.node.new_job_id(), async { Ok(()) })
-                        .await?
-                }
+            let (job_id, begun) = if let Some((submissions, name)) = shared.submissions.as_ref().zip(name) {
+                acting.submit_once(submissions, spec, name).await?
+            } else {
+                let job_id = acting.new_job_id(&spec);
+                acting.begin(spec, job_id, async { Ok(()) }).await?
             };
             drop(turn);
             let shadow = shadowed.filter(|_| begun.is_some()).map(|(rollouts, spec)| {
@@ -130,6 +130,15 @@ impl Acting {
             ))
         });
         submitting.await
+    }
+
+    /// Returns the id of a new job. One with a plan or files of its own is no plain call, whichever bundle it names.
+    fn new_job_id(&self, spec: &JobSpec) -> JobId {
+        let job_id = self.shared.node.new_job_id();
+        let has_bundle =
+            matches!(&spec.bundle, Some(BundleRef::Folder(name)) if name.as_os_str() == CALL_BUNDLE);
+        let is_call = has_bundle && spec.plan.is_none() && spec.inputs.is_empty() && spec.workspace.is_none();
+        if is_call { job_id.of_call() } else { job_id }
     }
 
     /// Submits a job under a key. A node writes the key's record while it owns the job that the record names, and before that job
@@ -169,7 +178,7 @@ impl Acting {
         }
         // It was on its way when something broke: under this id it may still turn up.
         let known = place.submitted.filter(|known| known.asked == asked);
-        let job_id = known.map_or_else(|| self.shared.node.new_job_id(), |known| known.job_id);
+        let job_id = known.map_or_else(|| self.new_job_id(&spec), |known| known.job_id);
         let recording = async {
             // In a cluster an unchanged record is written too, so that of two nodes that read it only one continues.
             if known.is_some() && !self.shared.cluster.is_shared() {
@@ -197,7 +206,7 @@ impl Acting {
         recording: impl Future<Output = Result<(), UserError>> + Send,
     ) -> Result<(JobId, Begun), UserError> {
         let shared = &self.shared;
-        let room = shared.room(&self.caller, &spec.tenant)?;
+        let room = shared.room_of(job_id, &self.caller, &spec.tenant)?;
         shared.node.admit(&spec.tenant).await?;
         let (stable, candidate) = match shared.rollouts.get() {
             Some(rollouts) => rollouts.place(job_id, &spec).await?,
@@ -329,7 +338,7 @@ impl Acting {
     async fn room_for(&self, row: &JobRow) -> Result<Room, UserError> {
         let shared = &self.shared;
         self.check_met(&shared.needs_of(row.job_id).await?).await?;
-        let room = shared.room(&self.caller, &row.tenant)?;
+        let room = shared.room_of(row.job_id, &self.caller, &row.tenant)?;
         shared.acquire_to_run(row.job_id, &row.tenant).await?;
         Ok(room)
     }

@@ -1,4 +1,4 @@
-//! Which bodies belong to a job: those that its journal names, its bundle, and the files of that bundle.
+//! Which bodies belong to a job: those that its journal names with their chains, its bundle, and the files of that bundle.
 //!
 //! Bodies are kept by their content, and jobs of all tenants share them. So a hash shows nothing by itself: it must be one
 //! that the caller's own job names. The way rejected was a list of owners beside each body, which every append would write.
@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::JobId;
 use anthill_contracts::job::bundle::{Bundle, BundleRef};
+use anthill_contracts::job::chain::predecessor;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::ports::store::{Store, StoreError};
 
@@ -96,6 +97,9 @@ impl Named {
             let mut bundle = None;
             for event in frames.iter().flat_map(|frame| &frame.events) {
                 self.addresses.extend(event.bodies());
+                for last in event.chains() {
+                    self.read_chain(store, *last).await?;
+                }
                 if let JobEvent::JobSubmitted { spec } = event {
                     bundle = spec.bundle.clone();
                 }
@@ -105,6 +109,20 @@ impl Named {
             }
             self.seq = last.seq;
         }
+    }
+
+    async fn read_chain(&mut self, store: &dyn Store, last: Digest) -> Result<(), StoreError> {
+        let mut link = Some(last);
+        while let Some(address) = link {
+            self.addresses.insert(address);
+            link = match store.blob(address).await {
+                Ok(body) => predecessor(&body),
+                // A request for this link reports it.
+                Err(StoreError::NoBlob { .. } | StoreError::Corrupt { .. }) => None,
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(())
     }
 
     async fn read_bundle(&mut self, store: &dyn Store, address: Digest) -> Result<(), StoreError> {

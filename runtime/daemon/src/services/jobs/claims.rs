@@ -124,7 +124,8 @@ impl Claims {
         self.scene.suspects = jobs(&|needs| needs.contains(TRIAL));
         let mut most = jobs(&|needs| needs.is_subset(&offers));
         if most > 0 && portion == Portion::Share {
-            let all = coordinator.owned().await?.len() + most;
+            let owned = coordinator.owned().await?;
+            let all = owned.iter().filter(|row| !row.job_id.is_call()).count() + most;
             most = pace::share(shared.places.taken(), all, nodes);
         }
         self.claim(Pool::All, most, offers).await.map(drop)
@@ -164,7 +165,13 @@ impl Claims {
             if is_unchecked {
                 self.limited.insert(row.tenant.clone());
             }
-            let place = shared.places.take(pool, &row.tenant, most).ok();
+            let place = if row.job_id.is_call() {
+                // The slot that it was claimed for is still free.
+                shared.claiming.notify_one();
+                shared.call_places.take(Pool::All, &row.tenant, None).ok()
+            } else {
+                shared.places.take(pool, &row.tenant, most).ok()
+            };
             let claimed = Claimed {
                 shared: Arc::clone(&shared),
                 place: place.filter(|_| !is_unchecked),

@@ -68,7 +68,7 @@ impl Shared {
         let most = self
             .admission
             .jobs_max(tenant)
-            .filter(|_| self.cluster.is_shared());
+            .filter(|_| self.cluster.is_shared() && !job_id.is_call());
         match self.acquire_within(job_id, tenant, most).await {
             Err(problem) if problem.code == &codes::TENANT_LIMIT => tokio::time::sleep(RELEASE_WAIT).await,
             outcome => return outcome.map(drop),

@@ -36,6 +36,8 @@ impl Tasks {
         R: Future<Output = ()> + Send + 'static,
     {
         let (answer, answered) = oneshot::channel();
+        // The work is large, and the task outlives it by the whole run of a job.
+        let work = Box::pin(work);
         self.spawn(async move {
             match work.await {
                 Ok((outcome, rest)) => {

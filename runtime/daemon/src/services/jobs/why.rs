@@ -132,7 +132,7 @@ async fn room(shared: &Shared, row: Assignment, caller: &Caller) -> Result<Room,
         let owned = cluster.coordinator().owned().await?;
         let others = owned
             .iter()
-            .filter(|other| other.tenant == *tenant && other.job_id != row.job_id);
+            .filter(|other| other.tenant == *tenant && other.job_id != row.job_id && !other.job_id.is_call());
         let jobs = others.count();
         if jobs >= most {
             return Ok(Room::OfTenant(jobs));

@@ -240,6 +240,7 @@ impl Reflection {
     /// Adds the lesson of each job when it has ended, for as long as it is polled.
     pub(super) async fn collect(&self) {
         let filter = JobFilter {
+            skips_calls: true,
             rows_max: RECOVERED_JOBS,
             ..JobFilter::default()
         };

@@ -1,19 +1,20 @@
 //! What a step was asked and has answered, as attributes of its span: only where the configuration wants that.
-//! The reason for which a model stopped is always exported.
+//! The attributes of a response that reveal none of its words are always exported.
 //!
 //! Of a conversation each step tells what it adds, as its record does. The words are those of the journal's bodies, where secrets
 //! of programs and tools are left out already.
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::request::KeptRequest;
-use anthill_contracts::ports::model::{Message, ModelReply, StopReason};
+use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use futures::{FutureExt as _, TryFutureExt as _};
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::spans::{text, texts};
+use super::spans::{number, text, texts};
 
 /// Most characters of one message, argument or result: a document may be as long as a book.
 const CHARS_TOLD: usize = 8_000;
@@ -25,7 +26,13 @@ pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, D
     };
     let (request, answer) = (request.bytes(), answer.bytes());
     if let (Ok(request), Ok(reply)) = (serde_json::from_slice(request), serde_json::from_slice(answer)) {
-        return of_model(request, &reply);
+        let load = |digest| store.blob(digest).err_into().boxed();
+        let request = match request {
+            KeptRequest::Whole(request) => *request,
+            KeptRequest::Added(addition) => addition.alone(),
+            KeptRequest::Chained(request) => request.read(&load).await.unwrap_or_default(),
+        };
+        return [of_model(request, &reply), of_answer(answer)].concat();
     }
     match (serde_json::from_slice(request), serde_json::from_slice(answer)) {
         (Ok(call), Ok(output)) => of_tool(&call, &output),
@@ -33,20 +40,34 @@ pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, D
     }
 }
 
-/// Returns the attribute of a model's reply that reveals none of its words.
-pub(super) async fn of_reply(store: &dyn BlobStore, answer: Digest) -> Option<KeyValue> {
-    #[derive(Deserialize)]
-    struct Stopped {
-        #[serde(default)]
-        stop: StopReason,
-    }
-    let answer = store.blob(answer).await.ok()?;
-    let Stopped { stop } = serde_json::from_slice(answer.bytes()).ok()?;
-    Some(finish_reasons(stop))
+/// Returns the attributes of a model's reply that reveal none of its words.
+pub(super) async fn of_reply(store: &dyn BlobStore, answer: Digest) -> Vec<KeyValue> {
+    let answer = store.blob(answer).await;
+    answer.map(|answer| of_answer(answer.bytes())).unwrap_or_default()
 }
 
-fn finish_reasons(stop: StopReason) -> KeyValue {
-    texts("gen_ai.response.finish_reasons", &[finish_reason(stop)])
+fn of_answer(answer: &[u8]) -> Vec<KeyValue> {
+    #[derive(Deserialize)]
+    struct ReplyFacts {
+        #[serde(default)]
+        stop: StopReason,
+        response_id: Option<String>,
+        reasoning_tokens: Option<u64>,
+    }
+    let Ok(facts) = serde_json::from_slice::<ReplyFacts>(answer) else {
+        return Vec::new();
+    };
+    let attributes = [
+        Some(texts(
+            "gen_ai.response.finish_reasons",
+            &[finish_reason(facts.stop)],
+        )),
+        facts.response_id.map(|id| text("gen_ai.response.id", id)),
+        facts
+            .reasoning_tokens
+            .map(|tokens| number("gen_ai.usage.reasoning.output_tokens", tokens)),
+    ];
+    attributes.into_iter().flatten().collect()
 }
 
 /// Returns the semantic conventions' name for a stop reason.
@@ -60,11 +81,7 @@ const fn finish_reason(stop: StopReason) -> &'static str {
     }
 }
 
-fn of_model(request: KeptRequest, reply: &ModelReply) -> Vec<KeyValue> {
-    let mut request = match request {
-        KeptRequest::Whole(request) => *request,
-        KeptRequest::Added(addition) => addition.alone(),
-    };
+fn of_model(mut request: ModelRequest, reply: &ModelReply) -> Vec<KeyValue> {
     anthill_endpoint::view::make_readable(&mut request);
     let system = request.system.as_str();
     let asked: Value = request.messages.iter().map(message).collect();
@@ -75,7 +92,6 @@ fn of_model(request: KeptRequest, reply: &ModelReply) -> Vec<KeyValue> {
     let messages = [
         text("gen_ai.input.messages", asked.to_string()),
         text("gen_ai.output.messages", json!([answered]).to_string()),
-        finish_reasons(reply.stop),
     ];
     system.into_iter().chain(messages).collect()
 }

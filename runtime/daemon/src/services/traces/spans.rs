@@ -544,7 +544,7 @@ pub(super) fn texts(key: &str, values: &[&str]) -> KeyValue {
     attribute(key, Value::ArrayValue(ArrayValue { values }))
 }
 
-fn number(key: &str, value: u64) -> KeyValue {
+pub(super) fn number(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 

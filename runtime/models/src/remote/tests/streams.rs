@@ -330,10 +330,12 @@ async fn every_reason_to_stop_is_acted_on() {
         let (reply, _) = ask(&remote(config(Openai, &peer.url())), request("Hi")).await;
         assert_eq!(reply.expect("a whole answer").stop, stop, "{reason}");
     }
-    let peer = peer([ends("error"), ends("stop")]);
-    let (reply, heard) = ask(&remote(config(Openai, &peer.url())), request("Hi")).await;
-    assert_eq!(reply.expect("the second try").text, "x");
-    assert_eq!(heard.waits().len(), 1, "the provider's own failure may pass");
+    for reason in ["error", "IMAGE_OTHER", "a_new_reason"] {
+        let peer = peer([ends(reason), ends("stop")]);
+        let (reply, heard) = ask(&remote(config(Openai, &peer.url())), request("Hi")).await;
+        assert_eq!(reply.expect("the second try").text, "x");
+        assert_eq!(heard.waits().len(), 1, "`{reason}` is no success, and may pass");
+    }
 }
 
 #[tokio::test]

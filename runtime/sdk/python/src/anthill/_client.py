@@ -48,10 +48,12 @@ class Client:
         """Closes the idle connections."""
         self._transport.close()
 
-    def submit(self, /, bundle: str, goal: str, *, idempotency_key: str | None = None, **job: Any) -> str:
+    def submit(
+        self, /, bundle: str, goal: str, *, idempotency_key: str | None = None, traceparent: str | None = None, **job: Any
+    ) -> str:
         """Submits a job for a bundle or a worker's role, and returns its ID. `job` has further keys of a job file."""
         body = {"name": bundle, "bundle": bundle, "goal": goal, **{k: v for k, v in job.items() if v is not None}}
-        return str(self._change("/jobs", body, idempotency_key)["job_id"])
+        return str(self._change("/jobs", body, idempotency_key, traceparent)["job_id"])
 
     def show(self, job_id: str) -> Row:
         """Returns a job's row."""
@@ -170,8 +172,10 @@ class Client:
     def _get(self, path: str) -> Any:
         return decode(self._send("GET", path))
 
-    def _change(self, path: str, body: Row | None, key: str | None = None) -> Any:
+    def _change(self, path: str, body: Row | None, key: str | None = None, traceparent: str | None = None) -> Any:
         headers = {"idempotency-key": key or uuid.uuid4().hex}
+        if traceparent:
+            headers["traceparent"] = traceparent
         return decode(self._send("POST", path, None if body is None else encode(body), headers))
 
     def _rows(self, path: str, cursor: str, query: Row) -> Iterator[Row]:

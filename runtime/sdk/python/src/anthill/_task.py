@@ -34,6 +34,8 @@ class _BaseTask:
         self.goal: str = description["task"]["goal"]
         self.params: Mapping[str, Any] = description["task"]["params"]
         self.input: Mapping[str, Any] = description["input"]
+        #: The task's span, for the worker's own spans and for the jobs that it submits.
+        self.traceparent: str = description.get("traceparent", "")
 
     @property
     def step_id(self) -> str | None:

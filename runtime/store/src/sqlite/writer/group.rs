@@ -69,6 +69,10 @@ impl<'a> Group<'a> {
                 last_seq,
                 costs,
             } => self.remove((job_id, last_seq), &costs)?,
+            Work::Book(costs) => {
+                removed::add_all(self.conn, &[costs]).map_err(|error| write_failure(&error))?;
+                Ok(Written::Done)
+            }
             Work::Sweep(piece) => self.sweep(&piece)?,
             Work::Probe => Ok(Written::Done),
         };

@@ -289,6 +289,12 @@ impl Facts {
         (self.job.status == JobStatus::Paused).then_some(self.job.updated_at)
     }
 
+    /// Returns the part of a pause's detail that names the provider's error.
+    fn failed_tries(&self) -> Option<String> {
+        let detail = self.job.detail.as_deref()?;
+        detail.find(FAILED_TRIES).map(|at| format!("; {}", &detail[at..]))
+    }
+
     /// What a job that has paused waits for.
     fn of_pause(&self) -> Vec<Reason> {
         let since = Some(self.job.updated_at);
@@ -297,8 +303,7 @@ impl Facts {
             Some(reason) if waits_for_person(reason) => self.questions(),
             Some(ReasonCode::BudgetExhausted(dimension)) => {
                 let spent = dimension.in_words(self.job.spent.get(dimension));
-                let detail = self.job.detail.as_deref().unwrap_or_default();
-                let tries = detail.find(FAILED_TRIES).map(|at| format!("; {}", &detail[at..]));
+                let tries = self.failed_tries();
                 let first = if tries.is_some() {
                     "once the provider works again, "
                 } else {
@@ -360,7 +365,10 @@ impl Facts {
                 since: Some(self.job.updated_at),
                 until: shortfall.until,
                 remedy: Some(remedy_of(shortfall)),
-                ..told(Kind::TenantBudget, shortfall.to_string())
+                ..told(
+                    Kind::TenantBudget,
+                    format!("{shortfall}{}", self.failed_tries().unwrap_or_default()),
+                )
             },
             Some(Obstacle::Other(_)) | None => Reason {
                 since: Some(self.job.updated_at),

@@ -1,0 +1,213 @@
+//! What calls without a task take of a daemon or a cluster: slots, lists, storage and budgets.
+
+use std::io::Write as _;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use anthill_kit::cluster::Cluster;
+use anthill_kit::model_server::Response;
+use anthill_kit::postgres::Postgres;
+
+use super::endpoint::{CHAT, chat, job_of};
+use super::*;
+
+/// Runs a test with a single daemon, and with the node of a cluster.
+fn on_both_stores(model: &ModelServer, config: &str, test: impl Fn(&mut Served)) {
+    let config = format!(
+        "drain = \"10ms\"\n{config}\n{}",
+        model.config(Protocol::Openai, "")
+    );
+    test(&mut Served::start(&config));
+    let Some(database) = Postgres::start() else { return };
+    test(&mut Cluster::start(&database.url(), 1, &format!("[serve]\n{config}"))[0]);
+    let totals = "SELECT tenant, hour, costs FROM anthill.spending_totals";
+    let sums = "SELECT tenant, hour, anthill.sum_costs(costs) FROM anthill.spending GROUP BY 1, 2";
+    let differences =
+        format!("SELECT count(*) FROM (({totals} EXCEPT {sums}) UNION ({sums} EXCEPT {totals})) d");
+    assert_eq!(database.psql(&database.url(), &differences).trim(), "0");
+}
+
+fn gc(served: &Served, more: &[&str]) -> Value {
+    served.place.run(["gc", "--json"].iter().chain(more)).json()
+}
+
+/// Returns 4 KiB of text that does not compress much.
+fn turn(number: u64) -> String {
+    let mut dice = fastrand::Rng::with_seed(number);
+    let noise: String = (0..4096).map(|_| dice.alphanumeric()).collect();
+    format!("Turn {number} {noise}")
+}
+
+/// Makes the calls of a growing conversation, and returns the job of the last.
+fn converse(served: &Served, client: &Worker, calls: u64) -> String {
+    let tools = json!([{ "type": "function", "function": { "name": "look", "description": turn(999) } }]);
+    let mut messages = Vec::new();
+    let mut job = String::new();
+    for number in 0..calls {
+        messages.push(json!({ "role": "user", "content": turn(number) }));
+        let reply = client.post_with(CHAT, "", &chat(&json!({ "messages": messages, "tools": tools })));
+        job_of(&reply).clone_into(&mut job);
+        served.wait_until(&job, "succeeded");
+        messages.push(json!({ "role": "assistant", "content": format!("Reply {number}") }));
+    }
+    job
+}
+
+#[track_caller]
+fn assert_whole(served: &Served, job: &str, calls: u64) {
+    let steps = rows(served, &format!("/v1/jobs/{job}/steps"));
+    let path = format!(
+        "/v1/jobs/{job}/tasks/{}/transcript",
+        steps[0]["task_id"].as_str().expect("an id")
+    );
+    let transcript = served.admin(("GET", &path), None).text();
+    let places: Vec<_> = (0..calls).map(|number| transcript.find(&turn(number))).collect();
+    assert!(places[0].is_some() && places.is_sorted(), "{transcript:.500}");
+}
+
+#[test]
+fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
+    let model = ModelServer::start(|call| match call.user().as_str() {
+        "Hi" => Response::raw("").then_pause(Duration::from_mins(1)),
+        _ => call.says("Hello."),
+    });
+    on_both_stores(
+        &model,
+        "jobs_max = 1\nagents_max = 1\n[serve.tenants.web]\njobs_max = 1",
+        |served| {
+            let client = Worker::of(served, "web");
+            let before = model.calls().len();
+            let body = chat(NONE).to_string();
+            let head = format!(
+                "Host: localhost\r\nAuthorization: Bearer {}\r\nContent-Length: {}",
+                client.key,
+                body.len()
+            );
+            let _connections = [(); 3].map(|()| {
+                let mut connection = TcpStream::connect(&client.http).expect("the daemon listens");
+                write!(connection, "POST {CHAT} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("it reads");
+                connection
+            });
+            wait_for("three calls in flight", || {
+                (model.calls().len() == before + 3).then_some(())
+            });
+            let run_job = |served: &Served| {
+                let client = client.at(served);
+                let job = client.submit(NONE, NONE);
+                let task = client.lease(NONE);
+                client.post(
+                    CHAT,
+                    &chat(&json!({ "messages": [{ "role": "user", "content": "a".repeat(400_000) }] })),
+                );
+                task.say(&finish());
+                served.wait_until(&job, "succeeded");
+            };
+            run_job(served);
+            served.kill();
+            served.restart();
+            wait_for("the dead calls to be resumed", || {
+                let running = rows(served, "/v1/jobs?state=running");
+                (running
+                    .iter()
+                    .filter(|job| job["epoch"].as_u64() > Some(1))
+                    .count()
+                    == 3)
+                    .then_some(())
+            });
+            run_job(served);
+            assert_eq!(
+                ["/v1/jobs", "/v1/jobs?calls=false"].map(|path| rows(served, path).len()),
+                [7, 2]
+            );
+        },
+    );
+}
+
+#[test]
+fn a_conversation_is_stored_once_for_each_tenant_and_collected_with_its_last_call() {
+    const CALLS: u64 = 24;
+    let model = ModelServer::start(|call| call.says("Hello."));
+    on_both_stores(&model, "[serve.keep]\njobs = \"1ms\"", |served| {
+        let stored = || gc(served, &["--dry-run"])["bytes"].as_u64().expect("a size");
+        let last = converse(served, &Worker::of(served, "web"), CALLS);
+        let one = stored();
+        assert!(one < CALLS * 8000, "{one}");
+        converse(served, &Worker::of(served, "other"), CALLS);
+        assert!(stored() > one + CALLS * 4000, "{one}");
+
+        served.place.run(["job", "keep", &last]).ok();
+        let expected = gc(served, &["--dry-run"]);
+        assert_eq!(gc(served, &[]), expected);
+        assert_whole(served, &last, CALLS);
+        served.place.run(["job", "keep", &last, "--release"]).ok();
+        let expected = gc(served, &["--dry-run"]);
+        assert!(expected["bodies"].as_u64() > Some(CALLS), "{expected}");
+        assert_eq!(gc(served, &[]), expected);
+    });
+}
+
+#[test]
+fn a_conversation_is_whole_after_a_backup_and_a_migration() {
+    let model = ModelServer::start(|call| call.says("Hello."));
+    let served = daemon(&model, "");
+    let last = converse(&served, &Worker::of(&served, "web"), 4);
+    served.place.run(["backup", "copy"]).ok();
+    let served = served.again_after(|place| drop(place.run(["restore", "copy", "--replace"]).ok()));
+    assert_whole(&served, &last, 4);
+
+    let Some(database) = Postgres::start() else { return };
+    let (place, _) = served.stop();
+    place.run(["migrate", "--to", &database.url()]).ok();
+    let mut nodes = Cluster::start(&database.url(), 0, "");
+    let node = nodes.add(place, "[serve.keep]\njobs = \"1ms\"");
+    node.place.run(["job", "keep", &last]).ok();
+    assert_eq!(gc(node, &[])["jobs"], 3);
+    assert_whole(node, &last, 4);
+    node.place.run(["audit", "verify"]).ok();
+    let inner = "SELECT digest FROM anthill.blob_references WHERE length(job_id) = 32 LIMIT 1";
+    database.psql(
+        &database.url(),
+        &format!("DELETE FROM anthill.blobs WHERE digest = ({inner})"),
+    );
+    assert_ne!(node.place.run(["audit", "verify"]).exit(), Some(0));
+}
+
+#[test]
+fn the_embeddings_of_the_knowledge_layer_are_booked_and_stop_at_a_budget() {
+    let model = ModelServer::start(|call| {
+        let data: Vec<_> = call.body()["input"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|_| json!({ "embedding": [0.5] }))
+            .collect();
+        Response::json(200, &json!({ "data": data, "usage": { "prompt_tokens": 8 } }))
+    });
+    let config = "[serve.tenants.poor]\nbudget.month = { tokens_in = 1 }\n[knowledge.embeddings]\nprovider = \"fake\"\nmodel = \"e\"";
+    on_both_stores(&model, config, |served| {
+        for tenant in ["poor", "web"] {
+            let task = json!({ "kind": "desk", "task": format!("A task of {tenant}") });
+            Worker::of(served, tenant).post("/v1/knowledge/recall", &task);
+        }
+        served
+            .place
+            .run(["knowledge", "contribute", "desk", "--do", "Greet by name."])
+            .ok();
+        let is_booked = |served: &Served| {
+            let tenants = rows(served, "/v1/tenants");
+            let spent =
+                |name| Some(tenants.iter().find(|row| row["tenant"] == name)?["month"]["usd_micro"].clone());
+            (spent("web")? == 8 && spent("anthill-knowledge")?.as_u64() >= Some(8)).then_some(())
+        };
+        wait_for("the bookings", || is_booked(served));
+        served.kill();
+        served.restart();
+        assert!(is_booked(served).is_some());
+        assert!(
+            model
+                .calls()
+                .iter()
+                .all(|call| !call.body().to_string().contains("of poor"))
+        );
+    });
+}
