@@ -273,6 +273,7 @@ fn indexes_may_be_missing_where_the_order_is_clear() {
             }
         }
         let vectors = client.vectors(json!({ "data": data }).to_string().as_bytes(), 2);
-        assert_eq!(json!(vectors.ok()), json!(expected), "{indexes:?}");
+        let vectors = vectors.ok().map(|(vectors, _)| vectors);
+        assert_eq!(json!(vectors), json!(expected), "{indexes:?}");
     }
 }
