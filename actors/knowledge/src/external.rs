@@ -126,8 +126,8 @@ impl KnowledgeHandle {
     }
 
     /// Returns the embedding of a task, if a model provides one in time.
-    pub async fn embed_task(&self, text: &str) -> Option<Vector> {
-        meaning::of_text(self.embedder.as_deref()?, None, text).await
+    pub async fn embed_task(&self, tenant: &TenantId, text: &str) -> Option<Vector> {
+        meaning::of_text(self.embedder.as_deref()?, tenant, text).await
     }
 
     /// Pins or unpins a lesson for a tenant.

@@ -39,24 +39,16 @@ pub(super) async fn of_task(embedder: &dyn Embedder, ask: &RecallRequest) -> Opt
     if !ask.reads_text {
         return None;
     }
-    of_text(embedder, Some(&ask.tenant), ask.own_text()).await
+    of_text(embedder, &ask.tenant, ask.own_text()).await
 }
 
-pub(super) async fn of_text(
-    embedder: &dyn Embedder,
-    tenant: Option<&TenantId>,
-    text: &str,
-) -> Option<Vector> {
+pub(super) async fn of_text(embedder: &dyn Embedder, tenant: &TenantId, text: &str) -> Option<Vector> {
     let text = email::without_envelope(text);
     if text.trim().is_empty() {
         return None;
     }
     let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-    let texts = vec![text.to_owned()];
-    let embedding = match tenant {
-        Some(tenant) => embedder.embed_for(tenant, texts),
-        None => embedder.embed(texts),
-    };
+    let embedding = embedder.embed_for(tenant, vec![text.to_owned()]);
     let answer = timeout(TASK_DEADLINE, embedding).await;
     let vector = whole(answer.unwrap_or(Err(KnowledgeError::Away)), 1);
     metrics::knowledge_embedded("task", &vector, 1);

@@ -22,7 +22,7 @@ use tracing::warn;
 
 use crate::shares::Shares;
 
-/// The tenant that pays for stored lessons, whose batches mix tenants, and for operators' queries.
+/// The tenant that pays for stored lessons, whose batches mix tenants.
 const SHARED_TENANT: &str = "anthill-knowledge";
 
 /// The longest wait for budget that other calls have reserved.

@@ -166,8 +166,8 @@ pub struct Gatherer {
     /// Its choices, items or blocks.
     parts: Vec<Gathered>,
     is_whole: bool,
-    /// The number of tool calls that were given an index.
-    calls: u64,
+    /// The tool calls of a chat completion's stream.
+    calls: Vec<chat::StreamedCall>,
 }
 
 /// A choice, an item or a block.
@@ -188,7 +188,7 @@ impl Gatherer {
             head: Object::default(),
             parts: Vec::new(),
             is_whole: false,
-            calls: 0,
+            calls: Vec::new(),
         }
     }
 

@@ -140,6 +140,75 @@ fn required_fields_that_a_server_omits_are_added() {
 }
 
 #[test]
+fn pieces_of_tool_calls_without_an_index_stay_with_their_calls() {
+    let piece = |id: Option<&str>, name: Option<&str>, arguments: &str| json!({ "id": id, "function": { "name": name, "arguments": arguments } });
+    let [a, b, f, g] = ["a", "b", "f", "g"].map(Some);
+    let indexed = |index: u64, mut piece: Value| {
+        piece["index"] = index.into();
+        piece
+    };
+    let streams = [
+        [
+            piece(a, f, "[1"),
+            piece(a, f, "]"),
+            piece(b, g, "["),
+            piece(b, g, "2]"),
+        ],
+        [
+            piece(a, f, "[1"),
+            piece(b, g, "[2"),
+            piece(a, None, "]"),
+            piece(b, None, "]"),
+        ],
+        [
+            piece(a, f, "[1]"),
+            piece(b, None, ""),
+            piece(None, g, "[2"),
+            piece(None, None, "]"),
+        ],
+        [
+            piece(None, f, "[1"),
+            piece(None, None, "]"),
+            piece(None, g, "[2"),
+            piece(None, g, "]"),
+        ],
+        [
+            indexed(0, piece(a, f, "[1]")),
+            indexed(1, piece(b, g, "")),
+            piece(None, None, "[2"),
+            piece(None, None, "]"),
+        ],
+    ];
+    let count = streams.len();
+    let model = ModelServer::start(move |call| {
+        let pieces = &streams[call.user().parse::<usize>().expect("a number")];
+        let chunks = pieces
+            .iter()
+            .map(|piece| chunk(&json!({ "tool_calls": [piece] }), NONE, NONE));
+        let end = chunk(&json!({}), &json!("tool_calls"), NONE);
+        Response::stream(events(&chunks.chain([end]).collect::<Vec<_>>()))
+    });
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    for number in 0..count {
+        let messages = json!([{ "role": "user", "content": number.to_string() }]);
+        let reply = client.post(CHAT, &chat(&json!({ "messages": messages })));
+        let calls = reply["choices"][0]["message"]["tool_calls"]
+            .as_array()
+            .expect("calls");
+        let functions: Vec<_> = calls.iter().map(|call| &call["function"]).collect();
+        let expected = json!([{ "name": "f", "arguments": "[1]" }, { "name": "g", "arguments": "[2]" }]);
+        assert_eq!(json!(functions), expected, "stream {number}");
+        assert!(
+            calls
+                .iter()
+                .all(|call| call["id"].is_string() && call["type"] == "function"),
+            "{reply}"
+        );
+    }
+}
+
+#[test]
 fn the_documented_changes_reach_the_provider() {
     let model = model();
     let sent = |protocol, config, more: Value| {

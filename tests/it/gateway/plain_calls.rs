@@ -124,6 +124,17 @@ fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
 }
 
 #[test]
+fn a_job_that_names_the_bundle_of_calls_is_no_call() {
+    let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
+    let served = daemon(&model, "");
+    let job = json!({
+        "name": "model-call", "goal": "Plan.", "bundle": "anthill-endpoint", "model": "fake/m", "knowledge": { "use": false }, "shape": "model",
+    });
+    Worker::of(&served, "web").post("/v1/jobs", &job);
+    assert_eq!(rows(&served, "/v1/jobs?calls=false").len(), 1);
+}
+
+#[test]
 fn a_conversation_is_stored_once_for_each_tenant_and_collected_with_its_last_call() {
     const CALLS: u64 = 24;
     let model = ModelServer::start(|call| call.says("Hello."));
@@ -189,6 +200,8 @@ fn the_embeddings_of_the_knowledge_layer_are_booked_and_stop_at_a_budget() {
             let task = json!({ "kind": "desk", "task": format!("A task of {tenant}") });
             Worker::of(served, tenant).post("/v1/knowledge/recall", &task);
         }
+        let query = json!({ "scope": "desk", "text": "A query of poor" });
+        Worker::of(served, "poor").post("/v1/knowledge/query", &query);
         served
             .place
             .run(["knowledge", "contribute", "desk", "--do", "Greet by name."])

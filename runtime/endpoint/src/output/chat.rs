@@ -1,6 +1,7 @@
 //! Responses of chat completions.
 
 use anthill_contracts::ports::model::{Delivery, StopReason};
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::{EventWriter, Gatherer, Output, Stage, event, grow};
@@ -91,8 +92,54 @@ pub(super) fn end(writer: &mut EventWriter<'_>, response: &Object) {
     writer.events += &event("", "[DONE]");
 }
 
-/// Adds the fields that typed clients require and some compatible servers omit. `calls` counts the streamed calls without an index.
-pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut u64) -> Option<String> {
+/// A tool call of a stream.
+#[derive(Debug, Default)]
+pub(super) struct StreamedCall {
+    index: u64,
+    id: String,
+    name: String,
+    arguments: String,
+}
+
+/// Returns the index of the call that a piece of a stream belongs to. `calls` ends with the call of the previous piece.
+fn index_of(piece: &Object, calls: &mut Vec<StreamedCall>) -> u64 {
+    let id = piece.text("id");
+    let function = piece.object("function");
+    let name = function.text("name");
+    let index: Option<u64> = piece.read("index");
+    // Some servers repeat the name in each piece, and some give all their calls one id.
+    let begins_next = |call: &StreamedCall| {
+        !name.is_empty()
+            && !call.name.is_empty()
+            && (call.name != name || serde_json::from_str::<IgnoredAny>(&call.arguments).is_ok())
+    };
+    let place = match index {
+        Some(index) => calls.iter().rposition(|call| call.index == index),
+        None => calls
+            .iter()
+            .rposition(|call| id.is_empty() || call.id == id)
+            .filter(|place| !begins_next(&calls[*place])),
+    };
+    let next = calls.iter().map(|call| call.index.saturating_add(1)).max();
+    let mut call = place.map(|place| calls.remove(place)).unwrap_or(StreamedCall {
+        index: index.or(next).unwrap_or(0),
+        id,
+        ..StreamedCall::default()
+    });
+    if call.name.is_empty() {
+        call.name = name;
+    }
+    call.arguments += &function.text("arguments");
+    calls.push_mut(call).index
+}
+
+/// Returns the fields of a tool call that a server may have omitted.
+fn call_defaults(response_id: &str, place: usize) -> Object {
+    object! { "id" => format!("call_{response_id}_{place}"), "type" => "function" }
+}
+
+/// Adds the fields that typed clients require and some compatible servers omit.
+pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut Vec<StreamedCall>) -> Option<String> {
     let mut response = Object::of(data);
     response.get("choices")?;
     let mut has_changed = false;
@@ -114,13 +161,10 @@ pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut u64) -> Opt
         let mut tool_calls = message.list("tool_calls");
         for (place, call) in tool_calls.iter_mut().enumerate() {
             if is_whole {
-                fill(
-                    call,
-                    object! { "id" => format!("call_{}_{place}", delivery.id), "type" => "function" },
-                );
-            } else if call.get("index").is_none() {
-                *calls += u64::from(!call.object("function").text("name").is_empty());
-                fill(call, object! { "index" => calls.saturating_sub(1) });
+                fill(call, call_defaults(&delivery.id, place));
+            } else {
+                let index = index_of(call, calls);
+                fill(call, object! { "index" => index });
             }
         }
         if !tool_calls.is_empty() {
@@ -186,13 +230,15 @@ pub(super) fn gather(gatherer: &mut Gatherer, chunk: &Object) -> Stage {
 }
 
 pub(super) fn gathered(gatherer: Gatherer) -> Object {
+    let id = gatherer.head.text("id");
     let choices = gatherer.parts.into_iter().map(|part| {
         let mut choice = Object::of(&part.grown.to_string());
         let mut message =
             object! { "role" => "assistant", "content" => () }.overlaid(&choice.object("delta"));
         let mut calls = message.list("tool_calls");
-        for call in &mut calls {
+        for (place, call) in calls.iter_mut().enumerate() {
             call.remove("index");
+            *call = call_defaults(&id, place).overlaid(call);
         }
         if !calls.is_empty() {
             message.set("tool_calls", &calls);

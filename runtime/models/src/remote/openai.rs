@@ -201,7 +201,7 @@ enum End {
 /// What a finish reason means other than that the model was done. Some name whose reason it is first, as in
 /// `content_filter: RECITATION`; the last word that is known counts.
 fn end_by(finish: &str) -> Option<End> {
-    let lower = finish.to_ascii_lowercase();
+    let lower = finish.to_ascii_lowercase().replace('-', "_");
     if lower == "other" {
         return Some(End::Broken);
     }

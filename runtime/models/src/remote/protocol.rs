@@ -120,7 +120,7 @@ impl Parts {
 
     /// Returns the stop reason for a provider's word that is no known way to fail. A word that is not known at all is no success.
     pub(crate) fn end_by(&self, reason: &str) -> Result<StopReason, Failure> {
-        let lower = reason.to_ascii_lowercase();
+        let lower = reason.to_ascii_lowercase().replace('-', "_");
         let is_own = lower
             .split([':', ' ', '/', '.'])
             .any(|word| OWN_ENDS.contains(&word));

@@ -1,6 +1,7 @@
 //! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
 //! budgets, models and holds, and a journal. The request is that job's worker. It takes neither a job slot nor an agent's turn.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anthill_actors::gate::workers::queue_of_call;
@@ -44,6 +45,29 @@ const ATTEMPTS_OF_KEY_MAX: u32 = 20;
 /// Characters of the prompt that become the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
 
+/// What the jobs of all calls have in common.
+static CALL_SPEC: LazyLock<JobSpec> = LazyLock::new(|| {
+    let spec =
+        json!({ "name": "model-call", "goal": "", "bundle": CALL_BUNDLE, "knowledge": { "use": false } });
+    serde_json::from_value(spec).expect("it is a valid job")
+});
+
+/// Whether a job is a plain call. Anyone may name the calls' bundle, but a job with any setting of its own can run agents.
+pub(crate) fn is_call(spec: &JobSpec) -> bool {
+    if spec.bundle != CALL_SPEC.bundle {
+        return false;
+    }
+    let mut plain = JobSpec {
+        goal: spec.goal.clone(),
+        model: spec.model.clone(),
+        tenant: spec.tenant.clone(),
+        trace: spec.trace,
+        ..CALL_SPEC.clone()
+    };
+    plain.work.answer_tokens_max = spec.work.answer_tokens_max;
+    *spec == plain
+}
+
 impl Shared {
     /// Submits the job of a call. With a key, that is the job of an earlier request unless that one has failed.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
@@ -54,18 +78,17 @@ impl Shared {
             prompt.trim()
         };
         let limit = call.question.answer_tokens_max.unwrap_or(0);
-        let spec = json!({
-            "name": "model-call",
+        let mut spec = JobSpec {
             // A key binds the job's fields, so they have to tell one request from another.
-            "goal": call.key.as_ref().map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
-            "bundle": CALL_BUNDLE,
-            "model": self.model_named(caller, &call.model)?,
-            "knowledge": { "use": false },
-            "work": { "answer_tokens_max": limit.clamp(WorkSpec::default().answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX) },
-        });
-        let mut spec: JobSpec =
-            serde_json::from_value(spec).map_err(|error| UserError::new(&codes::SPEC_VALUE, error))?;
-        spec.trace = call.trace;
+            goal: call
+                .key
+                .as_ref()
+                .map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
+            model: self.model_named(caller, &call.model)?,
+            trace: call.trace,
+            ..CALL_SPEC.clone()
+        };
+        spec.work.answer_tokens_max = limit.clamp(spec.work.answer_tokens_max, WorkSpec::ANSWER_TOKENS_MAX);
         let control = self.parts.jobs.control(caller);
         let Some((key, _)) = &call.key else {
             return control.submit(Submission { spec, key: None }).await;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::JobId;
-use anthill_contracts::job::bundle::BundleRef;
 use anthill_contracts::job::event::Frame;
 use anthill_contracts::job::forecast::Forecast;
 use anthill_contracts::job::run::JobEnd;
@@ -14,7 +13,6 @@ use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::knowledge::verdict::{JobVerdict, VerdictResponse};
 use anthill_contracts::ports::cluster::Resources;
 use anthill_contracts::ports::colony::Resumption;
-use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::store::{ALL_ROWS, JobRow, StoreError};
 use anthill_supervisors::lead::machine::JobRequest;
@@ -29,6 +27,7 @@ use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
 use super::wall::Wall;
 use super::{Room, Shared, peers};
+use crate::services::gateway::is_call;
 use crate::services::rollouts::Placement;
 use crate::services::trail::Asked;
 
@@ -132,13 +131,9 @@ impl Acting {
         submitting.await
     }
 
-    /// Returns the id of a new job. One with a plan or files of its own is no plain call, whichever bundle it names.
     fn new_job_id(&self, spec: &JobSpec) -> JobId {
         let job_id = self.shared.node.new_job_id();
-        let has_bundle =
-            matches!(&spec.bundle, Some(BundleRef::Folder(name)) if name.as_os_str() == CALL_BUNDLE);
-        let is_call = has_bundle && spec.plan.is_none() && spec.inputs.is_empty() && spec.workspace.is_none();
-        if is_call { job_id.of_call() } else { job_id }
+        if is_call(spec) { job_id.of_call() } else { job_id }
     }
 
     /// Submits a job under a key. A node writes the key's record while it owns the job that the record names, and before that job

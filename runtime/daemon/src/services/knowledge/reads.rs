@@ -92,7 +92,7 @@ impl KnowledgeReads for Reads {
         let (shared, tenant) = (Arc::clone(&self.shared), self.acts_for.clone());
         Box::pin(async move {
             let vector = match &shared.arguments.live {
-                Some(handle) => handle.embed_task(&query.text).await,
+                Some(handle) => handle.embed_task(&tenant, &query.text).await,
                 None => None,
             };
             self.shared

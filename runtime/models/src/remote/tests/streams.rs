@@ -320,6 +320,8 @@ async fn every_reason_to_stop_is_acted_on() {
     for (reason, stop) in [
         ("stop", StopReason::End),
         ("eos", StopReason::End),
+        ("end-turn", StopReason::End),
+        ("content-filter", StopReason::Filtered),
         ("length", StopReason::Length),
         ("MAX_TOKENS", StopReason::Length),
         ("content_filter", StopReason::Filtered),
