@@ -43,13 +43,15 @@ def providing(pause_s: float = 0) -> int:
     head = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nContent-Length: %d\r\n\r\n"
 
     async def answer(reader: asyncio.StreamReader, out: asyncio.StreamWriter) -> None:
-        while await reader.readline():
+        # LiteLLM also asks for the list of models.
+        while (await reader.readline()).startswith(b"POST"):
             headers = (await reader.readuntil(b"\r\n\r\n")).lower()
             length = headers.split(b"content-length:")[1].split()[0]
             await reader.readexactly(int(length))
             out.write(head % len(first + rest) + first)
             await asyncio.sleep(pause_s)
             out.write(rest)
+        out.close()
 
     async def serve() -> None:
         server = await asyncio.start_server(answer, sock=listener, backlog=STREAMS)
@@ -77,9 +79,9 @@ def call(
         raise RuntimeError("a stream is incomplete")
 
 
-def lease(daemon: Daemon) -> str:
+def lease(daemon: Daemon, model: str = "fake/m") -> str:
     nodes = [{"id": "chain", "kind": "agent", "role": "chain"}]
-    daemon.submit(nodes, model="fake/m", work={"steps_per_task_max": 1000})
+    daemon.submit(nodes, model=model, work={"steps_per_task_max": 1000})
     request = {"roles": ["chain"], "lease_seconds": 300}
     leased = daemon.send(daemon.connect(), "/v1/worker/lease", request)
     return str(json.loads(leased)["tasks"][0]["token"])
@@ -103,7 +105,10 @@ def storage(folder: Path) -> Json:
     result = Json()
     for name, in_task in [("task", True), ("plain", False)]:
         empty, short, long = (stored(calls, in_task) for calls in (0, 20, 200))
-        result[name] = {"bytes": long - empty, "ratio": (long - empty) / (short - empty)}
+        result[name] = {
+            "bytes": long - empty,
+            "ratio": (long - empty) / (short - empty),
+        }
     return result
 
 
@@ -168,12 +173,13 @@ def cpu(folder: Path) -> Json:
         return (server.cpu_seconds() - before) * 1000 / (8 * calls)
 
     port = providing()
-    calls = 25
+    calls = 12
     result = Json()
     with serving(folder, port) as daemon, litellm(folder, port) as proxy:
         for size in (2048, 200 * 1024):
             rounds = [
-                (milliseconds(daemon, size), milliseconds(proxy, size)) for _ in range(6)
+                (milliseconds(daemon, size), milliseconds(proxy, size))
+                for _ in range(4)
             ]
             own, other = map(statistics.median, zip(*rounds[1:], strict=True))
             result[str(size)] = {"ms": own, "litellm_ms": other, "ratio": own / other}
@@ -181,42 +187,53 @@ def cpu(folder: Path) -> Json:
 
 
 def streams(folder: Path) -> Json:
-    """Measures the daemon's resident memory with streams that have had their first chunk."""
+    """Measures the daemon's resident memory with streams that have had their first chunk: plain calls, and those of 40 tasks."""
 
     def resident_kb(daemon: Daemon) -> int:
         status = Path(f"/proc/{daemon.pid}/status").read_text()
         return int(status.split("VmRSS:")[1].split()[0])
 
-    def start(daemon: Daemon, number: int) -> http.client.HTTPResponse:
-        over = daemon.connect()
-        body = chat([message(2048)], ("fake/m", "second/m")[number % 2])
-        headers = {"Authorization": f"Bearer {daemon.key}"}
-        over.request("POST", CHAT, json.dumps(body).encode(), headers)
-        response = over.getresponse()
-        if b"word" not in response.readline():
-            raise RuntimeError(f"a stream did not start: {response.status}")
-        connections.append(over)
-        return response
+    def kb_per_stream(daemon: Daemon, tasks: int) -> float:
+        def start(number: int) -> http.client.HTTPResponse:
+            over = daemon.connect()
+            body = chat([message(2048)], models[number % 2])
+            headers = {"Authorization": f"Bearer {daemon.key}"}
+            if tasks:
+                headers["anthill-task"] = tokens[number % tasks]
+            over.request("POST", CHAT, json.dumps(body).encode(), headers)
+            response = over.getresponse()
+            if b"word" not in response.readline():
+                raise RuntimeError(f"a stream did not start: {response.status}")
+            connections.append(over)
+            return response
 
-    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    connections: list[http.client.HTTPConnection] = []
-    port = providing(30)
-    # One provider takes at most 1,024 requests at once.
-    more = (
-        'concurrency_max = 1024\n[models.providers.second]\nkind = "openai"\nproxy = "none"\n'
-        f'concurrency_max = 1024\nbase_url = "http://127.0.0.1:{port}/v1"\n'
-    )
-    with serving(folder, port, more) as daemon, ThreadPoolExecutor(8) as pool:
+        connections: list[http.client.HTTPConnection] = []
         before = resident_kb(daemon)
+        tokens = [lease(daemon, models[number % 2]) for number in range(tasks)]
         began = time.perf_counter()
-        responses = list(pool.map(start, [daemon] * STREAMS, range(STREAMS)))
+        with ThreadPoolExecutor(8) as pool:
+            responses = list(pool.map(start, range(STREAMS)))
         grown = resident_kb(daemon) - before
         if time.perf_counter() - began > 30:
             raise RuntimeError("the first streams ended before the last had started")
         if not all(each.read().endswith(b"[DONE]\n\n") for each in responses):
             raise RuntimeError("a stream is incomplete")
-    return {"kb_per_stream": grown / STREAMS}
+        return grown / STREAMS
+
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    port = providing(30)
+    # One provider takes at most 1,024 requests at once.
+    models = ["fake/m", "second/m"]
+    more = (
+        'concurrency_max = 1024\n[models.providers.second]\nkind = "openai"\nproxy = "none"\n'
+        f'concurrency_max = 1024\nbase_url = "http://127.0.0.1:{port}/v1"\n'
+    )
+    result = Json()
+    for name, tasks in [("plain_kb", 0), ("task_kb", 40)]:
+        with serving(folder / name, port, more) as daemon:
+            result[name] = kb_per_stream(daemon, tasks)
+    return result
 
 
 if __name__ == "__main__":

@@ -51,7 +51,9 @@ class Attempts:
 
 
 def _crash_after(lease, units):
-    started, chat, asend = itertools.count(), lease.chat, lease.asend
+    started = itertools.count()
+    call_model = lease.call_model
+    asend = lease.asend
 
     def count():
         if next(started) == units:
@@ -62,7 +64,8 @@ def _crash_after(lease, units):
             count()
         return await asend(message, **options)
 
-    lease.chat, lease.asend = lambda body: count() or chat(body), counted_asend
+    lease.call_model = lambda path, body: count() or call_model(path, body)
+    lease.asend = counted_asend
 
 
 class Engine:

@@ -49,7 +49,14 @@ class Client:
         self._transport.close()
 
     def submit(
-        self, /, bundle: str, goal: str, *, idempotency_key: str | None = None, traceparent: str | None = None, **job: Any
+        self,
+        /,
+        bundle: str,
+        goal: str,
+        *,
+        idempotency_key: str | None = None,
+        traceparent: str | None = None,
+        **job: Any,
     ) -> str:
         """Submits a job for a bundle or a worker's role, and returns its ID. `job` has further keys of a job file."""
         body = {"name": bundle, "bundle": bundle, "goal": goal, **{k: v for k, v in job.items() if v is not None}}
