@@ -6,6 +6,7 @@
 pub(crate) mod answers;
 pub mod backup;
 pub mod bundles;
+mod call_spec;
 pub mod cluster;
 pub(crate) mod colony;
 mod effects;

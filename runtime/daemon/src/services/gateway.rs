@@ -24,7 +24,6 @@ use anthill_models::Registry;
 use tokio::sync::SetOnce;
 use tokio::task::JoinSet;
 
-pub(crate) use self::calls::is_call;
 use self::leases::Leases;
 use self::routing::Hints;
 use crate::config::LiveConfig;

@@ -1,7 +1,6 @@
 //! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
 //! budgets, models and holds, and a journal. The request is that job's worker. It takes neither a job slot nor an agent's turn.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use anthill_actors::gate::workers::queue_of_call;
@@ -14,17 +13,17 @@ use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
 use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::colony::Submission;
-use anthill_contracts::ports::gateway::{CALL_BUNDLE, LeaseRequest, PlainCall, TaskMessage};
+use anthill_contracts::ports::gateway::{LeaseRequest, PlainCall, TaskMessage};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::model::{DeltaSink, ModelReply, StopReason};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
 use futures::StreamExt as _;
-use serde_json::json;
 use tokio::sync::oneshot;
 use tracing::debug;
 
 use super::Shared;
+use crate::services::call_spec::CALL_SPEC;
 use crate::words;
 
 /// The longest wait for a call's task to start, in seconds.
@@ -44,29 +43,6 @@ const ATTEMPTS_OF_KEY_MAX: u32 = 20;
 
 /// Characters of the prompt that become the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
-
-/// What the jobs of all calls have in common.
-static CALL_SPEC: LazyLock<JobSpec> = LazyLock::new(|| {
-    let spec =
-        json!({ "name": "model-call", "goal": "", "bundle": CALL_BUNDLE, "knowledge": { "use": false } });
-    serde_json::from_value(spec).expect("it is a valid job")
-});
-
-/// Whether a job is a plain call. Anyone may name the calls' bundle, but a job with any setting of its own can run agents.
-pub(crate) fn is_call(spec: &JobSpec) -> bool {
-    if spec.bundle != CALL_SPEC.bundle {
-        return false;
-    }
-    let mut plain = JobSpec {
-        goal: spec.goal.clone(),
-        model: spec.model.clone(),
-        tenant: spec.tenant.clone(),
-        trace: spec.trace,
-        ..CALL_SPEC.clone()
-    };
-    plain.work.answer_tokens_max = spec.work.answer_tokens_max;
-    *spec == plain
-}
 
 impl Shared {
     /// Submits the job of a call. With a key, that is the job of an earlier request unless that one has failed.

@@ -27,7 +27,7 @@ use super::submissions::{self, Submissions, Submitted};
 use super::tasks::Tasks;
 use super::wall::Wall;
 use super::{Room, Shared, peers};
-use crate::services::gateway::is_call;
+use crate::services::call_spec::is_call;
 use crate::services::rollouts::Placement;
 use crate::services::trail::Asked;
 
