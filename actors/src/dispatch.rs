@@ -27,8 +27,19 @@ pub struct CallIntent {
     pub refusal: Option<String>,
     /// The question with which the tool has just answered this call. A person has to see it.
     pub question: Option<String>,
-    /// The declared effect, if the agent's program runs the call itself.
-    pub own_step: Option<StepEffect>,
+    /// The declaration, if the agent's program runs the call itself.
+    pub own_step: Option<DeclaredStep>,
+}
+
+/// What a program has declared about a call that it runs itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeclaredStep {
+    /// Its effect.
+    pub effect: StepEffect,
+    /// Whether it may run again with the same key.
+    pub is_idempotent: bool,
+    /// Whether the program has started it on an earlier order, and will report that outcome.
+    pub is_started: bool,
 }
 
 /// The lead's order on a call.

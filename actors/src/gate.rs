@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use accounts::Accounts;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, ModelName, TenantId};
+use anthill_contracts::id::{JobId, ModelName, TaskId, TenantId};
 use anthill_contracts::job::bundle::WorkerRun;
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::obstacle::Obstacle;
@@ -164,12 +164,13 @@ impl Gate {
         }
     }
 
-    /// Waits until a worker leases a task; `None` if none can come.
+    /// Waits until a worker leases a task; `None` if none can come. `reserved` is the task, if its handler may be alive.
     pub async fn worker(
         &self,
         origin: &Origin,
         role: &str,
         worker: &WorkerRun,
+        reserved: Option<TaskId>,
     ) -> Result<Option<Listener>, Box<Obstacle>> {
         let Some(parts) = &self.0 else {
             return Ok(None);
@@ -188,6 +189,7 @@ impl Gate {
             tenant: origin.tenant.clone(),
             role,
             version: worker.version.clone(),
+            reserved,
         };
         let waiting = tokio::time::timeout(patience, parts.workers.wait(origin.job_id, demand));
         Ok(parts

@@ -13,7 +13,7 @@ use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Answer, Line, Question, Reply, Word};
+use anthill_contracts::job::protocol::{Answer, Line, Question, Reply, Word, is_within};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::gateway::PendingReply;
@@ -70,8 +70,10 @@ struct State {
     current: Option<Request>,
     /// The slots of the model calls that are open.
     detached: Vec<Slot>,
-    /// The id of the step that runs alone.
-    exclusive: Option<String>,
+    /// The ids of the steps that run alone, each within the one before it.
+    exclusive: Vec<String>,
+    /// The ids of the open reads within those steps.
+    inner_reads: Vec<String>,
     /// The number of requests that were answered.
     answered: u64,
     /// The time of the worker's last sign of life.
@@ -79,11 +81,15 @@ struct State {
     has_started: bool,
     loss: Option<Loss>,
     end: Option<UserError>,
+    /// Whether its task is expected to continue under another lease.
+    is_suspended: bool,
 }
 
 struct Request {
     line: Vec<u8>,
     kind: Kind,
+    /// The text that names the steps within which it is made.
+    path: String,
     deltas: Option<DeltaSink>,
     slot: Slot,
     /// The number of answered requests when it was last postponed, and the time until which it waits for another.
@@ -107,18 +113,22 @@ enum Kind {
 }
 
 impl State {
-    /// Whether a request may be handled while the exclusive step, if any, is open.
-    fn admits(&self, kind: &Kind) -> bool {
-        match (kind, &self.exclusive) {
-            (Kind::Done(id), Some(open)) => id == open,
-            (Kind::Ask | Kind::Other, Some(_)) => false,
+    /// Whether a request may be handled while the innermost exclusive step, if any, is open.
+    fn admits(&self, kind: &Kind, path: &str) -> bool {
+        match (kind, self.exclusive.last()) {
+            (Kind::Done(id), Some(open)) => id == open || self.inner_reads.contains(id),
+            (Kind::Ask | Kind::Other, Some(open)) => is_within(path, open),
             _ => true,
         }
     }
 
     /// Returns the place of the first model call, unless another kind of request has waited longer.
     fn next_ask(&self) -> Option<usize> {
-        let is_ready = |request: &Request| request.kind != Kind::Progress && self.ready_at(request).is_zero();
+        let is_ready = |request: &Request| {
+            request.kind != Kind::Progress
+                && self.admits(&request.kind, &request.path)
+                && self.ready_at(request).is_zero()
+        };
         let place = self.queue.iter().position(is_ready)?;
         (self.queue[place].kind == Kind::Ask).then_some(place)
     }
@@ -144,6 +154,7 @@ impl Inbox {
             current: Some(Request {
                 line: Vec::new(),
                 kind: Kind::Other,
+                path: String::new(),
                 deltas: None,
                 slot: Arc::clone(&begin),
                 postponed: None,
@@ -193,6 +204,12 @@ impl Inbox {
         self.lock_unexpired().end.is_some()
     }
 
+    /// Whether it has closed for a reason that its task is expected to outlast.
+    pub fn is_suspended(&self) -> bool {
+        let state = self.lock_unexpired();
+        state.is_suspended || state.loss.is_some()
+    }
+
     /// Queues a request.
     pub fn push(&self, word: &Word, deltas: Option<DeltaSink>) -> Result<Slot, UserError> {
         let line = serde_json::to_vec(word).map_err(|error| UserError::new(&codes::DEFECT, error))?;
@@ -216,10 +233,11 @@ impl Inbox {
         if let Some(end) = &state.end {
             return Err(end.clone());
         }
-        let unblocks = state.exclusive.is_some() && kind != Kind::Progress && state.admits(&kind);
+        let path = word.map(Word::path).unwrap_or_default().to_owned();
+        let unblocks = !state.exclusive.is_empty() && kind != Kind::Progress && state.admits(&kind, &path);
         let bytes: usize = state.queue.iter().map(|request| request.line.len()).sum();
-        let is_full =
-            state.queue.len() >= QUEUED_MAX + usize::from(unblocks) || bytes > QUEUED_BYTES_MAX && !unblocks;
+        let is_full = state.queue.len() >= QUEUED_MAX + usize::from(unblocks)
+            || bytes > QUEUED_BYTES_MAX * (1 + usize::from(unblocks));
         let is_first_fail =
             kind == Kind::Fail && state.queue.iter().all(|request| request.kind != Kind::Fail);
         if is_full && !is_first_fail {
@@ -230,6 +248,7 @@ impl Inbox {
         state.queue.push_back(Request {
             line,
             kind,
+            path,
             deltas,
             slot: Arc::clone(&slot),
             postponed: None,
@@ -319,7 +338,16 @@ impl Inbox {
 
     /// Closes it with the reason that follows from its agent's last report.
     pub(crate) fn close_after(&self, news: &AgentEvent) {
-        self.close(match news {
+        let mut state = self.lock();
+        state.is_suspended |= state.end.is_none()
+            && match news {
+                AgentEvent::Held(_) | AgentEvent::Stopped => true,
+                AgentEvent::Failed { failure } => {
+                    failure.concerns_job && failure.reason != ReasonCode::Diverged
+                }
+                _ => false,
+            };
+        let reason = match news {
             AgentEvent::Held(obstacle) if matches!(**obstacle, Obstacle::Budget(_)) => {
                 UserError::new(&codes::BUDGET_SPENT, obstacle)
             }
@@ -336,7 +364,8 @@ impl Inbox {
                 _ => lease_ended(&failure.detail),
             },
             _ => lease_ended("the task waits for a person, or starts again"),
-        });
+        };
+        self.close_locked(&mut state, reason);
     }
 
     fn close(&self, reason: UserError) {
@@ -367,12 +396,16 @@ impl Inbox {
         state.answered += u64::from(current.is_some() && line.is_some());
         self.announce_ask(&state);
         let Some(request) = current else { return };
-        match &line {
-            Some(Line::Answer(Answer::Run {
-                id, exclusive: true, ..
-            })) => state.exclusive = Some(id.clone()),
-            Some(_) => state.exclusive = None,
-            None => {}
+        if let Kind::Done(id) = &request.kind {
+            state.exclusive.pop_if(|open| open == id);
+            state.inner_reads.retain(|open| open != id);
+        }
+        if let Some(Line::Answer(Answer::Run { id, exclusive, .. })) = &line {
+            if *exclusive {
+                state.exclusive.push(id.clone());
+            } else if !state.exclusive.is_empty() {
+                state.inner_reads.push(id.clone());
+            }
         }
         let _ = request.slot.set(Ok(line.map(Arc::new)));
     }
@@ -389,7 +422,7 @@ impl Inbox {
                     .queue
                     .iter()
                     .enumerate()
-                    .filter(|(_, request)| state.admits(&request.kind));
+                    .filter(|(_, request)| state.admits(&request.kind, &request.path));
                 // Other requests go first, so that the model calls that they lead to can run together.
                 let first = admitted
                     .map(|(place, request)| (state.ready_at(request), request.kind == Kind::Ask, place))

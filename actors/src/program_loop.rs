@@ -4,6 +4,9 @@
 //! their order, so requests that are made in parallel replay in any order. A request that is not on record runs live, unless a
 //! recorded write has not been replayed: a program that has gone another way could make that write again in another form.
 //!
+//! A step's label names the steps that it was made within. A step that has an outcome does not run again, so the requests within it
+//! count as replayed.
+//!
 //! Repeated calls are no sign that a program has stalled: it may look the same thing up for each row of a table. Its budget and
 //! its time bound its calls, and it has stalled only if it submits the same rejected work again.
 
@@ -13,7 +16,7 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::arguments_blob;
-use anthill_contracts::job::protocol::Answer;
+use anthill_contracts::job::protocol::{Answer, is_within};
 use anthill_contracts::ports::model::ModelRequest;
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
 
@@ -66,6 +69,8 @@ pub struct Record {
     pub repeats: Vec<Digest>,
     /// The writes that took effect or were approved. The last one may have no step yet.
     pub writes: Writes,
+    /// The calls that are in the ledger and have no step yet.
+    pub open_calls: BTreeSet<ToolCallId>,
 }
 
 /// A program's request.
@@ -114,12 +119,13 @@ pub struct ProgramLoop {
     repeats: Vec<Digest>,
     /// The writes that have not been asked for again.
     writes: Writes,
+    open_calls: BTreeSet<ToolCallId>,
     /// The calls that have been asked for.
     asked: BTreeSet<ToolCallId>,
     /// The step after the latest that was replayed.
     replayed_to: u32,
     has_mismatched: bool,
-    /// The steps in flight. Only model calls run concurrently.
+    /// The steps in flight. Only model calls, and the requests within a step, run beside another.
     steps: BTreeMap<StepId, Action>,
     /// The number of this run's first step, and the count of the steps that it has begun beside others.
     beside: (u32, u32),
@@ -145,6 +151,7 @@ impl ProgramLoop {
             by_request,
             repeats: record.repeats,
             writes: record.writes,
+            open_calls: record.open_calls,
             asked: BTreeSet::new(),
             replayed_to: 0,
             has_mismatched: false,
@@ -156,19 +163,14 @@ impl ProgramLoop {
 
     /// Matches a request, whose body has the digest `request`, with the record.
     pub fn want(&mut self, wanted: &Wanted, request: Digest) -> Reaction {
-        let seq = self.by_request.get_mut(&request).and_then(VecDeque::pop_front);
-        if let Some(known) = seq.and_then(|seq| self.past.remove(&seq)) {
-            self.replayed_to = self.replayed_to.max(known.seq + 1);
-            if let Some(call) = &known.call {
-                self.note(call.id);
-            }
-            return Reaction::Tell(known.answer);
+        if let Some(answer) = self.replay(request) {
+            return Reaction::Tell(answer);
         }
         let action = match wanted {
             Wanted::Model(request) => Action::Ask(Arc::clone(request)),
             Wanted::Tool { call, .. } => Action::Run(Arc::clone(call), self.call_id(call, request)),
         };
-        let is_known = matches!(&action, Action::Run(_, id) if self.writes.contains_key(id));
+        let is_known = matches!(&action, Action::Run(_, id) if self.writes.contains_key(id) || self.open_calls.contains(id));
         if !is_known && let Some(mismatch) = self.mismatch(wanted) {
             self.has_mismatched |= mismatch.write.is_none();
             return Reaction::Mismatch(mismatch);
@@ -177,6 +179,76 @@ impl ProgramLoop {
             self.note(*id);
         }
         Reaction::Take(action)
+    }
+
+    /// Takes the next recorded answer to a request.
+    fn replay(&mut self, request: Digest) -> Option<Answer> {
+        let known = self.take(self.next_recorded(request)?)?;
+        if let Some(call) = &known.call {
+            self.skip_within(call.id);
+        }
+        Some(known.answer)
+    }
+
+    fn next_recorded(&self, request: Digest) -> Option<u32> {
+        self.by_request.get(&request)?.front().copied()
+    }
+
+    fn take(&mut self, seq: u32) -> Option<Answered> {
+        let known = self.past.remove(&seq)?;
+        self.by_request
+            .get_mut(&known.request)?
+            .retain(|other| *other != seq);
+        self.replayed_to = self.replayed_to.max(seq + 1);
+        if let Some(call) = &known.call {
+            self.note(call.id);
+        }
+        Some(known)
+    }
+
+    fn skip_within(&mut self, id: ToolCallId) {
+        let id = id.to_string();
+        let is_inner = |known: &&Answered| {
+            known
+                .call
+                .as_ref()
+                .is_some_and(|call| is_within(&call.label, &id))
+        };
+        for seq in self
+            .past
+            .values()
+            .filter(is_inner)
+            .map(|known| known.seq)
+            .collect::<Vec<_>>()
+        {
+            self.take(seq);
+        }
+    }
+
+    /// Counts the first `replies` of models and the calls with these digests as replayed, and returns their answers. If the record lacks
+    /// any of them, it changes nothing and returns `None`.
+    pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<Answer>> {
+        let mut counts = BTreeMap::<Digest, usize>::new();
+        let mut seen = Vec::new();
+        // A read that ended as unknown is not among the answers.
+        for request in calls.iter().filter(|request| !self.repeats.contains(request)) {
+            let count = counts.entry(*request).or_default();
+            seen.push(*self.by_request.get(request)?.get(*count)?);
+            *count += 1;
+        }
+        let mut of_models = self.past.values().filter(|known| known.call.is_none());
+        let mut left = replies;
+        while left > 0 {
+            let known = of_models.next()?;
+            let is_refusal = matches!(&known.answer, Answer::Reply(reply) if reply.raw.as_ref().is_some_and(|raw| raw.refusal.is_some()));
+            left -= usize::from(!is_refusal);
+            seen.push(known.seq);
+        }
+        let taken: Vec<_> = seen.into_iter().filter_map(|seq| self.take(seq)).collect();
+        for call in taken.iter().filter_map(|known| known.call.as_ref()) {
+            self.skip_within(call.id);
+        }
+        Some(taken.into_iter().map(|known| known.answer).collect())
     }
 
     /// Returns the id of a new call, which is the same in every attempt, epoch and node. Only an unlabelled call's depends on its
@@ -259,7 +331,7 @@ impl ProgramLoop {
 
     /// Returns the recorded body of a request that would be replayed.
     pub fn recorded_body(&self, request: Digest) -> Option<Digest> {
-        Some(self.past.get(self.by_request.get(&request)?.front()?)?.body)
+        Some(self.past.get(&self.next_recorded(request)?)?.body)
     }
 
     /// Begins a step, and returns its id. It gets its number when it ends.
@@ -287,6 +359,9 @@ impl ProgramLoop {
     /// Ends a step, and returns its number; `None` if another one was meant.
     pub fn ended(&mut self, step_id: StepId) -> Option<(u32, Action)> {
         let action = self.steps.remove(&step_id)?;
+        if let Action::Run(_, id) = &action {
+            self.skip_within(*id);
+        }
         let seq = self.next_seq;
         self.next_seq += 1;
         Some((seq, action))

@@ -90,6 +90,8 @@ pub struct WorkerTask {
     pub effects: Vec<DoneWrite>,
     /// The writes of this round that a restarted program has to ask for again.
     pub writes: Writes,
+    /// The calls of this round that are in the ledger and have no step yet.
+    pub open_calls: BTreeSet<ToolCallId>,
     /// The refused work of the model before, where the job shows it to the one that has taken the task over.
     pub refused: Option<RefusedWork>,
     /// What it is shown of what others have learned.
@@ -203,7 +205,8 @@ impl Behavior for WorkerBehavior {
             return None;
         };
         Some(Box::pin(async move {
-            let listener = ports.gate.worker(origin, &role.name, worker).await?;
+            let reserved = (!self.task.open_calls.is_empty()).then_some(self.task.task_id);
+            let listener = ports.gate.worker(origin, &role.name, worker, reserved).await?;
             *self.listener.lock().unwrap_or_else(PoisonError::into_inner) = listener;
             Ok(())
         }))

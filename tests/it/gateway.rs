@@ -1,6 +1,7 @@
 //! Workers and the model endpoint, spoken to in plain HTTP. The SDKs have tests of their own.
 
 mod cluster;
+mod continuing;
 mod endpoint;
 mod leases;
 mod parallel;

@@ -1,20 +1,27 @@
 //! Tasks that wait for a worker, and the long polls of workers that wait for a task.
 //!
 //! A task wakes one poll, which then takes what it has slots for. A poll that ends passes its wake-up on if tasks remain.
+//!
+//! A task whose handler may be alive in a worker is reserved for that worker at first. No node has to remember which one it is,
+//! because polls list the tasks that they hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::{JobId, TaskId, TenantId};
 use anthill_contracts::ports::clock::{Clock, Timestamp};
+use anthill_contracts::ports::gateway::LeaseRequest;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 
 use crate::inbox::{Inbox, Listener};
 use crate::metrics;
+
+/// How long a task is reserved for the worker that holds its handler.
+const RESERVATION: Duration = Duration::from_secs(2);
 
 /// The workers that a task can go to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -25,9 +32,21 @@ pub struct Demand {
     pub role: String,
     /// Their version; any if `None`.
     pub version: Option<String>,
+    /// The task, while it is reserved for the worker that holds it.
+    #[serde(default)]
+    pub reserved: Option<TaskId>,
 }
 
 impl Demand {
+    /// Whether a poll of its tenant and role may take its task.
+    pub fn is_met_by(&self, poll: &LeaseRequest) -> bool {
+        let has_room = match (self.reserved, &poll.holding) {
+            (Some(task_id), Some(held)) => held.contains(&task_id),
+            _ => poll.slots > 0,
+        };
+        has_room && self.accepts(poll.version.as_deref())
+    }
+
     /// Whether a worker of its tenant and role that has this version meets it.
     pub fn accepts(&self, version: Option<&str>) -> bool {
         self.version.is_none() || self.version.as_deref() == version
@@ -88,22 +107,22 @@ struct WaitingTask {
 }
 
 struct Sleeper {
-    version: Option<String>,
+    request: LeaseRequest,
     woken: Notify,
 }
 
 impl State {
     fn wake(&self, demand: &Demand) {
         let mut polls = self.polls.range(places(&demand.tenant, &demand.role));
-        if let Some((_, poll)) = polls.find(|(_, poll)| demand.accepts(poll.version.as_deref())) {
+        if let Some((_, poll)) = polls.find(|(_, poll)| demand.is_met_by(&poll.request)) {
             poll.woken.notify_one();
         }
     }
 
-    /// Returns the oldest task of a role that a worker of this version can take.
-    fn first(&self, tenant: &TenantId, role: &str, version: Option<&str>) -> Option<(&Place, &WaitingTask)> {
+    /// Returns the oldest task of a role that a poll can take.
+    fn first(&self, tenant: &TenantId, role: &str, poll: &LeaseRequest) -> Option<(&Place, &WaitingTask)> {
         let mut tasks = self.tasks.range(places(tenant, role));
-        tasks.find(|(_, task)| task.demand.accepts(version))
+        tasks.find(|(_, task)| task.demand.is_met_by(poll))
     }
 }
 
@@ -139,8 +158,9 @@ impl WorkerQueues {
                 Arc::clone(&self.clock),
             ));
         }
-        let (worker, leased) = oneshot::channel();
-        let _queued = {
+        let (worker, mut leased) = oneshot::channel();
+        let is_reserved = demand.reserved.is_some();
+        let queued = {
             let mut state = self.lock();
             state.arrivals += 1;
             let place = (demand.tenant.clone(), demand.role.clone(), state.arrivals);
@@ -155,18 +175,28 @@ impl WorkerQueues {
             metrics::turns_awaited("worker", 1.0);
             Queued(self, place)
         };
+        if is_reserved {
+            if let Ok(listener) = tokio::time::timeout(RESERVATION, &mut leased).await {
+                return listener.ok();
+            }
+            let mut state = self.lock();
+            if let Some(task) = state.tasks.get_mut(&queued.1) {
+                task.demand.reserved = None;
+                let demand = task.demand.clone();
+                state.wake(&demand);
+            }
+        }
         leased.await.ok()
     }
 
     /// Registers a worker's poll, until the result is dropped.
-    pub fn poll<'a>(
-        &'a self,
-        tenant: &'a TenantId,
-        roles: &'a [String],
-        version: Option<String>,
-    ) -> Poll<'a> {
-        let woken = Notify::new();
-        let (sleeper, mut state) = (Arc::new(Sleeper { version, woken }), self.lock());
+    pub fn poll<'a>(&'a self, tenant: &'a TenantId, request: &'a LeaseRequest) -> Poll<'a> {
+        let roles = &request.roles;
+        let sleeper = Arc::new(Sleeper {
+            request: request.clone(),
+            woken: Notify::new(),
+        });
+        let mut state = self.lock();
         state.arrivals += 1;
         let number = state.arrivals;
         for role in roles {
@@ -216,7 +246,7 @@ impl WorkerQueues {
                 demand: task.demand.clone(),
                 tasks: 0,
                 since: task.since,
-                polling: polls.map(|(_, poll)| poll.version.clone()).collect(),
+                polling: polls.map(|(_, poll)| poll.request.version.clone()).collect(),
             });
             wait.tasks += 1;
         }
@@ -238,25 +268,29 @@ pub struct Poll<'a> {
 }
 
 impl Poll<'_> {
-    /// Leases the task that has waited longest, and returns its role and its inbox.
-    pub fn take(&self, lease_time: Duration) -> Option<(String, Arc<Inbox>)> {
-        let (mut state, version) = (self.queues.lock(), self.sleeper.version.as_deref());
-        loop {
+    /// Leases the tasks that have waited longest, and returns the role and the inbox of each.
+    pub fn take(&self) -> Vec<(String, Arc<Inbox>)> {
+        let mut request = self.sleeper.request.clone();
+        let lease_time = Duration::from_secs(request.lease_seconds);
+        let mut state = self.queues.lock();
+        let mut taken = Vec::new();
+        while request.slots > 0 || request.holding.as_ref().is_some_and(|held| !held.is_empty()) {
             let firsts = self
                 .roles
                 .iter()
-                .filter_map(|role| state.first(self.tenant, role, version));
-            let place = firsts
-                .map(|(place, _)| place)
-                .min_by_key(|place| place.2)?
-                .clone();
-            let task = state.tasks.remove(&place)?;
+                .filter_map(|role| state.first(self.tenant, role, &request));
+            let place = firsts.map(|(place, _)| place.clone()).min_by_key(|place| place.2);
+            let Some(task) = place.and_then(|place| state.tasks.remove(&place)) else {
+                break;
+            };
             let listener = Listener::of_worker(lease_time, Arc::clone(&self.queues.clock));
             let inbox = listener.inbox();
             if task.worker.send(listener).is_ok() {
-                return Some((task.demand.role, inbox));
+                taken.push((task.demand.role, inbox));
+                request.slots = request.slots.saturating_sub(1);
             }
         }
+        taken
     }
 
     /// Waits until there may be a task.
@@ -274,7 +308,7 @@ impl Drop for Poll<'_> {
                 .remove(&(self.tenant.clone(), role.clone(), self.number));
         }
         for role in self.roles {
-            if let Some((_, task)) = state.first(self.tenant, role, self.sleeper.version.as_deref()) {
+            if let Some((_, task)) = state.first(self.tenant, role, &self.sleeper.request) {
                 state.wake(&task.demand);
             }
         }

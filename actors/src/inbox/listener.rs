@@ -163,6 +163,7 @@ async fn filter(process: Program, text: String, inbox: Arc<Inbox>) -> Heard {
         let message = NOT_UTF8.to_owned();
         Word::Fail(Failure {
             again: false,
+            pause: false,
             message,
         })
     };

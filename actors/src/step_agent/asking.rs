@@ -169,6 +169,10 @@ impl AgentState {
         }
     }
 
+    const fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Running(_))
+    }
+
     /// Returns the fallback of a model if the task is new, or why that fallback cannot be used.
     fn fallback_of(&self, model: &ModelName) -> Option<Result<ModelName, String>> {
         let has_reply = match &self.stage {
@@ -176,7 +180,9 @@ impl AgentState {
             Stage::Working(machine) => machine.has_reply(),
             Stage::Running(running) => running.has_reply,
         };
-        if has_reply || self.arguments.is_fallback {
+        // A task that falls back starts again with another model, which does not change one that its worker names.
+        if has_reply || self.arguments.is_fallback || *model != self.arguments.spec.model && self.is_running()
+        {
             return None;
         }
         let (ports, spec) = (&self.arguments.ports, &self.arguments.spec);

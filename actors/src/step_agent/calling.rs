@@ -20,10 +20,10 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{Span, debug_span};
 
-use super::state::{AgentMessage, AgentState, Stage, StepOrder};
+use super::state::{AgentMessage, AgentState, Stage, StepEnd, StepOrder};
 use super::{AgentPorts, Answer, POST_ARTIFACT, ReportSink, paging, transcript};
 use crate::agent::{AgentEvent, AgentFailure, AgentKey, AgentReport};
-use crate::dispatch::{CallIntent, CallOrder, edit_note};
+use crate::dispatch::{CallIntent, CallOrder, DeclaredStep, edit_note};
 use crate::gate::Origin;
 use crate::{claims, metrics};
 
@@ -50,7 +50,7 @@ impl AgentState {
             ))
         };
         let own_step = match &self.stage {
-            Stage::Running(running) => running.own.effect,
+            Stage::Running(running) => running.own.declared,
             Stage::Preparing | Stage::Working(_) => None,
         };
         let refusal = own_step.is_none().then(|| self.refusal(&call.tool)).flatten();
@@ -74,7 +74,7 @@ impl AgentState {
             return Ok(());
         }
         let writes = own.is_some_and(|tool| tool.effect.writes())
-            || own_step.is_some_and(|effect| effect != StepEffect::Read);
+            || own_step.is_some_and(|step| step.effect != StepEffect::Read);
         let caller = Caller {
             context: self.context(step_id, call_id),
             origin: Arc::clone(&self.arguments.origin),
@@ -264,6 +264,10 @@ impl Caller {
             if question.is_some() {
                 Arc::make_mut(&mut intent).question = question;
             }
+            // Its outcome has been reported, so a further try is a new one.
+            if intent.own_step.is_some_and(|step| step.is_started) {
+                intent = with_started(&intent, false);
+            }
         }
     }
 
@@ -279,11 +283,21 @@ impl Caller {
                 self.ports.gate.trusted().await;
                 let outcome = match &self.program {
                     None => self.ports.executor.write(context, call, step).await,
-                    Some(agent) => match run_in_program(agent, key, call).await {
-                        output if output.ok => WriteOutcome::Done(output.text),
-                        output if output.is_unknown => WriteOutcome::Unknown(output.text),
-                        output => WriteOutcome::NoEffect(output.text),
-                    },
+                    Some(agent) => {
+                        let (output, had_inner_requests) = run_in_program(agent, key, call).await;
+                        // The lead follows one write of a task at a time, which may have been one within this.
+                        if had_inner_requests {
+                            match lead.ask(AgentEvent::Calls(with_started(intent, true))).await {
+                                CallOrder::Write { .. } => {}
+                                order => return (order, None),
+                            }
+                        }
+                        match output {
+                            output if output.ok => WriteOutcome::Done(output.text),
+                            output if output.is_unknown => WriteOutcome::Unknown(output.text),
+                            output => WriteOutcome::NoEffect(output.text),
+                        }
+                    }
                 };
                 let question = match &outcome {
                     WriteOutcome::Asks(question) => Some(question.clone()),
@@ -306,7 +320,7 @@ impl Caller {
             let call = edited(call, edit.as_deref());
             match &self.program {
                 None => self.ports.executor.run(self.context.clone(), call).await,
-                Some(agent) => run_in_program(agent, self.context.call_id, call).await,
+                Some(agent) => run_in_program(agent, self.context.call_id, call).await.0,
             }
         };
         let mut output = self.ports.gate.call(&self.origin, &call.tool, calling).await?;
@@ -350,7 +364,7 @@ impl Caller {
 }
 
 /// Has an agent's program run a call, and waits for its `done`.
-async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, call: ToolCall) -> ToolOutput {
+async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, call: ToolCall) -> StepEnd {
     let ((outcome, done), args) = (oneshot::channel(), call.args);
     // An agent that has stopped drops the order, and this task with it.
     let _ = agent.send_message(Mail::own(AgentMessage::RunsStep(Box::new(StepOrder {
@@ -359,7 +373,14 @@ async fn run_in_program(agent: &ActorRef<Mail<AgentMessage>>, id: ToolCallId, ca
         outcome,
     }))));
     done.await
-        .unwrap_or_else(|_| ToolOutput::unknown("its program has stopped"))
+        .unwrap_or_else(|_| (ToolOutput::unknown("its program has stopped"), false))
+}
+
+fn with_started(intent: &CallIntent, is_started: bool) -> Arc<CallIntent> {
+    Arc::new(CallIntent {
+        own_step: intent.own_step.map(|step| DeclaredStep { is_started, ..step }),
+        ..intent.clone()
+    })
 }
 
 fn edited(call: &ToolCall, edit: Option<&Value>) -> ToolCall {

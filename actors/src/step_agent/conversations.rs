@@ -1,11 +1,13 @@
 //! The recorded form of an agent's requests: each adds to the latest one of its conversation. A plain call has no earlier
-//! request, and shares chains with the tenant's other calls instead.
+//! request, and shares chains with the tenant's other calls instead. So does a call that refers to earlier responses, which is
+//! recorded with their turns, because their jobs may be collected first.
 
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::job::request::{Addition, ChainedRequest, KeptRequest, shared_turns};
 use anthill_contracts::ports::model::ModelRequest;
+use anthill_endpoint::references::filled_in;
 use ractor::ActorProcessingErr;
 
 use super::state::{AgentState, Stage, json_blob};
@@ -41,14 +43,17 @@ impl AgentState {
         &mut self,
         request: &Arc<ModelRequest>,
     ) -> Result<StoredRequest, ActorProcessingErr> {
-        if request.raw.as_ref().is_some_and(|raw| raw.resolved.is_plain_call)
-            && let Some((chained, links)) = ChainedRequest::of(request, &self.arguments.spec.tenant)?
-        {
-            return Ok(StoredRequest {
-                body: json_blob(&chained)?,
-                chains: chained.fields.into_iter().chain(chained.items).collect(),
-                links,
-            });
+        let filled = request.raw.as_deref().and_then(filled_in);
+        let plain = request.raw.as_deref().filter(|raw| raw.resolved.is_plain_call);
+        if let Some(raw) = filled.as_ref().or(plain) {
+            let (chained, links) = ChainedRequest::of(request, raw, &self.arguments.spec.tenant)?;
+            if filled.is_some() || !links.is_empty() {
+                return Ok(StoredRequest {
+                    body: json_blob(&chained)?,
+                    chains: chained.fields.into_iter().chain(chained.items).collect(),
+                    links,
+                });
+            }
         }
         Ok(self.request_body(request)?.into())
     }

@@ -141,6 +141,7 @@ impl History {
             // This also ends the cycle that a provider makes by giving all responses one id.
             bytes += items.iter().map(String::len).sum::<usize>() + 1024;
             check_size(bytes)?;
+            // Only journals up to format 15 have requests without their earlier turns.
             previous = previous_response(earlier);
             turns.push(items);
         }

@@ -1,50 +1,89 @@
 //! Work that a program does itself, between its `step` and its `done`.
 //!
 //! A read that no rule covers starts at once, runs beside other requests, and becomes a step when it is done. Everything else is a
-//! call that the lead decides and records like any other, and runs alone. So does a read in a fork, which may be on record.
+//! call that the lead decides and records like any other, and runs alone with the requests that the program makes within it. So does a read in a fork, which may be on record.
 
 use std::sync::Arc;
 
 use anthill_contracts::job::call::ARGUMENTS_BYTES_MAX;
-use anthill_contracts::job::protocol::{Answer, OwnStep, StepEffect, StepOutcome};
+use anthill_contracts::job::protocol::{
+    Answer, AnsweredRequests, Call, OwnStep, StepEffect, StepOutcome, Word,
+};
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput, is_tool_name, json_bytes};
 use ractor::ActorProcessingErr;
-use serde_json::Value;
 
-use super::state::{AgentState, Stage, StepOrder};
+use super::state::{AgentState, ExclusiveStep, Stage, StepOrder, json_blob};
 use crate::agent::AgentEvent;
-use crate::program_loop::{OWN_STEP, Wanted};
+use crate::program_loop::{KEYED_CALL, OWN_STEP, Wanted};
 use crate::step_loop::Action;
 
 /// Maximum number of reads that a program may have open.
 const OPEN_READS_MAX: usize = 256;
 
+/// Returns a program's call of a tool as it is recorded.
+pub(super) fn call_of_tool(call: Call) -> ToolCall {
+    let label = (!call.key.is_empty()).then(|| format!("{KEYED_CALL}{}", call.key));
+    ToolCall {
+        call: label.unwrap_or_default(),
+        tool: call.name,
+        args: call.args.into(),
+    }
+}
+
+fn call_of_step(step: OwnStep) -> ToolCall {
+    ToolCall {
+        call: format!("{OWN_STEP}{}", step.key),
+        tool: step.name,
+        args: step.args.into(),
+    }
+}
+
 impl AgentState {
+    /// Continues a run that has outlived its lease.
+    pub(super) fn on_resume(&mut self, answered: AnsweredRequests) -> Result<(), ActorProcessingErr> {
+        let mut calls = Vec::new();
+        for request in answered.requests {
+            let call = match request {
+                Word::Step(step) => call_of_step(step),
+                Word::Tool(call) => call_of_tool(call),
+                _ => return self.fail("invalid `resume`: expected only `step` and `tool` in `requests`"),
+            };
+            calls.push(json_blob(&call)?.digest());
+        }
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        let Some(answers) = running.machine.resume(answered.replies, &calls) else {
+            return self.reject_question(
+                "the record lacks requests of this run: start from the beginning".to_owned(),
+            );
+        };
+        for answer in &answers {
+            running.note(answer);
+        }
+        self.tell::<()>(None)
+    }
+
     pub(super) fn on_step(&mut self, step: OwnStep) -> Result<(), ActorProcessingErr> {
-        let (name, args) = (step.name, Value::from(step.args));
-        if !is_tool_name(&name) {
+        let writes = step.effect != StepEffect::Read;
+        let call = Arc::new(call_of_step(step));
+        let name = &call.tool;
+        if !is_tool_name(name) {
             return self.fail(&format!(
                 "invalid step name: expected 1 to 64 of `A-Za-z0-9_-`, not `{name}`"
             ));
         }
-        if self.arguments.ports.roles.own_tools().tools.contains_key(&name) {
+        if self.arguments.ports.roles.own_tools().tools.contains_key(name) {
             return self.fail(&format!(
                 "the step `{name}` has the name of a tool of its bundle: rename one"
             ));
         }
-        if json_bytes(&args) > ARGUMENTS_BYTES_MAX {
+        if json_bytes(&call.args) > ARGUMENTS_BYTES_MAX {
             return self.fail(&format!(
                 "the arguments of the step `{name}` exceed {ARGUMENTS_BYTES_MAX} bytes"
             ));
         }
-        self.want(Wanted::Tool {
-            writes: step.effect != StepEffect::Read,
-            call: Arc::new(ToolCall {
-                call: format!("{OWN_STEP}{}", step.key),
-                tool: name,
-                args,
-            }),
-        })
+        self.want(Wanted::Tool { call, writes })
     }
 
     /// Starts a step that is not on record.
@@ -53,7 +92,13 @@ impl AgentState {
             return Ok(());
         };
         let ports = &self.arguments.ports;
-        if running.own.effect != Some(StepEffect::Read)
+        if let Some(declared) = &mut running.own.declared {
+            declared.is_started = running.own.started == id.to_string();
+        }
+        if running
+            .own
+            .declared
+            .is_none_or(|step| step.effect != StepEffect::Read)
             || ports.rules.may_apply(&call.tool)
             || ports.recording.is_some()
         {
@@ -77,7 +122,12 @@ impl AgentState {
     pub(super) fn on_runs_step(&mut self, order: StepOrder) -> Result<(), ActorProcessingErr> {
         let id = order.id.to_string();
         if let Stage::Running(running) = &mut self.stage {
-            running.own.exclusive = Some((id.clone(), order.outcome));
+            running.own.exclusive.push(ExclusiveStep {
+                id: id.clone(),
+                outcome: order.outcome,
+                orders: self.call_orders.clone(),
+                has_inner_requests: false,
+            });
         }
         self.tell(Some(&Answer::Run {
             id,
@@ -95,17 +145,18 @@ impl AgentState {
             StepOutcome { unknown: true, .. } => ToolOutput::unknown(done.text),
             _ => ToolOutput::failure(done.text),
         };
-        if let Some((_, waiting)) = running.own.exclusive.take_if(|(id, _)| *id == done.id) {
+        if let Some(step) = running.own.exclusive.pop_if(|step| step.id == done.id) {
+            self.call_orders = step.orders;
             // A call that was cut off no longer listens.
-            let _ = waiting.send(output);
+            let _ = step.outcome.send((output, step.has_inner_requests));
             return Ok(());
         }
         match running.own.reads.remove(&done.id) {
-            Some(action) if running.own.exclusive.is_none() => {
+            Some(action) => {
                 running.own.outcome = Some(output);
                 self.reserve(&action, true)
             }
-            _ => self.fail("its `done` does not name the step that is open"),
+            None => self.fail("its `done` does not name the step that is open"),
         }
     }
 }

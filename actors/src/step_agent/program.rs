@@ -8,22 +8,24 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::StepId;
-use anthill_contracts::job::protocol::{Answer, Begin, Call, Word};
+use anthill_contracts::job::protocol::{Answer, Begin, Call, Word, is_within};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::PROPOSALS_PER_RUN_MAX;
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
-use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_contracts::ports::tool::ToolOutput;
 use anthill_otp::mailbox::Mail;
 use ractor::ActorProcessingErr;
 use serde::Serialize;
 
 use super::mismatch::{body_of, without_state};
+use super::own_steps::call_of_tool;
 use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
 use super::{Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
+use crate::dispatch::DeclaredStep;
 use crate::inbox::{Loss, NOT_UTF8, filtered};
-use crate::program_loop::{KEYED_CALL, ProgramLoop, Reaction, Wanted};
+use crate::program_loop::{ProgramLoop, Reaction, Wanted};
 use crate::step_loop::{Action, Outcome};
 use crate::worker::program::result;
 
@@ -278,10 +280,13 @@ impl AgentState {
             return Ok(());
         };
         let may_interrupt = matches!(word, Word::Done(_) | Word::Progress(_) | Word::Fail(_));
-        if running.own.exclusive.is_some() && !may_interrupt {
-            return self.fail("it sent another request before the `done` of an exclusive step");
+        if let Some(open) = running.own.exclusive.last_mut().filter(|_| !may_interrupt) {
+            if !is_within(word.path(), &open.id) {
+                return self.fail("it sent another request before the `done` of an exclusive step");
+            }
+            open.has_inner_requests = true;
         }
-        running.own.effect = None;
+        running.own.declared = None;
         match word {
             Word::Ask(question) => self.on_question(*question),
             Word::Tool(call) => {
@@ -290,9 +295,15 @@ impl AgentState {
             }
             Word::Step(step) => {
                 running.reason.clone_from(&step.reason);
-                running.own.effect = Some(step.effect);
+                running.own.started.clone_from(&step.started);
+                running.own.declared = Some(DeclaredStep {
+                    effect: step.effect,
+                    is_idempotent: step.idempotent,
+                    is_started: false,
+                });
                 self.on_step(step)
             }
+            Word::Resume(answered) => self.on_resume(answered),
             Word::Done(outcome) => self.on_done(outcome),
             Word::Propose(lesson) => {
                 if running.lessons.len() < PROPOSALS_PER_RUN_MAX {
@@ -320,6 +331,13 @@ impl AgentState {
                 self.judge(value);
                 Ok(())
             }
+            Word::Fail(failure) if failure.pause => self.say_last(AgentEvent::Failed {
+                failure: AgentFailure {
+                    reason: ReasonCode::Diverged,
+                    detail: shortened(&failure.message),
+                    concerns_job: true,
+                },
+            }),
             Word::Fail(failure) if failure.again => Err(shortened(&failure.message).into()),
             Word::Fail(failure) => self.fail(&self.with_hint(&failure.message)),
         }
@@ -341,14 +359,9 @@ impl AgentState {
             return self.tell(Some(&result(&refusal)));
         }
         let tool = self.arguments.ports.roles.own_tools().tools.get(&call.name);
-        let label = (!call.key.is_empty()).then(|| format!("{KEYED_CALL}{}", call.key));
         self.want(Wanted::Tool {
             writes: tool.is_some_and(|tool| tool.effect.writes()),
-            call: Arc::new(ToolCall {
-                call: label.unwrap_or_default(),
-                tool: call.name,
-                args: call.args.into(),
-            }),
+            call: Arc::new(call_of_tool(call)),
         })
     }
 
@@ -368,7 +381,7 @@ impl AgentState {
                 self.tell(Some(&answer))
             }
             Reaction::Take(Action::Ask(request)) => self.open_call(request),
-            Reaction::Take(action) if running.own.effect.is_some() => self.begin_step(action),
+            Reaction::Take(action) if running.own.declared.is_some() => self.begin_step(action),
             Reaction::Take(action) => {
                 let is_free = self.is_local_read(&action);
                 self.reserve(&action, is_free)

@@ -22,7 +22,11 @@ const PASSED_BYTES_MAX: usize = 4096;
 
 impl AgentState {
     pub(super) fn on_question(&mut self, mut question: Question) -> Result<(), ActorProcessingErr> {
-        if self.arguments.spec.model == ModelName::default() {
+        let names_model = question
+            .raw
+            .as_ref()
+            .is_some_and(|raw| raw.delivery.own_model.is_some());
+        if self.arguments.spec.model == ModelName::default() && !names_model {
             return self.fail(
                 "it requests a model call, but the job has no language model: set `model` or `--model`",
             );

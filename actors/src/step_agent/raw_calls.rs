@@ -1,7 +1,8 @@
-//! A call of the model endpoint, as a request to the model of its task.
+//! A call of the model endpoint, as a request to the model of its task. Where nothing selects one, a worker's call keeps its own.
 
 use std::sync::Arc;
 
+use anthill_contracts::id::ModelName;
 use anthill_contracts::job::protocol::{Answer, Question};
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::{ModelApi, ModelRequest, RawRequest};
@@ -28,10 +29,17 @@ impl AgentState {
             return self.reject_question("invalid `ask`: unknown field `raw`".to_owned());
         }
         raw.resolved.is_plain_call = self.arguments.ports.roles.bundle().name == CALL_BUNDLE;
-        if raw.api == ModelApi::Embeddings && !raw.resolved.is_plain_call {
-            let detail = "a task's calls go to the task's model, which has no embeddings: request them without the task, inside a step";
-            return self.reject_question(detail.to_owned());
-        }
+        let embeds = raw.api == ModelApi::Embeddings && !raw.resolved.is_plain_call;
+        let of_task = &self.arguments.spec.model;
+        let model = match raw.delivery.own_model.take() {
+            Some(Ok(own)) if embeds || *of_task == ModelName::default() => own,
+            Some(Err(why)) if embeds || *of_task == ModelName::default() => return self.reject_question(why),
+            None if embeds => {
+                let detail = "a program's calls go to the task's model, which has no embeddings";
+                return self.reject_question(detail.to_owned());
+            }
+            _ => of_task.clone(),
+        };
         let as_question = running
             .machine
             .has_past()
@@ -50,6 +58,7 @@ impl AgentState {
             ..Question::default()
         };
         let mut request = ModelRequest {
+            model,
             raw: Some(Arc::new(raw)),
             ..self.request(limited, running)
         };

@@ -10,6 +10,7 @@ use anthill_contracts::job::step::{StepKind, StepRecord};
 use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use anthill_contracts::ports::store::Store;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
+use anthill_endpoint::references::filled_in;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
@@ -134,7 +135,9 @@ const fn is_model(step: &StepRecord) -> bool {
 }
 
 fn hash(request: &Arc<ModelRequest>) -> Option<Digest> {
-    Some(Digest::of(
-        &KeptRequest::body(&without_state(request), None).ok()?,
-    ))
+    let mut request = without_state(request);
+    if let Some(filled) = request.raw.as_deref().and_then(filled_in) {
+        Arc::make_mut(&mut request).raw = Some(Arc::new(filled));
+    }
+    Some(Digest::of(&KeptRequest::body(&request, None).ok()?))
 }

@@ -9,7 +9,7 @@ use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::obstacle::Obstacle;
-use anthill_contracts::job::protocol::{Answer, RequestedCall, StepEffect};
+use anthill_contracts::job::protocol::{Answer, RequestedCall};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::knowledge::signal::Proposal;
 use anthill_contracts::ports::model::{
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 
 use super::history::Unresolved;
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::dispatch::CallOrder;
+use crate::dispatch::{CallOrder, DeclaredStep};
 use crate::gate::AgentTurn;
 use crate::inbox::{Detached, Inbox};
 use crate::program_loop::{ProgramLoop, Wanted};
@@ -189,21 +189,36 @@ pub(super) struct Running {
 /// The work that a program does itself.
 #[derive(Default)]
 pub(super) struct OwnSteps {
-    /// The effect of the latest request, if that is an own step.
-    pub(super) effect: Option<StepEffect>,
+    /// The declaration of the latest request, if that is an own step.
+    pub(super) declared: Option<DeclaredStep>,
+    /// The id under which the program has started that step before.
+    pub(super) started: String,
     /// The reads that run now, by id.
     pub(super) reads: BTreeMap<String, Action>,
     /// The outcome of a read that is about to be recorded.
     pub(super) outcome: Option<ToolOutput>,
-    /// The id of the step that runs alone, and the way to the task that waits for its outcome.
-    pub(super) exclusive: Option<(String, oneshot::Sender<ToolOutput>)>,
+    /// The steps that run alone, each within the one before it.
+    pub(super) exclusive: Vec<ExclusiveStep>,
 }
+
+/// An own step that runs alone.
+pub(super) struct ExclusiveStep {
+    pub(super) id: String,
+    /// The way to the task that waits for its outcome.
+    pub(super) outcome: oneshot::Sender<StepEnd>,
+    /// The way of the lead's orders to that task.
+    pub(super) orders: Option<mpsc::Sender<CallOrder>>,
+    pub(super) has_inner_requests: bool,
+}
+
+/// The outcome of such a step, and whether the program has made requests within it.
+pub(super) type StepEnd = (ToolOutput, bool);
 
 /// The order to run an own step alone.
 pub(super) struct StepOrder {
     pub(super) id: ToolCallId,
     pub(super) args: Value,
-    pub(super) outcome: oneshot::Sender<ToolOutput>,
+    pub(super) outcome: oneshot::Sender<StepEnd>,
 }
 
 /// A request that is not on record, and how it differs.

@@ -179,6 +179,7 @@ impl OneCall {
         let failed = |message: String| {
             Word::Fail(Failure {
                 again: false,
+                pause: false,
                 message,
             })
         };

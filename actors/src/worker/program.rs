@@ -260,6 +260,7 @@ pub(super) async fn past(
         repeats: unknown.map(|known| known.request).collect(),
         answers,
         writes: task.writes.clone(),
+        open_calls: task.open_calls.clone(),
     })
 }
 

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
+use anthill_contracts::job::protocol::Question;
 use anthill_contracts::knowledge::external::{RecallQuery, TEXT_BYTES_MAX};
 use anthill_contracts::ports::clock::Clock;
 use anthill_contracts::ports::colony::ColonyGate;
-use anthill_contracts::ports::gateway::{PlainCall, TASK_HEADER};
+use anthill_contracts::ports::gateway::{PlainCall, TASK_HEADER, WITHIN_HEADER};
 use anthill_contracts::ports::identity::Role;
 use anthill_contracts::ports::model::{DeltaSink, ModelApi, RawRequest};
 use anthill_contracts::ports::program::{ENDPOINT_BYTES_MAX, EndpointResponse};
@@ -68,6 +69,10 @@ pub(crate) fn routes() -> Vec<Route> {
             .header(
                 TASK_HEADER,
                 "The token of a leased task, of which the call is then a step.",
+            )
+            .header(
+                WITHIN_HEADER,
+                "The ids of that task's open steps that make the call, each followed by `/`.",
             )
             .header(
                 LESSONS_HEADER,
@@ -147,10 +152,15 @@ async fn call(
     });
     let (responder, job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
         call.lessons = true;
+        let responder = call.responder();
+        let question = Question {
+            within: header(WITHIN_HEADER)?.unwrap_or_default().to_owned(),
+            ..call.into()
+        };
         (
-            call.responder(),
+            responder,
             None,
-            gateway.ask_in_task(token.to_owned(), call.into(), deltas),
+            gateway.ask_in_task(token.to_owned(), question, deltas),
         )
     } else {
         let prompt = anthill_endpoint::latest_prompt(&call.request);

@@ -25,6 +25,7 @@ pub mod output;
 mod prompt;
 pub mod references;
 mod request;
+mod stop;
 pub mod survey;
 pub mod upstream;
 pub mod view;
@@ -33,6 +34,7 @@ pub use errors::{CallError, refused};
 pub use live::LiveEvents;
 pub use prompt::ToolUse;
 pub use request::{add_lessons, latest_prompt, own_items};
+pub use stop::StopSequences;
 
 /// The paths of model calls.
 pub const PATHS: [(&str, ModelApi); 5] = [

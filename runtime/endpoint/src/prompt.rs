@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use anthill_contracts::ports::model::ModelApi;
 
 use crate::json::{Object, Raw, Read, is_empty, object, raw, typed};
+use crate::stop::StopSequences;
 use crate::survey::is_default;
 
 mod chat;
@@ -64,6 +65,8 @@ pub(crate) struct Prompt {
     pub(crate) foreign: Vec<String>,
     /// The hints that are left out.
     pub(crate) ignored: BTreeSet<String>,
+    /// The stop sequences that the provider is not sent.
+    pub(crate) stops: StopSequences,
 }
 
 pub(crate) enum Item {
@@ -186,6 +189,7 @@ impl Prompt {
         };
         for (name, row, value) in &self.settings {
             match row[column(api)] {
+                "" if row[0] == "stop" => self.stops = StopSequences::read(name, value.get())?,
                 "" => return Err(no_equivalent(name, api)),
                 // Providers reject it in a request without tools, where it means nothing.
                 _ if row[0] == "parallel_tool_calls" && self.tools.is_empty() => {}

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::ports::model::{ModelApi, ModelReply, RawRequest};
+use anthill_contracts::ports::model::{Delivery, ModelApi, ModelReply, RawRequest, Resolved};
 use anthill_contracts::ports::tool::canonical_json;
 use serde_json::Value;
 
@@ -71,6 +71,22 @@ pub fn previous_response(request: &RawRequest) -> Option<String> {
     fields
         .read::<Option<String>>("previous_response_id")
         .filter(|id| !id.is_empty())
+}
+
+/// Returns a request with the turns that it refers to in place of its references, if it has any.
+pub fn filled_in(request: &RawRequest) -> Option<RawRequest> {
+    let items = request.resolved.items.clone()?;
+    let mut fields = Object::of(&request.fields);
+    fields.remove("previous_response_id");
+    fields.remove("input");
+    Some(RawRequest {
+        api: request.api,
+        fields: fields.to_string(),
+        items,
+        betas: request.betas.clone(),
+        delivery: Delivery::default(),
+        resolved: Resolved::default(),
+    })
 }
 
 /// Returns the items of a recorded response, each with its id.

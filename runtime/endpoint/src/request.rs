@@ -62,6 +62,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
         is_receipt: false,
         model: fields.take("model")?.unwrap_or_default(),
         created: now.0 / 1000,
+        own_model: None,
     };
     let mut limit = (!api.generates()).then_some(1);
     for name in LIMITS {

@@ -251,7 +251,7 @@ fn what_has_no_equivalent_is_refused_by_name_and_a_hint_is_named() {
     let audio = json!({ "messages": [{ "role": "user", "content": [{ "type": "input_audio" }] }] });
     for (client, more, provider, name) in [
         (Chat, json!({ "seed": 1 }), Responses, "`seed`"),
-        (Chat, json!({ "stop": ["End"] }), Responses, "`stop`"),
+        (Chat, json!({ "stop": ["End", ""] }), Responses, "`stop`"),
         (
             Chat,
             json!({ "response_format": { "type": "json_object" } }),

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::json::{Object, Read};
 use crate::prompt::Prompt;
 use crate::request::{add_instructions, body, conversation_field};
-use crate::{references, survey};
+use crate::{StopSequences, references, survey};
 
 /// Fields of the protocols that are passed through but not translated, and that do not change the price.
 const KNOWN_FIELDS: [&str; 12] = [
@@ -35,6 +35,8 @@ pub struct Upstream {
     pub ignored: Vec<String>,
     /// Whether recorded reasoning was put back into it.
     pub has_states: bool,
+    /// The stop sequences that it lacks.
+    pub stops: StopSequences,
 }
 
 impl Upstream {
@@ -42,10 +44,12 @@ impl Upstream {
     pub fn new(request: &RawRequest, api: ModelApi, states: BTreeMap<Digest, &Value>) -> Read<Self> {
         let mut body = body(request)?;
         let mut ignored = Vec::new();
+        let mut stops = StopSequences::default();
         if api != request.api {
             let mut prompt = Prompt::read(request.api, body)?;
             body = prompt.write(api)?;
             ignored.extend(prompt.ignored);
+            stops = prompt.stops;
         }
         let mut has_states = false;
         if !states.is_empty() {
@@ -59,6 +63,7 @@ impl Upstream {
             body,
             ignored,
             has_states,
+            stops,
         })
     }
 }

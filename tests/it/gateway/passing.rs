@@ -99,6 +99,41 @@ fn a_stream_passes_through_event_for_event_and_is_not_retried_after_its_first_ou
 }
 
 #[test]
+fn a_stop_sequence_cuts_the_text_of_a_provider_that_has_none() {
+    let model = ModelServer::start(|call| {
+        let pieces = ["Think. Ob", "ject é", " <en", "d> and more"];
+        let mut all = pieces
+            .map(|text| json!({ "type": "response.output_text.delta", "output_index": 0, "delta": text }))
+            .to_vec();
+        let part = json!({ "type": "output_text", "text": pieces.concat() });
+        let output = json!([{ "type": "message", "role": "assistant", "content": [part] }]);
+        all.push(
+            json!({ "type": "response.completed", "response": { "status": "completed", "output": output } }),
+        );
+        assert!(call.body()["stop"].is_null());
+        Response::stream(events(&all))
+    });
+    let served = daemon_of(&model, Protocol::Responses, "");
+    let client = Worker::of(&served, "web");
+    for (stop, expected) in [
+        (json!(["Observation:", "<end>"]), "Think. Object é "),
+        (json!("more!"), "Think. Object é <end> and more"),
+    ] {
+        let whole = client.post(CHAT, &chat(&json!({ "stop": stop })));
+        assert_eq!(whole["choices"][0]["message"]["content"], expected);
+        let stream = client
+            .post_with(CHAT, "", &chat(&json!({ "stop": stop, "stream": true })))
+            .text();
+        let chunks = stream
+            .lines()
+            .filter_map(|line| serde_json::from_str::<Value>(line.strip_prefix("data: ")?).ok());
+        let texts =
+            chunks.filter_map(|chunk| Some(chunk["choices"][0]["delta"]["content"].as_str()?.to_owned()));
+        assert_eq!(texts.collect::<String>(), expected);
+    }
+}
+
+#[test]
 fn required_fields_that_a_server_omits_are_added() {
     let model = ModelServer::start(|call| {
         let calls = json!({ "tool_calls": [{ "function": { "name": "look", "arguments": "{}" } }] });
@@ -310,8 +345,13 @@ fn what_could_not_be_checked_or_would_reach_the_wrong_model_is_not_sent() {
     let raw = json!({ "ask": { "raw": { "api": "chat", "fields": "{}", "items": ["{}"] } } });
     assert!(task.say(&raw)["rejected"].is_array());
     let header = format!("anthill-task: {}\r\n", task.token);
-    let embeddings = worker.post_with("/v1/embeddings", &header, &json!({ "model": "e", "input": "Hi" }));
-    assert_eq!((embeddings.status, model.calls().len()), (400, 0));
+    worker.post_with("/v1/embeddings", &header, &json!({ "model": "e", "input": "Hi" }));
+    let asked: Vec<_> = model
+        .calls()
+        .iter()
+        .map(|call| call.body()["model"].clone())
+        .collect();
+    assert_eq!(asked, ["e"]);
     assert_eq!(
         post_text(&worker, CHAT, &with_key(r"x_\ud83d\ude00\\ud800")).status,
         200

@@ -8,7 +8,7 @@ use anthill_kit::cluster::Cluster;
 use anthill_kit::model_server::Response;
 use anthill_kit::postgres::Postgres;
 
-use super::endpoint::{CHAT, chat, job_of};
+use super::endpoint::{CHAT, RESPONSES, chat, job_of};
 use super::*;
 
 /// Runs a test with a single daemon, and with the node of a cluster.
@@ -154,6 +154,40 @@ fn a_conversation_is_stored_once_for_each_tenant_and_collected_with_its_last_cal
         let expected = gc(served, &["--dry-run"]);
         assert!(expected["bodies"].as_u64() > Some(CALLS), "{expected}");
         assert_eq!(gc(served, &[]), expected);
+    });
+}
+
+#[test]
+fn a_chain_of_responses_needs_only_its_latest_call_and_is_stored_once() {
+    const CALLS: u64 = 16;
+    let model = ModelServer::start(|call| call.says("Hello."));
+    on_both_stores(&model, "[serve.keep]\njobs = \"1ms\"", |served| {
+        let client = Worker::of(served, "web");
+        let add_turn = |number: u64, previous: &Value| {
+            let request =
+                json!({ "model": "fake/m", "input": turn(number), "previous_response_id": previous });
+            let reply = client.post_with(RESPONSES, "", &request);
+            assert_eq!(
+                reply.json()["previous_response_id"],
+                *previous,
+                "{}",
+                reply.text()
+            );
+            served.wait_until(job_of(&reply), "succeeded");
+            (job_of(&reply).to_owned(), reply.json()["id"].clone())
+        };
+        let (last, id) = (1..CALLS).fold(add_turn(0, NONE), |(_, id), number| add_turn(number, &id));
+        let stored = gc(served, &["--dry-run"])["bytes"].as_u64();
+        assert!(stored.is_some_and(|bytes| bytes < CALLS * 12_000), "{stored:?}");
+
+        served.place.run(["job", "keep", &last]).ok();
+        gc(served, &[]);
+        assert_whole(served, &add_turn(CALLS, &id).0, CALLS + 1);
+        let sent = model
+            .calls()
+            .last()
+            .map(|call| call.body()["messages"].as_array().map(Vec::len));
+        assert_eq!(json!(sent), 2 * CALLS + 1);
     });
 }
 

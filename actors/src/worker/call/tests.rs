@@ -78,7 +78,14 @@ fn a_call_whose_outcome_is_unknown_is_made_again_after_a_pause() {
     }
     let (_, word) = program.word(&late);
     assert!(
-        matches!(word, Word::Fail(Failure { again: false, .. })),
+        matches!(
+            word,
+            Word::Fail(Failure {
+                again: false,
+                pause: false,
+                ..
+            })
+        ),
         "{word:?}"
     );
     let all: Duration = PAUSES.into_iter().sum();
@@ -99,6 +106,7 @@ fn the_result_of_the_call_is_the_work() {
     let failed = |message: &str| {
         Word::Fail(Failure {
             again: false,
+            pause: false,
             message: message.to_owned(),
         })
     };

@@ -376,7 +376,7 @@ impl Default for WorkerRun {
     fn default() -> Self {
         Self {
             version: None,
-            seconds_max: Program::new(Vec::new()).seconds_max,
+            seconds_max: 3600,
         }
     }
 }

@@ -124,6 +124,19 @@ pub enum Word {
     Finish(Value),
     /// Fails without a result.
     Fail(Failure),
+    /// Continues a run that has outlived its lease, instead of replaying it. The runtime responds with `rejected` if the record lacks
+    /// any of its requests.
+    Resume(AnsweredRequests),
+}
+
+/// The requests of a run that were answered under earlier leases.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct AnsweredRequests {
+    /// The number of a model's replies that it had received when it sent its oldest unanswered model call, or else in all.
+    pub replies: usize,
+    /// Its `step` and `tool` requests that have a `result`, as they were sent.
+    pub requests: Vec<Word>,
 }
 
 /// A request to the task's model.
@@ -163,10 +176,29 @@ pub struct Question {
     /// Fields that are sent to the provider unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub passed: Option<Box<PassedFields>>,
-    /// The request of a client of the model endpoint, in place of all but the output limit and `lessons`.
+    /// The ids of the open steps that make this call, outermost first, each followed by `/`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub within: String,
+    /// The request of a client of the model endpoint, in place of all but the output limit, `lessons` and `within`.
     #[schemars(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub raw: Option<Box<RawRequest>>,
+}
+
+impl Word {
+    /// Returns the text in which it names the open steps that it is made within.
+    pub fn path(&self) -> &str {
+        match self {
+            Self::Ask(question) => &question.within,
+            Self::Tool(Call { key, .. }) | Self::Step(OwnStep { key, .. }) => key,
+            _ => "",
+        }
+    }
+}
+
+/// Whether the path of a request names the step with this id.
+pub fn is_within(path: &str, id: &str) -> bool {
+    path.match_indices('/').any(|(at, _)| path[..at].ends_with(id))
 }
 
 impl Question {
@@ -268,12 +300,13 @@ impl From<RequestedCall> for ToolCall {
 }
 
 /// Work that a program does itself, under the job's policy and in its effect ledger.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OwnStep {
     /// The name under which rules and people know it: 1 to 64 of `A-Za-z0-9_-`.
     pub name: String,
-    /// Tells it from other steps that run at the same time, such as the id of the model's call.
+    /// Tells it from other steps that run at the same time, such as the id of the model's call. Within other steps, it begins with
+    /// their ids, each followed by `/`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// Its arguments.
@@ -285,6 +318,12 @@ pub struct OwnStep {
     /// The reason for it, shown to an approver.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Whether a write may run again with the same `id` when its outcome is unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub idempotent: bool,
+    /// The `id` of a `run` that it got under an earlier lease. The program answers that `run` with its outcome, and does not repeat it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub started: String,
 }
 
 /// The side effects of a program's own step.
@@ -340,6 +379,9 @@ pub struct Failure {
     /// Whether a retry may succeed.
     #[serde(default)]
     pub again: bool,
+    /// Whether the job pauses as `diverged` instead, because the program cannot continue from its record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pause: bool,
     /// Human-readable message.
     pub message: String,
 }
@@ -356,7 +398,7 @@ pub enum Answer {
         id: String,
         /// The arguments to use, which an approver may have edited.
         args: Value,
-        /// Whether nothing but `progress` and `fail` is handled before its `done`.
+        /// Whether only `progress`, `fail` and requests within it are handled before its `done`.
         exclusive: bool,
     },
     /// The result of a tool call.

@@ -49,7 +49,7 @@ pub struct Addition {
     pub whole: Option<Digest>,
 }
 
-/// The request of a plain call, whose large parts are stored in [chains](super::chain).
+/// A request that shares its conversation with other jobs, and whose large parts are stored in [chains](super::chain).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ChainedRequest {
     /// The chain whose one text is its fields, such as its tools.
@@ -58,7 +58,7 @@ pub struct ChainedRequest {
     pub items: Option<Digest>,
     /// The request without these parts.
     pub rest: ModelRequest,
-    /// The digest of the whole request, by which it is replayed.
+    /// The digest of the whole request as its client sent it, by which it is replayed.
     pub whole: Digest,
 }
 
@@ -115,14 +115,14 @@ async fn texts_of(load: &LoadBlob<'_>, mut last: Option<Digest>) -> Result<Vec<S
 }
 
 impl ChainedRequest {
-    /// Splits a call of the model endpoint, and returns it with all its links. Returns `None` if it is too small for any.
-    pub fn of(request: &ModelRequest, tenant: &TenantId) -> serde_json::Result<Option<(Self, Vec<Blob>)>> {
-        let Some(raw) = &request.raw else { return Ok(None) };
+    /// Splits a call of the model endpoint whose `raw` is given apart, and returns it with all its links.
+    pub fn of(
+        request: &ModelRequest,
+        raw: &RawRequest,
+        tenant: &TenantId,
+    ) -> serde_json::Result<(Self, Vec<Blob>)> {
         let (of_fields, fields) = links_of(tenant, std::slice::from_ref(&raw.fields))?;
         let (of_items, items) = links_of(tenant, &raw.items)?;
-        if of_fields.is_empty() && of_items.is_empty() {
-            return Ok(None);
-        }
         let rest = RawRequest {
             api: raw.api,
             fields: fields.concat(),
@@ -140,7 +140,7 @@ impl ChainedRequest {
             },
             whole: Digest::of(&KeptRequest::body(request, None)?),
         };
-        Ok(Some((chained, [of_fields, of_items].concat())))
+        Ok((chained, [of_fields, of_items].concat()))
     }
 
     /// Returns the whole request.

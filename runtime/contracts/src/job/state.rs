@@ -825,7 +825,10 @@ impl JobState {
             } => (*until, obstacle.clone(), provider.clone()),
             _ => (None, None, None),
         };
-        detail.clone_into(&mut self.detail);
+        // A plain call is cancelled where another job would stay paused, and keeps the cause.
+        if status != JobStatus::Cancelled || !self.job_id.is_call() {
+            detail.clone_into(&mut self.detail);
+        }
         self.spent = self.spent.plus(Amount {
             wall_ms,
             ..Amount::ZERO

@@ -1,5 +1,6 @@
 //! The gateway: tasks that workers lease over HTTP, and the calls of the model endpoint.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::fault::UserError;
-use crate::id::{JobId, ModelName, TenantId};
+use crate::id::{JobId, ModelName, TaskId, TenantId};
 use crate::job::bundle::RoleSpec;
 use crate::job::protocol::{Line, Question, Reply, Word};
 use crate::job::shape::Card;
@@ -17,6 +18,9 @@ use crate::trace::TraceParent;
 
 /// The header that makes a model call a step of a leased task.
 pub const TASK_HEADER: &str = "anthill-task";
+
+/// The header that names the open steps within which a task makes a model call.
+pub const WITHIN_HEADER: &str = "anthill-within";
 
 /// The built-in bundle whose jobs are single calls of the model endpoint. Their worker is the request itself.
 pub const CALL_BUNDLE: &str = "anthill-endpoint";
@@ -35,7 +39,7 @@ pub struct RoleDeclaration {
     pub output: Option<String>,
     /// The role's model, instead of the job's.
     pub model: Option<ModelName>,
-    /// Maximum time that a worker may spend on a task, in seconds. Default: 600.
+    /// Maximum time that a worker may spend on a task, in seconds. Default: 3 600.
     pub seconds_max: Option<u32>,
     /// Its capability card, by which nodes with `needs` find it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,12 +81,15 @@ pub struct LeaseRequest {
     pub roles: Vec<String>,
     /// Its version.
     pub version: Option<String>,
-    /// Maximum number of tasks: 1 to 1 000.
+    /// Maximum number of tasks: 1 to 1 000. It may be 0 if the worker holds any, and those are leased beyond it.
     pub slots: usize,
     /// Maximum wait for a task, in seconds: 0 to 25.
     pub wait_seconds: u64,
     /// Time after its last message or heartbeat at which a lease ends, in seconds: 1 to 300.
     pub lease_seconds: u64,
+    /// The tasks whose handlers are alive in this worker: at most 10 000. A worker that sends this field leaves a task with an open call
+    /// to its holder for two seconds.
+    pub holding: Option<BTreeSet<TaskId>>,
 }
 
 impl Default for LeaseRequest {
@@ -93,6 +100,7 @@ impl Default for LeaseRequest {
             slots: 1,
             wait_seconds: 25,
             lease_seconds: 30,
+            holding: None,
         }
     }
 }
@@ -145,10 +153,21 @@ pub struct Heartbeat {
 }
 
 /// The response to a heartbeat.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct LostLeases {
     /// The tokens whose leases have ended.
     pub lost: Vec<String>,
+    /// Those among them whose tasks are expected to continue, so that their handlers may wait for the next lease.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspended: Vec<String>,
+}
+
+impl LostLeases {
+    /// Adds a token.
+    pub fn add(&mut self, token: String, is_suspended: bool) {
+        self.suspended.extend(is_suspended.then(|| token.clone()));
+        self.lost.push(token);
+    }
 }
 
 /// The reply to a model call. The call is made even if this is dropped.

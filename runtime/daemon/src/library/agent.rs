@@ -104,5 +104,9 @@ async fn finish(context: &Context, outcome: Result<Result<Value>, String>) -> Op
         Ok(Err(error)) => outcome::message(&error),
         Err(message) => message,
     };
-    Some(Failure { again, message })
+    Some(Failure {
+        again,
+        pause: false,
+        message,
+    })
 }

@@ -136,7 +136,7 @@ impl Context {
             key,
             args,
             effect,
-            reason: String::new(),
+            ..OwnStep::default()
         });
         let open = OpenCall(self, name);
         let answer = match self.request(&step).await? {

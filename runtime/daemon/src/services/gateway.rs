@@ -2,7 +2,7 @@
 //!
 //! Leases live in the memory of the node that runs their job. A token names that node, so any node can forward a message.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -179,7 +179,13 @@ impl Gateway for Desk {
                 "1 to 64 names of roles",
             )?;
             check_version(request.version.as_deref())?;
-            check("slots", (1..=1000).contains(&request.slots), "1 to 1000")?;
+            let held = request.holding.as_ref().map_or(0, BTreeSet::len);
+            check("holding", held <= 10_000, "at most 10000 tasks")?;
+            check(
+                "slots",
+                (usize::from(held == 0)..=1000).contains(&request.slots),
+                "1 to 1000",
+            )?;
             check("wait_seconds", request.wait_seconds <= 25, "0 to 25")?;
             check(
                 "lease_seconds",
@@ -197,13 +203,15 @@ impl Gateway for Desk {
     fn heartbeat(&self, heartbeat: Heartbeat) -> Answer<'_, LostLeases> {
         Box::pin(async move {
             check("tokens", heartbeat.tokens.len() <= 10_000, "at most 10000")?;
-            let lost = self.service.shared.renew(&self.caller, heartbeat.tokens).await;
-            Ok(LostLeases { lost })
+            Ok(self.service.shared.renew(&self.caller, heartbeat.tokens).await)
         })
     }
 
-    fn ask_in_task(&self, token: String, question: Question, deltas: DeltaSink) -> PendingReply {
+    fn ask_in_task(&self, token: String, mut question: Question, deltas: DeltaSink) -> PendingReply {
         let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
+        if let Some(raw) = &mut question.raw {
+            raw.delivery.own_model = Some(shared.own_model(&caller, raw));
+        }
         Box::pin(async move { shared.ask(&caller, token, question, deltas).await })
     }
 

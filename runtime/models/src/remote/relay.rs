@@ -4,7 +4,7 @@ use anthill_contracts::ports::model::{
     DeltaSink, ModelDelta, ModelRequest, RawReply, RawRequest, Relayed, StopReason,
 };
 use anthill_endpoint::output::{EventWriter, Gatherer, Output, Stage, event};
-use anthill_endpoint::{ToolUse, upstream};
+use anthill_endpoint::{StopSequences, ToolUse, upstream};
 
 use super::failure::Failure;
 use super::protocol::{Answer, Assembly, Parts, Progress};
@@ -23,7 +23,7 @@ pub(super) struct Relay<'a> {
 
 enum Mode<'a> {
     Passing(Passing),
-    Translating(EventWriter<'a>),
+    Translating(EventWriter<'a>, StopSequences),
 }
 
 struct Passing {
@@ -56,7 +56,8 @@ impl<'a> Relay<'a> {
                 is_held: false,
             })
         } else {
-            Mode::Translating(EventWriter::new(raw))
+            let stops = outgoing.client.as_ref().map(|client| client.stops.clone());
+            Mode::Translating(EventWriter::new(raw), stops.unwrap_or_default())
         };
         Self {
             inner,
@@ -116,10 +117,11 @@ impl Assembly for Relay<'_> {
                 }
                 Ok(progress)
             }
-            Mode::Translating(writer) => self.inner.event(sse, &mut |text| {
+            Mode::Translating(writer, stops) => self.inner.event(sse, &mut |text| {
                 on_text(text);
-                if raw.delivery.streams {
-                    deltas(ModelDelta::Relayed(Relayed::Events(writer.text(text))));
+                let text = stops.pass(text);
+                if raw.delivery.streams && !text.is_empty() {
+                    deltas(ModelDelta::Relayed(Relayed::Events(writer.text(&text))));
                 }
             }),
         }
@@ -136,7 +138,7 @@ impl Assembly for Relay<'_> {
     fn has_relayed(&self) -> bool {
         match &self.mode {
             Mode::Passing(passing) => passing.opening.is_none(),
-            Mode::Translating(writer) => !writer.written().is_empty(),
+            Mode::Translating(writer, _) => !writer.written().is_empty(),
         }
     }
 
@@ -159,7 +161,12 @@ impl Assembly for Relay<'_> {
                 }
                 response.to_string()
             }
-            Mode::Translating(writer) => {
+            Mode::Translating(writer, stops) => {
+                if let Some(end) = stops.end_of(&answer.text) {
+                    answer.text.truncate(end);
+                    answer.calls.clear();
+                    answer.stop = StopReason::End;
+                }
                 complete_calls(&mut answer, raw);
                 let response = output_of(&answer, (request, raw), writer.written()).response(raw);
                 if raw.delivery.streams {

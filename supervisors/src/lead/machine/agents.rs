@@ -109,6 +109,7 @@ impl<B: Bugs> Lead<B> {
         Some(WorkerTask {
             effects: self.done_writes(key.task_id),
             writes: self.writes_of_run(key.task_id),
+            open_calls: self.open_calls_of_run(key.task_id),
             ..self.material().worker_task(key, task, spec, node)
         })
     }

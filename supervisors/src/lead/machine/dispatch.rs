@@ -1,7 +1,8 @@
 //! Deciding the tool calls of agents: policy, approvals, draft mode, and writes that were made before.
 //!
 //! Invariants: a write is ordered only after a decision on its exact arguments, and only once `EffectPrepared` is durable; an
-//! approval counts only for the tool version and rule that it was given under; a task with an unsettled write starts no other.
+//! approval counts only for the tool version and rule that it was given under; a task with an unsettled write starts no other,
+//! except within that write.
 
 use std::sync::Arc;
 
@@ -47,9 +48,14 @@ impl Pending<'_> {
     }
 
     pub(super) fn effect(&self) -> EffectClass {
-        match self.intent.own_step {
-            Some(StepEffect::Write | StepEffect::Ask) => EffectClass::Irreversible,
-            _ => self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect),
+        match self
+            .intent
+            .own_step
+            .filter(|step| step.effect != StepEffect::Read)
+        {
+            Some(step) if step.is_idempotent => EffectClass::IdempotentWrite,
+            Some(_) => EffectClass::Irreversible,
+            None => self.tool.as_ref().map_or(EffectClass::Read, |tool| tool.effect),
         }
     }
 }
@@ -70,7 +76,7 @@ impl<B: Bugs> Lead<B> {
         }
         let tool = self.roles.own_tools().tools.get(&intent.call.tool).cloned();
         let call = Pending { from, intent, tool };
-        if call.effect().writes() && !self.may_write(&call) {
+        if self.awaits_outcome(cx, &call) || call.effect().writes() && !self.may_write(&call) {
             return;
         }
         if self.is_backing_off(cx, &call) {
@@ -125,7 +131,7 @@ impl<B: Bugs> Lead<B> {
                 AfterStop::Hold(Box::new(Obstacle::Other(why)))
             })
         };
-        self.doubt_unsettled(from.task_id, Some(call.intent.call_id));
+        self.doubt_unsettled(from.task_id, Some(call.intent));
         let is_free = self.state == LeadState::Working && !self.record.job.calls.blocks(from.task_id);
         if is_free && after.is_none() {
             return true;
@@ -275,7 +281,11 @@ impl<B: Bugs> Lead<B> {
             is_undo: self.undone_by(task_id).is_some(),
             is_routine: call.intent.own_step.is_some(),
         });
-        if call.intent.own_step == Some(StepEffect::Ask) && ruling.decision == Decision::Allow {
+        let asks = call
+            .intent
+            .own_step
+            .is_some_and(|step| step.effect == StepEffect::Ask);
+        if asks && ruling.decision == Decision::Allow {
             return PolicyRuling::without_rule(Decision::Ask, "its program asks for approval");
         }
         if ruling.decision == Decision::Allow && self.insists(call) {

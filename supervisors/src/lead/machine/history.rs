@@ -1,5 +1,6 @@
 //! What a task has done and read so far, as far as its next writes depend on it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anthill_actors::agent::AgentKey;
@@ -8,7 +9,7 @@ use anthill_actors::program_loop::Writes;
 use anthill_actors::step_loop::POST_ARTIFACT;
 use anthill_actors::worker::DoneWrite;
 use anthill_bundle::roles::ReadyRole;
-use anthill_contracts::id::TaskId;
+use anthill_contracts::id::{TaskId, ToolCallId};
 use anthill_contracts::job::bundle::{Run, role_of_tool};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::plan::{NodeKind, Plan, PlanNode};
@@ -155,6 +156,13 @@ impl<B: Bugs> Lead<B> {
             .collect()
     }
 
+    /// Returns the calls of a task's current run that have no step yet.
+    pub(super) fn open_calls_of_run(&self, task_id: TaskId) -> BTreeSet<ToolCallId> {
+        let calls = self.record.job.calls.of_task(task_id);
+        let open = calls.filter(|entry| self.is_of_run(entry) && !self.has_step(entry));
+        open.map(|entry| entry.call_id).collect()
+    }
+
     /// Returns an approved write of a task's current run that the task has not asked for again, under any id.
     pub(super) fn unsent_approved_write(&self, task_id: TaskId) -> Option<&LedgerEntry> {
         let calls: Vec<_> = self.record.job.calls.of_task(task_id).collect();
@@ -171,6 +179,11 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
+        // The open call may be one within this write.
+        let own = self.record.job.calls.get(intent.call_id);
+        if own.is_some_and(|entry| entry.sent_at.is_some() && self.is_of_run(entry)) {
+            return false;
+        }
         self.record.job.calls.of_task(task_id).any(|entry| {
             let is_open = (entry.is_in_effect() || is_approved_write(entry)) && self.is_orphan(entry, intent);
             is_open && !self.is_replayed(task_id, entry, intent) && !equal_to(intent)(entry)

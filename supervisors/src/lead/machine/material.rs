@@ -153,6 +153,7 @@ impl<'a> Material<'a> {
             spec: Arc::clone(spec),
             node: told,
             task_id: key.task_id,
+            open_calls: BTreeSet::new(),
             level: task.level,
             item: task.item.clone(),
             inputs,

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_actors::agent::{AgentCommand, AgentKey};
-use anthill_actors::dispatch::CallOrder;
+use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::{CallState, NOTE_CHARS_MAX};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::is_within;
+use anthill_contracts::job::state::LedgerEntry;
 use anthill_contracts::ports::tool::{EffectClass, OwnTool, WriteOutcome, WriteStep};
 use serde_json::Value;
 
@@ -165,6 +167,22 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
+    /// Whether a call is an unsettled write that its program has started and is still alive to report. If so, its agent has been
+    /// ordered to wait for that outcome. Nothing is sent, so nothing has to be decided.
+    pub(super) fn awaits_outcome(&mut self, cx: Cx, call: &Pending<'_>) -> bool {
+        let key = call.intent.call_id;
+        let is_started = call.intent.own_step.is_some_and(|step| step.is_started);
+        let entry = self.record.job.calls.get(key);
+        let Some(entry) = entry.filter(|entry| is_started && entry.state == CallState::Prepared) else {
+            return false;
+        };
+        let edit = entry.edit.clone();
+        let step = WriteStep::Send;
+        self.sending(call).in_flight = Some((step, cx.run_ms));
+        self.order(call.from, CallOrder::Write { step, key, edit });
+        true
+    }
+
     /// Continues with a write that may have taken effect.
     pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
         let (from, call_id, tool) = (call.from, call.intent.call_id, call.tool.as_deref());
@@ -178,12 +196,10 @@ impl<B: Bugs> Lead<B> {
             // Its agent, or an earlier lead, died without reporting the outcome.
             sending.lose(cx, tool);
         }
-        let detail = match tool.map(|tool| tool.effect) {
-            Some(EffectClass::IdempotentWrite) if is_key_current => return self.decide(cx, call),
-            Some(EffectClass::IdempotentWrite) => {
-                "its outcome is unknown, and its key is too old to send it again"
-            }
-            Some(EffectClass::ProbeableWrite) => {
+        let detail = match call.effect() {
+            EffectClass::IdempotentWrite if is_key_current => return self.decide(cx, call),
+            EffectClass::IdempotentWrite => "its outcome is unknown, and its key is too old to send it again",
+            EffectClass::ProbeableWrite => {
                 let (step, key) = (WriteStep::Probe, call_id);
                 sending.in_flight = Some((step, cx.run_ms));
                 return self.order(from, CallOrder::Write { step, key, edit });
@@ -206,7 +222,13 @@ impl<B: Bugs> Lead<B> {
                 .checked_sub(age_ms)?
                 .checked_sub(u64::from(tool.seconds_max()) * 1000)
         };
-        left_ms().is_some_and(|left_ms| left_ms > 0)
+        // The key of a program's own step has no lifetime.
+        let is_own_step = |entry: &LedgerEntry| {
+            entry.effect == EffectClass::IdempotentWrite
+                && !self.roles.own_tools().tools.contains_key(&entry.tool)
+        };
+        self.record.job.calls.get(call_id).is_some_and(is_own_step)
+            || left_ms().is_some_and(|left_ms| left_ms > 0)
     }
 
     pub(super) fn on_called(&mut self, cx: Cx, from: AgentKey, outcome: WriteOutcome) {
@@ -305,11 +327,15 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Puts a task's unsettled writes in doubt, except one: its agent will not come back to them.
-    pub(super) fn doubt_unsettled(&mut self, task_id: TaskId, except: Option<ToolCallId>) {
+    /// Puts a task's unsettled writes in doubt, except one call and those that it is made within: its agent will not come back to them.
+    pub(super) fn doubt_unsettled(&mut self, task_id: TaskId, except: Option<&CallIntent>) {
+        let is_current = |call_id: ToolCallId| {
+            except.is_some_and(|intent| {
+                intent.call_id == call_id || is_within(&intent.call.call, &call_id.to_string())
+            })
+        };
         let entries = self.record.job.calls.of_task(task_id);
-        let open =
-            entries.filter(|entry| entry.state == CallState::Prepared && Some(entry.call_id) != except);
+        let open = entries.filter(|entry| entry.state == CallState::Prepared && !is_current(entry.call_id));
         for call_id in open.map(|entry| entry.call_id).collect::<Vec<_>>() {
             let detail = "its outcome is unknown, and its program did not ask for it again after a restart";
             self.settle(call_id, CallState::InDoubt, detail);

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ModelApi, ProviderState};
 use crate::digest::Digest;
+use crate::id::ModelName;
 
 /// A client's request, without its model and its output limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +53,9 @@ pub struct Delivery {
     pub model: String,
     /// The time of the request, in seconds since the Unix epoch.
     pub created: u64,
+    /// In a worker's call, the model that `model` stands for, or why the task cannot use it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_model: Option<Result<ModelName, String>>,
 }
 
 /// Facts about a request that its agent establishes before it is reserved.

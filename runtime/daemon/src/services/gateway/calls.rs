@@ -15,7 +15,7 @@ use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::colony::Submission;
 use anthill_contracts::ports::gateway::{LeaseRequest, PlainCall, TaskMessage};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::model::{DeltaSink, ModelReply, StopReason};
+use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, RawRequest, StopReason};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
 use futures::StreamExt as _;
@@ -31,6 +31,9 @@ const START_SECONDS_MAX: u64 = 60;
 
 /// The time after which a job that has not started is watched, in case it has stopped.
 const WATCH_AFTER: Duration = Duration::from_millis(20);
+
+/// The longest wait for the pause of a call that a budget has refused.
+const PAUSE_WAIT: Duration = Duration::from_secs(5);
 
 /// The length of the lease, in seconds. No heartbeats are sent, and the provider's timeout ends a call sooner.
 const LEASE_SECONDS: u64 = 24 * 60 * 60;
@@ -60,7 +63,7 @@ impl Shared {
                 .key
                 .as_ref()
                 .map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
-            model: self.model_named(caller, &call.model)?,
+            model: self.model_named(caller, &call.model, None)?,
             trace: call.trace,
             ..CALL_SPEC.clone()
         };
@@ -96,8 +99,31 @@ impl Shared {
         models
     }
 
-    /// Returns the model that a client means. Clients of `OpenAI` name no provider.
-    fn model_named(&self, caller: &Caller, name: &str) -> Result<ModelName, UserError> {
+    /// Returns the model that a task's request names, or why the task cannot use it.
+    pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
+        let vendor = match request.api {
+            ModelApi::Messages | ModelApi::TokenCount => "anthropic",
+            _ => "openai",
+        };
+        let model = self.model_named(caller, &request.delivery.model, Some(vendor));
+        let model = model.map_err(|error| error.message)?;
+        let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
+        if !tenant.allows(&model) {
+            let listed = tenant.models.join(", ");
+            return Err(format!(
+                "the tenant may not use the model `{model}`: give the agent or the job one of {listed}"
+            ));
+        }
+        Ok(model)
+    }
+
+    /// Returns the model that a client means. Clients of `OpenAI` name no provider. Of several that fit, `preferred` is taken.
+    fn model_named(
+        &self,
+        caller: &Caller,
+        name: &str,
+        preferred: Option<&str>,
+    ) -> Result<ModelName, UserError> {
         let models = &self.parts.models;
         let is_full = |model: &ModelName| models.provider_names().contains(model.provider());
         if let Some(model) = name
@@ -137,6 +163,9 @@ impl Shared {
                     .price
                     .is_some_and(|price| price != PriceConfig::default())
             });
+        }
+        if let Some(model) = preferred.and_then(at).filter(|model| candidates.contains(model)) {
+            return Ok(model);
         }
         <[_; 1]>::try_from(candidates).map(|[model]| model).map_err(|_| {
             let choices = match tenant.models.as_slice() {
@@ -179,6 +208,7 @@ impl Shared {
             Ok((Some(token), refusal)) => {
                 let message = Some(Word::Fail(Failure {
                     again: false,
+                    pause: false,
                     message: refusal.text.clone(),
                 }));
                 if self
@@ -193,6 +223,10 @@ impl Shared {
                 drop(replied.send(Ok(refusal)));
             }
             Err(error) => {
+                if error.code == &codes::BUDGET_SPENT {
+                    // The job's pause records which budget it was.
+                    drop(tokio::time::timeout(PAUSE_WAIT, self.stop_of(caller, job_id)).await);
+                }
                 self.cancel_call(caller, job_id).await;
                 drop(replied.send(Err(error)));
             }

@@ -22,6 +22,9 @@ const ANSWER_WAIT: Duration = Duration::from_secs(20);
 /// The number of sweeps for which an ended lease still answers retries and says why it ended.
 const SWEEPS_KEPT: u8 = 3;
 
+/// The same for a suspended task. Its worker may learn of that only from its next heartbeat.
+const SWEEPS_KEPT_SUSPENDED: u8 = 60;
+
 /// The leases by their tokens.
 pub(super) struct Leases {
     node_id: NodeId,
@@ -133,6 +136,12 @@ impl Leases {
         })
     }
 
+    /// Whether the task of an ended lease is expected to continue, as it is when its node has stopped.
+    pub(super) fn is_suspended(&self, caller: &Caller, token: &str) -> bool {
+        let is_suspended = self.with(caller, token, |lease| Ok(lease.inbox.is_suspended()));
+        is_suspended.unwrap_or_else(|_| node_of(token).is_some_and(|node| node != self.node_id))
+    }
+
     /// Handles a message once, and waits a while for its answer.
     pub(super) async fn send(
         &self,
@@ -165,7 +174,12 @@ impl Leases {
     pub(super) fn sweep(&self) {
         self.lock().retain(|_, lease| {
             lease.sweeps_since_end += u8::from(lease.inbox.is_closed());
-            lease.sweeps_since_end <= SWEEPS_KEPT
+            let kept = if lease.inbox.is_suspended() {
+                SWEEPS_KEPT_SUSPENDED
+            } else {
+                SWEEPS_KEPT
+            };
+            lease.sweeps_since_end <= kept
         });
     }
 

@@ -7,14 +7,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::workers::{Demand, Poll};
+use anthill_actors::gate::workers::Demand;
 use anthill_actors::inbox::{Inbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::NodeId;
 use anthill_contracts::id::is_name;
 use anthill_contracts::job::protocol::{Question, Reply};
-use anthill_contracts::ports::gateway::{LeaseRequest, Leased, LeasedTask, MessageResponse, TaskMessage};
+use anthill_contracts::ports::gateway::{
+    LeaseRequest, Leased, LeasedTask, LostLeases, MessageResponse, TaskMessage,
+};
 use anthill_contracts::ports::identity::Caller;
 use anthill_contracts::ports::inspection::WorkerGroup;
 use anthill_contracts::ports::model::DeltaSink;
@@ -59,13 +61,10 @@ impl Shared {
     /// Waits for tasks of this node or of another.
     pub(super) async fn lease(&self, caller: &Caller, request: &LeaseRequest) -> Result<Leased, UserError> {
         let tenant = caller.acting_tenant();
-        let poll = self
-            .parts
-            .queues
-            .poll(&tenant, &request.roles, request.version.clone());
+        let poll = self.parts.queues.poll(&tenant, request);
         let mut deadline = pin!(sleep(Duration::from_secs(request.wait_seconds)));
         while !self.stopping.initialized() {
-            let mut taken = take(&poll, request);
+            let mut taken = Undelivered(poll.take());
             if !taken.0.is_empty() {
                 // The remaining tasks go to other polls meanwhile.
                 drop(poll);
@@ -104,9 +103,7 @@ impl Shared {
     async fn lease_elsewhere(&self, caller: &Caller, request: &LeaseRequest) -> Option<Leased> {
         let tenant = caller.acting_tenant();
         let fits = |demand: &Demand| {
-            demand.tenant == tenant
-                && request.roles.contains(&demand.role)
-                && demand.accepts(request.version.as_deref())
+            demand.tenant == tenant && request.roles.contains(&demand.role) && demand.is_met_by(request)
         };
         loop {
             let now = self.parts.clock.mono();
@@ -176,32 +173,44 @@ impl Shared {
     }
 
     /// Extends leases, and returns the tokens of those that have ended. A node that does not respond may still have its own.
-    pub(super) async fn renew(&self, caller: &Caller, tokens: Vec<String>) -> Vec<String> {
-        let (mut lost, mut elsewhere) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    pub(super) async fn renew(&self, caller: &Caller, tokens: Vec<String>) -> LostLeases {
+        let mut ended = LostLeases::default();
+        let mut elsewhere = BTreeMap::<_, Vec<_>>::new();
         for token in tokens {
             match self.holder(&token) {
                 Some(node) => elsewhere.entry(node).or_default().push(token),
-                None if self.leases.renew(caller, &token).is_err() => lost.push(token),
+                None if self.leases.renew(caller, &token).is_err() => {
+                    let is_suspended =
+                        self.stopping.initialized() || self.leases.is_suspended(caller, &token);
+                    ended.add(token, is_suspended);
+                }
                 None => {}
             }
         }
         // Tokens can name any number of nodes that do not exist.
         let (cards, mut asked) = (self.parts.cluster.cards(), Vec::new());
         for (count, (node, tokens)) in elsewhere.into_iter().enumerate() {
-            if count > cards.len() && !cards.contains_key(&node) {
-                lost.extend(tokens);
-                continue;
-            }
+            let is_unknown = count > cards.len() && !cards.contains_key(&node);
             asked.push(async move {
-                match timeout(PEER_WAIT, self.forward((node, HEARTBEAT), caller, &tokens)).await {
-                    Ok(Ok(lost)) => lost,
-                    Ok(Err(error)) if error.code == &codes::LEASE_ENDED => tokens,
-                    _ => Vec::new(),
+                let asking = timeout(PEER_WAIT, self.forward((node, HEARTBEAT), caller, &tokens));
+                if !is_unknown {
+                    match asking.await {
+                        Ok(Ok(ended)) => return ended,
+                        Ok(Err(error)) if error.code == &codes::LEASE_ENDED => {}
+                        _ => return LostLeases::default(),
+                    }
+                }
+                LostLeases {
+                    lost: tokens.clone(),
+                    suspended: tokens.clone(),
                 }
             });
         }
-        lost.extend(join_all(asked).await.into_iter().flatten());
-        lost
+        for more in join_all(asked).await {
+            ended.lost.extend(more.lost);
+            ended.suspended.extend(more.suspended);
+        }
+        ended
     }
 
     /// Handles what other nodes forward.
@@ -223,13 +232,7 @@ impl Shared {
             LEASE,
             |shared, (caller, request): (Caller, LeaseRequest)| async move {
                 let tenant = caller.acting_tenant();
-                let mut taken = take(
-                    &shared
-                        .parts
-                        .queues
-                        .poll(&tenant, &request.roles, request.version.clone()),
-                    &request,
-                );
+                let mut taken = Undelivered(shared.parts.queues.poll(&tenant, &request).take());
                 Ok(shared.deliver(&caller, &mut taken).await)
             },
         );
@@ -321,15 +324,6 @@ impl Shared {
             (told, told_at) = (demands, now);
         }
     }
-}
-
-fn take(poll: &Poll<'_>, request: &LeaseRequest) -> Undelivered {
-    let lease_time = Duration::from_secs(request.lease_seconds);
-    Undelivered(
-        std::iter::from_fn(|| poll.take(lease_time))
-            .take(request.slots)
-            .collect(),
-    )
 }
 
 /// Adds up the groups of each tenant and role.

@@ -3,6 +3,7 @@
 from ._async_client import AsyncClient
 from ._client import Client, Event
 from ._errors import AnthillError, JobError, LeaseLost, NoEffect, PermanentError, StepFailed
+from ._run import step_id
 from ._steps import Effect
 from ._task import AsyncTask, Reply, Task
 from ._worker import Card, Worker
@@ -23,4 +24,5 @@ __all__ = [
     "StepFailed",
     "Task",
     "Worker",
+    "step_id",
 ]

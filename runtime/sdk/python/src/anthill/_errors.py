@@ -7,6 +7,8 @@ class AnthillError(Exception):
     """A request failed. `status` is the HTTP status, or None if there was no response."""
 
     retry_after = 0.0
+    #: The body of the response.
+    body = b""
 
     def __init__(self, code: str, detail: str, remedy: str = "", status: int | None = None) -> None:
         super().__init__(code, detail, remedy, status)

@@ -225,6 +225,7 @@ def _problem(response: Response) -> AnthillError:
     except (ValueError, KeyError, AttributeError, TypeError):
         fields = "AH0706", f"unexpected response with status {response.status}", "check ANTHILL_SERVER"
     error = AnthillError(*fields, response.status)
+    error.body = body
     if (seconds := response.headers.get("retry-after", "")).isdecimal():
         error.retry_after = min(float(seconds), 60)
     return error

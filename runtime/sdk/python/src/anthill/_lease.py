@@ -1,42 +1,34 @@
-"""The messages of one leased task."""
+"""The messages of a task under one lease."""
 
 import asyncio
 import contextlib
 import itertools
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Mapping
 from concurrent.futures import Future, wait
-from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Any
 
-from ._errors import AnthillError, LeaseLost, PermanentError
+from ._errors import AnthillError, LeaseLost
 from ._http import Transport, delay, is_transient
 from ._threads import in_thread, spawn
-from ._wire import decode, encode, to_json
+from ._wire import decode, encode
 
-# The daemon takes 64. The rest is for the messages that end an exclusive step, which the others wait for.
+# The daemon takes 64. The rest is for the messages within an exclusive step, which the others wait for.
 _IN_FLIGHT_MAX = 48
 _MESSAGES = "/worker/messages"
+_CHECK_SECONDS_MAX = 10
 
 Message = dict[str, Any]
-
-
-@dataclass(frozen=True)
-class OpenStep:
-    name: str
-    id: str
-    is_exclusive: bool
-
-
-open_step: ContextVar[OpenStep | None] = ContextVar("anthill_open_step", default=None)
 
 
 class Lease:
     """Sends a task's messages until the lease ends. Thread-safe."""
 
     def __init__(self, transport: Transport, token: str) -> None:
-        self._transport, self._token = transport, token
+        self.transport = transport
+        self.token = token
+        #: Whether it has ended, and its task is expected to continue under another lease.
+        self.is_suspended = False
         self._envelope = b'{"token":%b,"n":' % encode(token)
         self._numbers = itertools.count(1)
         self._lock = threading.Lock()
@@ -49,8 +41,10 @@ class Lease:
     def has_ended(self) -> bool:
         return self._ended.is_set()
 
-    def end(self) -> None:
+    def end(self, *, is_suspended: bool = False) -> None:
         with self._lock:
+            if not self.has_ended:
+                self.is_suspended = is_suspended
             self._ended.set()
             callbacks, self._on_end = self._on_end, []
         for callback in callbacks:
@@ -69,28 +63,27 @@ class Lease:
 
     def send(self, message: Message, *, is_held: bool = True) -> Any:
         """Sends a message and returns its answer. It `is_held` if the daemon delays it while a step is exclusive."""
+        if self._reports and ("finish" in message or "fail" in message):
+            wait(self._reports)
         return self._deliver(self._admit(message, is_held, blocking=True), is_held)
 
     async def asend(
         self, message: Message, *, is_held: bool = True, if_cancelled: Callable[[Any], object] = lambda _: None
     ) -> Any:
         """Like `send`. After a cancellation the message is still delivered, and `if_cancelled` gets its answer."""
+        if self._reports and "finish" in message:
+            await in_thread(lambda: wait(self._reports))
         body, delivery = self._admit(message, is_held, blocking=False), None
 
         def deliver() -> Any:
             return self._deliver(body, is_held) if body else self.send(message)
 
         try:
-            response = body and not self.has_ended and await self._transport.try_post(_MESSAGES, body)
+            response = body and not self.has_ended and await self.transport.try_post(_MESSAGES, body)
             if not response or response["pending"]:
                 return await asyncio.wrap_future(delivery := spawn(deliver))
         except asyncio.CancelledError:
             self.report(lambda: if_cancelled(delivery.result() if delivery else deliver()))
-            raise
-        except LeaseLost as error:
-            if asyncio.get_running_loop() is self._transport.loop:
-                # The handler is being cancelled. Its other asyncio tasks would log any other exception as a fault.
-                raise asyncio.CancelledError from error
             raise
         if is_held:
             self._room.release()
@@ -100,90 +93,88 @@ class Lease:
         """Calls `send` in the background. The task's last message waits for it."""
         self._reports.append(spawn(send))
 
-    def call_model(self, path: str, body: bytes) -> bytes:
-        """Calls the model endpoint. The call has no number, so it is repeated only if it was turned away."""
-        _refuse_nesting()
-        headers = {"anthill-task": self._token}
-        try:
-            with self._room:
-                return self._post(path, body, headers, None, lambda error: error.status in (429, 503))
-        except AnthillError as error:
-            if not is_transient(error):
-                raise
-            self.fail(f"the response to a model call was lost: {error.detail}", again=True)
-            raise LeaseLost from error
+    def call_model(
+        self, path: str, body: bytes, headers: Mapping[str, str], *, is_held: bool
+    ) -> Generator[bytes, None, None]:
+        """Yields the endpoint's response as it arrives. The call has no number, so only a rejected one is repeated."""
+        headers = {**headers, "anthill-task": self.token}
+        with self._room if is_held else contextlib.nullcontext():
+            for failures in itertools.count(1):
+                self._check_alive()
+                try:
+                    with self.transport.open("POST", path, body, headers, None) as response:
+                        for part in response.parts():
+                            # A stream that has begun reports the end of the lease in an event.
+                            if b'"code":"AH072' in part:
+                                self._ask_daemon()
+                                self._check_alive()
+                            yield part
+                    return
+                except AnthillError as error:
+                    self._raise_if_ended(error)
+                    if error.status in (429, 503):
+                        self._ended.wait(delay(failures, error))
+                        continue
+                    if not is_transient(error):
+                        raise
+                    while not self.has_ended and not self._ask_daemon():
+                        self._ended.wait(1)
+                    self.fail(f"the response to a model call was lost: {error.detail}", again=True)
+                    raise LeaseLost from error
 
-    def finish(self, work: Any) -> None:
-        if self._reports:
-            wait(self._reports)
-        _check_accepted(self.send({"finish": work}))
-
-    async def afinish(self, work: Any) -> None:
-        if self._reports:
-            await in_thread(lambda: wait(self._reports))
-        _check_accepted(await self.asend({"finish": work}))
-
-    def fail(self, message: str, *, again: bool) -> None:
-        wait(self._reports)
+    def fail(self, message: str, **how: bool) -> None:
         try:
             with contextlib.suppress(LeaseLost):
-                self.send({"fail": {"message": message, "again": again}}, is_held=False)
+                self.send({"fail": {"message": message, **how}}, is_held=False)
         finally:
             self.end()
 
     def _admit(self, message: Message, is_held: bool, *, blocking: bool) -> bytes:
         """Takes room and a number for a message, and returns its request. That is empty if there is no room."""
         encoded = encode(message)
-        if is_held:
-            _refuse_nesting()
-            if not self._room.acquire(blocking):
-                return b""
+        if is_held and not self._room.acquire(blocking):
+            return b""
         with self._lock:
             return b'%b%d,"message":%b}' % (self._envelope, next(self._numbers), encoded)
 
     def _deliver(self, body: bytes, is_held: bool) -> Any:
         """Repeats an admitted request until it is answered, and frees its room."""
+        failures = 0
         try:
             while True:
-                response = decode(self._post(_MESSAGES, body, {}, 60, is_transient))
-                if not response["pending"]:
-                    return response.get("answer")
+                self._check_alive()
+                try:
+                    with self.transport.open("POST", _MESSAGES, body, {}, 60) as response:
+                        answer = decode(response.read())
+                except AnthillError as error:
+                    self._raise_if_ended(error)
+                    if not is_transient(error):
+                        raise
+                    failures += 1
+                    self._ended.wait(delay(failures, error))
+                    continue
+                if not answer["pending"]:
+                    return answer.get("answer")
         finally:
             if is_held:
                 self._room.release()
 
-    def _post(
-        self,
-        path: str,
-        body: bytes,
-        headers: dict[str, str],
-        timeout: float | None,
-        may_retry: Callable[[AnthillError], bool],
-    ) -> bytes:
-        failures = 0
-        while not self.has_ended:
-            try:
-                with self._transport.open("POST", path, body, headers, timeout) as response:
-                    return response.read()
-            except AnthillError as error:
-                if error.status in (402, 409):
-                    self.end()
-                    raise LeaseLost(error.detail) from None
-                if not may_retry(error):
-                    raise
-                failures += 1
-                self._ended.wait(delay(failures, error))
-        raise LeaseLost("the task's lease has ended")
+    def _check_alive(self) -> None:
+        if self.has_ended:
+            raise LeaseLost("the task's lease has ended")
 
+    def _raise_if_ended(self, error: AnthillError) -> None:
+        if error.status in (402, 409):
+            # A daemon that does not respond has stopped, and its tasks continue later.
+            self.end(is_suspended=not self._ask_daemon())
+            raise LeaseLost(error.detail) from None
 
-def _check_accepted(answer: Any) -> None:
-    if answer:
-        raise PermanentError(f"the result was rejected: {to_json(answer['rejected'])}")
-
-
-def _refuse_nesting() -> None:
-    if (step := open_step.get()) and step.is_exclusive:
-        raise PermanentError(
-            f"a step, tool or model call inside the step `{step.name}` would wait for ever, because that step is a "
-            "write or is covered by a policy rule; make the call before or after the step"
-        )
+    def _ask_daemon(self) -> bool:
+        """Ends the lease if the daemon has, and returns whether the daemon responded."""
+        try:
+            ended = self.transport.post("/worker/heartbeat", {"tokens": [self.token]}, _CHECK_SECONDS_MAX)
+        except AnthillError:
+            return False
+        if ended["lost"]:
+            self.end(is_suspended=bool(ended.get("suspended")))
+        return True

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from ._errors import AnthillError, PermanentError
-from ._lease import Lease
+from ._run import Run, Scope, scope
 from ._steps import describe, log
 from ._task import AsyncTask, Task
-from ._threads import in_thread, start
+from ._threads import start
 
 
 class Role:
@@ -24,33 +24,34 @@ class Role:
         output = "text" if signature.return_annotation in (str, "str") else "json"
         self.declaration = {"name": name, "output": output, **declaration}
 
-    def start(self, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
-        """Starts the handler, on `loop` if it is async. `begin` is the task's description, if the lease had it."""
+    def start(self, run: Run, loop: asyncio.AbstractEventLoop) -> None:
+        """Starts the handler, on `loop` if it is async."""
         if self._is_async:
-            loop.call_soon_threadsafe(loop.create_task, self._arun(lease, begin))
+            loop.call_soon_threadsafe(loop.create_task, self._arun(run))
         else:
-            start(lambda: self._run(lease, begin))
+            start(lambda: self._run(run))
 
-    def _run(self, lease: Lease, begin: Any) -> None:
+    def _run(self, run: Run) -> None:
+        scope.set(Scope(run))
         try:
-            lease.finish(self._checked(self._call(Task(lease, begin or lease.begin()))))
+            run.finish(self._checked(self._call(Task(run))))
         except BaseException as error:
-            self._fail(lease, error)
+            self._fail(run, error)
         finally:
-            lease.end()
+            run.end()
 
-    async def _arun(self, lease: Lease, begin: Any) -> None:
+    async def _arun(self, run: Run) -> None:
+        scope.set(Scope(run))
         running = asyncio.current_task()
-        lease.on_end(lambda: running and running.get_loop().call_soon_threadsafe(running.cancel))
+        run.on_end(lambda: running and running.get_loop().call_soon_threadsafe(running.cancel))
         try:
-            task = AsyncTask(lease, begin or await in_thread(lease.begin))
-            await lease.afinish(self._checked(await self._call(task)))
+            await run.afinish(self._checked(await self._call(AsyncTask(run))))
         except BaseException as error:
             running = None
-            start(functools.partial(self._fail, lease, error))
+            start(functools.partial(self._fail, run, error))
         else:
             running = None
-            lease.end()
+            run.end()
 
     def _call(self, task: Task | AsyncTask) -> Any:
         if not self._takes_value:
@@ -62,14 +63,14 @@ class Role:
             raise PermanentError(f"invalid result of role `{self._name}`: expected str, got {type(work).__name__}")
         return work
 
-    def _fail(self, lease: Lease, error: BaseException) -> None:
-        if lease.has_ended:
+    def _fail(self, run: Run, error: BaseException) -> None:
+        if run.has_ended:
             log.info("a task of role `%s` lost its lease: %s", self._name, error)
             return
         log.warning("a task of role `%s` failed", self._name, exc_info=error)
         permanent = _permanent(error)
         try:
-            lease.fail(describe(permanent or error), again=permanent is None)
+            run.fail(describe(permanent or error), again=permanent is None)
         except AnthillError as problem:
             log.warning("cannot report the failure: %s", problem)
 

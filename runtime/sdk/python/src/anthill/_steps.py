@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import LeaseLost, NoEffect, StepFailed
-from ._lease import Lease, Message, OpenStep, open_step
+from ._lease import Message
+from ._run import OpenStep, Run, Scope, open_steps, path, scope
 from ._wire import to_json
 
-Effect = Literal["read", "write", "ask"]
+Effect = Literal["read", "idempotent", "write", "ask"]
 Args = dict[str, Any]
 
 log = logging.getLogger("anthill")
@@ -49,7 +50,7 @@ class Outcome:
 
 @dataclass(frozen=True)
 class Step:
-    lease: Lease
+    owner: Run
     name: str
     args: Mapping[str, Any]
     effect: Effect
@@ -57,49 +58,48 @@ class Step:
     reason: str | None = None
 
     def run(self, function: Callable[[Args], Any]) -> Outcome:
-        answer = self.lease.send(self._intent())
-        if not (run := answer.get("run")):
-            return Outcome.of(answer)
-        try:
-            with self._opened(run):
-                text = to_json(function(run["args"]))
-            # If the daemon rejects the value as too large, the step must not stay open.
-            return Outcome.of(self._done(run, ok=True, text=text))
-        except Exception as error:
-            return Outcome.of(self._done(run, **self._failure(error)), error)
+        answer, cause = self.owner.send(self._intent()), None
+        while step := answer.get("run"):
+            try:
+                with self._opened(step):
+                    text = to_json(function(step.args))
+                # If the daemon rejects the value as too large, the step must not stay open.
+                answer, cause = self.owner.send({"done": {"ok": True, "text": text}}, step), None
+            except Exception as error:
+                answer, cause = self.owner.send({"done": self._failure(error)}, step), error
+            answer = answer or self.owner.send(self._intent())
+        return Outcome.of(answer, cause)
 
     async def arun(self, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
-        answer = await self.lease.asend(self._intent(), if_cancelled=self._withdraw)
-        if not (run := answer.get("run")):
-            return Outcome.of(answer)
-        try:
+        answer, cause = await self.owner.asend(self._intent()), None
+        while step := answer.get("run"):
             try:
-                with self._opened(run):
-                    text = to_json(await function(run["args"]))
-            except asyncio.CancelledError:
-                self.lease.report(lambda: self._done(run, ok=False, unknown=True, text="the step was cancelled"))
-                raise
-            return Outcome.of(await self._adone(run, ok=True, text=text))
-        except Exception as error:
-            return Outcome.of(await self._adone(run, **self._failure(error)), error)
+                try:
+                    with self._opened(step):
+                        text = to_json(await function(step.args))
+                except asyncio.CancelledError:
+                    self.owner.cancel(step)
+                    raise
+                answer, cause = await self.owner.asend({"done": {"ok": True, "text": text}}, step), None
+            except Exception as error:
+                answer, cause = await self.owner.asend({"done": self._failure(error)}, step), error
+            answer = answer or await self.owner.asend(self._intent())
+        return Outcome.of(answer, cause)
 
     def _intent(self) -> Message:
-        step = present(name=self.name, args=dict(self.args), effect=self.effect, key=self.key, reason=self.reason)
-        return {"step": step}
+        effect = {"effect": "write", "idempotent": True} if self.effect == "idempotent" else {"effect": self.effect}
+        step = present(name=self.name, args=dict(self.args), key=key_within(self.key), reason=self.reason)
+        return {"step": {**step, **effect}}
 
     @contextlib.contextmanager
-    def _opened(self, run: Args) -> Iterator[None]:
-        if self.lease.has_ended:
+    def _opened(self, step: OpenStep) -> Iterator[None]:
+        if self.owner.has_ended:
             raise LeaseLost("the task's lease has ended")
-        token = open_step.set(OpenStep(self.name, run["id"], run["exclusive"]))
+        token = scope.set(Scope(self.owner, (*open_steps(), step)))
         try:
             yield
         finally:
-            open_step.reset(token)
-
-    def _withdraw(self, answer: Args) -> None:
-        if run := answer.get("run"):
-            self._done(run, ok=False, text="the step was cancelled before it started")
+            scope.reset(token)
 
     def _failure(self, error: Exception) -> Args:
         if isinstance(error, NoEffect):
@@ -107,11 +107,10 @@ class Step:
         log.warning("step `%s` raised an exception, so its outcome is unknown", self.name, exc_info=error)
         return {"ok": False, "unknown": True, "text": describe(error)}
 
-    def _done(self, run: Args, **outcome: Any) -> Any:
-        return self.lease.send({"done": {"id": run["id"], **outcome}}, is_held=not run["exclusive"])
 
-    async def _adone(self, run: Args, **outcome: Any) -> Any:
-        return await self.lease.asend({"done": {"id": run["id"], **outcome}}, is_held=not run["exclusive"])
+def key_within(key: str | None) -> str | None:
+    """Returns the key of a request, after the steps that it is made within."""
+    return path() + (key or "") or None
 
 
 def present(**fields: Any) -> Args:

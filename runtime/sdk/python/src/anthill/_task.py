@@ -8,8 +8,8 @@ from datetime import datetime, timezone
 from typing import Any, Literal, TypeVar, cast
 
 from . import _frameworks
-from ._lease import Lease, open_step
-from ._steps import Args, Effect, Outcome, Step, present
+from ._run import Run, path, step_id
+from ._steps import Args, Effect, Outcome, Step, key_within, present
 from ._threads import in_thread
 
 Agent = TypeVar("Agent")
@@ -26,8 +26,9 @@ class Reply:
 
 
 class _BaseTask:
-    def __init__(self, lease: Lease, description: Mapping[str, Any]) -> None:
-        self._lease = lease
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        description = run.description
         #: The first line of the program protocol, which also has `lessons`, `rejected`, `tools` and `limits`.
         self.description = description
         self.id: str = description["task"]["id"]
@@ -40,19 +41,18 @@ class _BaseTask:
     @property
     def step_id(self) -> str | None:
         """The ID of the step that the caller is in. A write's is stable, so it can serve as an idempotency key."""
-        step = open_step.get()
-        return step.id if step else None
+        return step_id()
 
     def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None) -> Agent:
-        """Returns a stand-in for `agent` whose model calls and tool calls are steps of this task.
+        """Makes the model calls and tool calls of every agent that this task runs from now on steps. Returns `agent`.
 
-        `effects` maps tool names to `read`, `write` or `ask`. A tool that it does not name is a write.
+        `effects` maps tool names to `read`, `idempotent`, `write` or `ask`. A tool that it does not name is a write.
         """
-        return cast(Agent, _frameworks.wrap(self._lease, agent, effects or {}))
+        return cast(Agent, _frameworks.wrap(self._run, agent, effects or {}))
 
 
 class Task(_BaseTask):
-    """A task, for a handler that is a plain function. Every call raises LeaseLost once the lease has ended."""
+    """A task, for a handler that is a plain function. Every call raises LeaseLost once its run has ended."""
 
     def step(
         self,
@@ -70,19 +70,19 @@ class Task(_BaseTask):
         """
         if inspect.iscoroutinefunction(function):
             raise TypeError(f"the function of step `{name}` is async; make the handler async too")
-        return Step(self._lease, name, args or {}, effect, key, reason).run(lambda args: function(**args)).value()
+        return Step(self._run, name, args or {}, effect, key, reason).run(lambda args: function(**args)).value()
 
     def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
         """Calls the task's model. `fields` are those of the protocol's `ask`, such as `system`, `before`, `tools`."""
-        reply = self._lease.send({"ask": present(prompt=prompt, **fields)})["reply"]
+        reply = self._run.send({"ask": present(prompt=prompt, within=path() or None, **fields)})["reply"]
         return Reply(reply["text"], reply["whole"], reply.get("calls", []), reply["tokens"])
 
     def tool(
         self, name: str, args: Mapping[str, Any] | None = None, *, key: str | None = None, reason: str | None = None
     ) -> str:
         """Calls a tool that the role lists, and returns its text. Raises StepFailed if it failed or was denied."""
-        call = present(name=name, args=dict(args or {}), key=key, reason=reason)
-        return Outcome.of(self._lease.send({"tool": call})).checked_text()
+        call = present(name=name, args=dict(args or {}), key=key_within(key), reason=reason)
+        return Outcome.of(self._run.send({"tool": call})).checked_text()
 
     def now(self) -> datetime:
         """Returns the time in UTC as a recorded step, so that a replay gets the same time."""
@@ -90,19 +90,19 @@ class Task(_BaseTask):
 
     def progress(self, text: str) -> None:
         """Reports what the task is doing."""
-        self._lease.send({"progress": text}, is_held=False)
+        self._run.send({"progress": text})
 
     def propose(self, polarity: Literal["do", "avoid"], text: str) -> None:
         """Proposes a lesson for later tasks."""
-        self._lease.send({"propose": {"polarity": polarity, "text": text}})
+        self._run.send({"propose": {"polarity": polarity, "text": text}})
 
 
 class AsyncTask(_BaseTask):
     """A task, for a handler that is a coroutine function. The methods are those of `Task`."""
 
-    def __init__(self, lease: Lease, description: Mapping[str, Any]) -> None:
-        super().__init__(lease, description)
-        self._task = Task(lease, description)
+    def __init__(self, run: Run) -> None:
+        super().__init__(run)
+        self._task = Task(run)
 
     async def step(
         self,
@@ -122,7 +122,7 @@ class AsyncTask(_BaseTask):
             value = await in_thread(lambda: function(**args))
             return await value if inspect.isawaitable(value) else value
 
-        return (await Step(self._lease, name, args or {}, effect, key, reason).arun(call)).value()
+        return (await Step(self._run, name, args or {}, effect, key, reason).arun(call)).value()
 
     async def ask(self, prompt: str | None = None, **fields: Any) -> Reply:
         return await in_thread(lambda: self._task.ask(prompt, **fields))

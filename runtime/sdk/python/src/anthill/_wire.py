@@ -22,16 +22,17 @@ class Response:
             self.status, self.headers = parse_head(self._block())
 
     def read(self) -> bytes:
-        return b"".join(self._parts())
+        return b"".join(self.parts())
 
     def lines(self) -> Iterator[bytes]:
         """Yields the body's complete lines as they arrive."""
         rest = b""
-        for part in self._parts():
+        for part in self.parts():
             *lines, rest = (rest + part).split(b"\n")
             yield from lines
 
-    def _parts(self) -> Iterator[bytes]:
+    def parts(self) -> Iterator[bytes]:
+        """Yields the body as it arrives."""
         if "chunked" in self.headers.get("transfer-encoding", ""):
             while size := _number(self._line().partition(b";")[0], 16):
                 yield self._exactly(size + 2)[:-2]

@@ -4,17 +4,22 @@ import asyncio
 import contextlib
 import functools
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from typing import Any, Literal, TypedDict, TypeVar
 
-from ._errors import AnthillError
+from ._errors import AnthillError, LeaseLost
 from ._http import Transport, delay, is_transient
 from ._lease import Lease
 from ._role import Role
+from ._run import Run
 from ._steps import log, present
-from ._threads import spawn
+from ._threads import spawn, start
+
+# How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds.
+_HELD_POLL_SECONDS = 0.5
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -34,6 +39,9 @@ class Worker:
 
     A task moves to another worker `lease_seconds` after this one's last sign of life. A job's tasks go only to
     workers of the `version` that its bundle names. A `candidate` version gets jobs only from a rollout.
+
+    A handler whose task waits for a person or for the daemon frees its slot, and waits in place for up to
+    `wait_seconds`. Beyond that or `waiting_max` handlers, the oldest is stopped, and its task is later replayed.
     """
 
     def __init__(
@@ -46,15 +54,25 @@ class Worker:
         lease_seconds: int = 30,
         declare: bool = True,
         candidate: bool = False,
+        wait_seconds: float = 3600,
+        waiting_max: int = 256,
     ) -> None:
         if slots < 1 or not 1 <= lease_seconds <= 300:
             raise ValueError("`slots` must be at least 1, and `lease_seconds` from 1 to 300")
+        if not 0 <= wait_seconds <= 30 * 86400 or not 0 <= waiting_max <= 5000:
+            raise ValueError("`wait_seconds` must be from 0 to 30 days, and `waiting_max` from 0 to 5000")
+        self._wait_seconds = wait_seconds
+        self._waiting_max = waiting_max
         # Polls have their own transport, so that a drain can interrupt them alone.
         self._transport, self._polls = Transport(server, key), Transport(server, key)
         self._version, self._slots, self._lease_seconds, self._declares = version, slots, lease_seconds, declare
         self._is_candidate = candidate
         self._roles: dict[str, Role] = {}
         self._leases: dict[str, Lease] = {}
+        # The leases whose handlers have a slot.
+        self._active: set[Lease] = set()
+        self._runs: dict[str, Run] = {}
+        self._waiting: dict[Future[None], Run] = {}
         self._changed = threading.Condition()
         self._stopping = threading.Event()
 
@@ -125,34 +143,115 @@ class Worker:
         with self._changed:
             self._stopping.set()
             self._changed.notify_all()
+            waiting = list(self._waiting.values())
         self._polls.interrupt()
+        # A signal handler may call this, and must not wait for a run's lock.
+        start(lambda: [run.end() for run in waiting])
 
     def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
         request = present(roles=list(self._roles), version=self._version, lease_seconds=self._lease_seconds)
         try:
             for role in self._roles.values() if self._declares else ():
                 self._persist("/worker/roles", role.declaration)
-            while slots := self._free_slots():
-                response = self._persist("/worker/lease", {**request, "slots": slots, "wait_seconds": 25})
+            is_connected = False
+            while (slots := self._free_slots()) is not None:
+                with self._changed:
+                    poll = {"slots": slots, "holding": list(self._runs), "wait_seconds": 25 if slots else 0}
+                if not is_connected:
+                    poll["wait_seconds"] = 0
+                response = self._persist("/worker/lease", {**request, **poll}) if slots or poll["holding"] else None
+                if response and not is_connected:
+                    is_connected = True
+                    self._log_connection()
                 for task in response["tasks"] if response else ():
-                    lease = Lease(self._transport, task["token"])
-                    with self._changed:
-                        self._leases[task["token"]] = lease
-                    lease.on_end(functools.partial(self._release, task["token"]))
-                    self._roles[task["role"]].start(lease, task.get("begin"), loop)
+                    self._take(task, loop)
         finally:
             with self._changed:
                 log.info("draining %d tasks", len(self._leases))
                 self._changed.wait_for(lambda: not self._leases)
 
-    def _free_slots(self) -> int:
-        with self._changed:
-            self._changed.wait_for(lambda: self._stopping.is_set() or len(self._leases) < self._slots)
-            return 0 if self._stopping.is_set() else self._slots - len(self._leases)
+    def _log_connection(self) -> None:
+        version = f", version {self._version}" if self._version else ""
+        text = f"connected to {self._transport.server} for the roles {', '.join(self._roles)}{version}"
+        if log.hasHandlers():
+            log.info("%s", text)
+        else:
+            print(f"anthill: {text}", file=sys.stderr)
 
-    def _release(self, token: str) -> None:
+    def _free_slots(self) -> int | None:
+        """Returns the number of slots for the next poll, or None when the worker stops."""
         with self._changed:
-            del self._leases[token]
+            while not self._changed.wait_for(
+                lambda: self._stopping.is_set() or len(self._leases) < self._slots, _HELD_POLL_SECONDS
+            ):
+                if any(run.may_need_lease for run in self._runs.values()):
+                    return 0
+            return None if self._stopping.is_set() else self._slots - len(self._leases)
+
+    def _take(self, task: dict[str, Any], loop: asyncio.AbstractEventLoop) -> None:
+        lease = Lease(self._transport, task["token"])
+        begin = task.get("begin")
+        with self._changed:
+            self._leases[lease.token] = lease
+            is_new = begin and begin["task"]["id"] not in self._runs
+        lease.on_end(functools.partial(self._release, lease))
+        if is_new:
+            self._start(self._roles[task["role"]], lease, begin, loop)
+        else:
+            start(lambda: self._continue(self._roles[task["role"]], lease, begin, loop))
+
+    def _continue(self, role: Role, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
+        """Gives a lease to the task's waiting handler if possible, and otherwise to a new one."""
+        try:
+            begin = begin or lease.begin()
+            with self._changed:
+                run = self._runs.get(begin["task"]["id"])
+            if run:
+                run.suspend(begin)
+            with self._changed:
+                self._changed.wait_for(lambda: lease.has_ended or len(self._active) < self._slots)
+                if lease.has_ended:
+                    return
+                self._active.add(lease)
+            if not (run and run.attach(lease)):
+                self._start(role, lease, begin, loop)
+        except (AnthillError, LeaseLost) as error:
+            log.info("a leased task did not start: %s", error)
+            lease.end()
+
+    def _start(self, role: Role, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
+        task_id = begin["task"]["id"]
+        run = Run(lease, begin, lambda run, over: start(lambda: self._hold(run, over)))
+
+        def forget() -> None:
+            with self._changed:
+                if self._runs.get(task_id) is run:
+                    del self._runs[task_id]
+
+        with self._changed:
+            self._runs[task_id] = run
+            if not lease.has_ended:
+                self._active.add(lease)
+        run.on_end(forget)
+        role.start(run, loop)
+
+    def _hold(self, run: Run, over: Future[None]) -> None:
+        """Lets a run wait for its next lease, within the limits on time and number."""
+        with self._changed:
+            self._waiting[over] = run
+            surplus = len(self._waiting) - (0 if self._stopping.is_set() else self._waiting_max)
+            evicted = [self._waiting.pop(key) for key in list(self._waiting)[: max(surplus, 0)]]
+        for each in evicted:
+            each.end()
+        if not wait([over], self._wait_seconds).done:
+            run.end()
+        with self._changed:
+            self._waiting.pop(over, None)
+
+    def _release(self, lease: Lease) -> None:
+        with self._changed:
+            del self._leases[lease.token]
+            self._active.discard(lease)
             self._changed.notify_all()
 
     def _persist(self, path: str, body: dict[str, Any]) -> Any:
@@ -167,7 +266,7 @@ class Worker:
                 if failures == 0 and not self._stopping.is_set():
                     log.warning("%s (retrying)", error)
                 failures += 1
-                self._stopping.wait(delay(failures, error))
+                self._stopping.wait(min(delay(failures, error), _HELD_POLL_SECONDS if self._runs else 60))
         return None
 
     def _send_heartbeats(self, drained: Future[None]) -> None:
@@ -183,7 +282,7 @@ class Worker:
                 # Without a valid key, no lease can be extended.
                 response = {"lost": list(leases) if error.status in (401, 403) else []}
             for token in response["lost"]:
-                leases[token].end()
+                leases[token].end(is_suspended=token in response.get("suspended", ()))
 
     @contextlib.contextmanager
     def _stopped_by_signals(self) -> Iterator[None]:

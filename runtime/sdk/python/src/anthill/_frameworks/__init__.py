@@ -1,33 +1,51 @@
-"""Adapters for agent frameworks. Each is imported only when one of its agents is wrapped."""
+"""Adapters for agent frameworks.
+
+An adapter hooks into its framework for the whole process, but acts only within a task that has called `wrap`. So it
+follows the task into subagents, guardrails and tools, whichever objects these use.
+"""
 
 import importlib
+import sys
 from collections.abc import Mapping
 from typing import Any
 
 from .._errors import PermanentError
-from .._lease import Lease
+from .._run import Run
 from .._steps import Effect
+from . import hooks, transport
 from .tools import Tools
 
-# The package of an agent's class, and the extra that is named like its adapter.
+# The package of each framework, and the extra that is named like its adapter.
 _EXTRAS = {
     "pydantic_ai": "pydantic-ai",
     "agents": "openai-agents",
     "langchain_core": "langchain",
     "langgraph": "langchain",
 }
+# A module that only that framework has. A project may have an `agents` package of its own.
+_MARKERS = {"pydantic_ai.agent": "pydantic-ai", "agents.run_context": "openai-agents", "langgraph.pregel": "langchain"}
 
 
-def wrap(lease: Lease, agent: object, effects: Mapping[str, Effect]) -> Any:
+def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
     packages = [base.__module__.partition(".")[0] for base in type(agent).__mro__]
     extra = next((_EXTRAS[package] for package in reversed(packages) if package in _EXTRAS), None)
     if extra is None:
         raise PermanentError(
-            f"cannot wrap a {type(agent).__name__}; pass an agent of pydantic-ai, openai-agents or LangChain's "
-            "`create_agent`, or use `task.ask` and `task.step`"
+            f"cannot wrap a {type(agent).__name__}; pass an agent of pydantic-ai, openai-agents or LangChain, a "
+            "LangGraph graph, or use `task.ask` and `task.step`"
         )
+    # An agent's tool may run an agent of another framework.
+    adapters = {each: _adapter(each) for each in {extra, *(_MARKERS[name] for name in _MARKERS if name in sys.modules)}}
+    with hooks.lock:
+        hooks.follow_threads()
+        transport.intercept()
+        run.tools = run.tools or Tools(run)
+        run.tools.declare(effects)
+    return adapters[extra].wrap(agent)
+
+
+def _adapter(extra: str) -> Any:
     try:
-        adapter = importlib.import_module(f".{extra.replace('-', '_')}", __name__)
+        return importlib.import_module(f".{extra.replace('-', '_')}", __name__)
     except ImportError as error:
         raise PermanentError(f"cannot wrap the agent: {error}; install `anthill-sdk[{extra}]`") from error
-    return adapter.wrap(agent, Tools(lease, effects))

@@ -1,171 +1,284 @@
-"""The adapter for LangChain's `create_agent`, and for the chat models and tool nodes of other LangGraph graphs.
-
-A compiled graph has no public way to replace its model or to add middleware, so this copies the two nodes that
-`create_agent` builds. A graph of any other shape is refused.
-"""
+"""The adapter for LangChain and LangGraph."""
 
 import base64
 import contextlib
-import copy
-from collections.abc import Iterator
-from types import CellType, FunctionType
+import uuid
+from collections.abc import AsyncIterator, Iterator
+from contextvars import ContextVar
 from typing import Any
 
-import langsmith
-from langchain_core.callbacks import BaseCallbackHandler
-from langchain_core.language_models import BaseChatModel
+import langsmith.utils
+from langchain.agents.middleware import ModelRequest
+from langchain_core.language_models import BaseChatModel, BaseLLM
 from langchain_core.messages import ToolMessage
+from langchain_core.runnables import ensure_config
+from langchain_core.tools import BaseTool
 from langchain_openai import ChatOpenAI
+from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
-from langgraph.errors import GraphBubbleUp
+from langgraph.errors import GraphInterrupt
 from langgraph.prebuilt import ToolNode
 from langgraph.prebuilt.tool_node import msg_content_output
+from langgraph.pregel import Pregel
+from langgraph.types import interrupt
 from pydantic import SecretStr
+from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError
-from .._lease import open_step
-from .._steps import Args, Outcome
-from . import model
-from .tools import Tools, for_model, paused
+from .._steps import Args, Outcome, Step
+from .hooks import hook
+from .tools import TOOL_CLASSES, Tools, for_model
+from .transport import NO_KEY, NO_URL
+
+TOOL_CLASSES.append(BaseTool)
 
 _PACKED = "langgraph/msgpack"
+_INTERRUPT = "the tool interrupted its graph: "
+
+# The tool whose call a ToolNode has made a step.
+_node_tool: ContextVar[object] = ContextVar("anthill_node_tool", default=None)
 
 
-def wrap(part: Any, tools: Tools) -> Any:
-    # For the whole process, because a tool or middleware can start a run of its own with the same prompt.
-    langsmith.configure(enabled=False)
-    if isinstance(part, BaseChatModel):
-        tools.check(())
-        return _chat_model(part, tools)
-    if type(part) is ToolNode:
-        tools.check(part.tools_by_name)
-        return _with_steps(part, tools)
-    return _wrap_agent(part, tools)
+def wrap(part: Any) -> Any:
+    return _recorded(part) if isinstance(part, BaseChatModel) else part
 
 
-def _wrap_agent(graph: Any, tools: Tools) -> Any:
-    nodes = dict(getattr(graph, "nodes", {}))
-    model_node = copy.copy(getattr(nodes.get("model"), "bound", None))
-    tool_node = getattr(nodes.get("tools"), "bound", None)
-    if not (
-        _closes_over(getattr(model_node, "func", None), "_execute_model_sync")
-        and _closes_over(getattr(model_node, "afunc", None), "_execute_model_async")
-        and (tool_node is None or type(tool_node) is ToolNode)
-    ):
-        raise PermanentError(
-            f"cannot replace the model and tools of this {type(graph).__name__}; wrap the result of `create_agent`, "
-            "or build the graph from a wrapped chat model and a wrapped `ToolNode`"
-        )
-    if graph.checkpointer:
-        raise PermanentError("cannot replay a graph with a checkpointer, which would resume it too; remove it")
-    tools.check(tool_node.tools_by_name if tool_node else ())
-
-    assert model_node is not None
-    model_node.func = _with_task_model(model_node.func, "_execute_model_sync", tools)
-    model_node.afunc = _with_task_model(model_node.afunc, "_execute_model_async", tools)
-    nodes["model"] = nodes["model"].copy({"bound": model_node})
-    if tool_node:
-        nodes["tools"] = nodes["tools"].copy({"bound": _with_steps(tool_node, tools)})
-    return graph.copy({"nodes": nodes}).with_config(callbacks=[_RefuseOtherModels()])
+@hook(langsmith.utils, "tracing_is_enabled")
+def _tracing_is_enabled(*_: Any, **__: Any) -> bool:
+    return False
 
 
-class _RefuseOtherModels(BaseCallbackHandler):
-    """Stops middleware from calling a model of its own, outside the budget and the journal."""
-
-    raise_error = run_inline = True
-
-    def on_chat_model_start(self, serialized: Any, messages: Any, **kwargs: Any) -> None:
-        name = (kwargs.get("metadata") or {}).get("ls_model_name")
-        if name != model.NAME and open_step.get() is None:
-            raise PermanentError(f"cannot record the call of model `{name}` by middleware; remove that middleware")
-
-
-def _closes_over(function: Any, name: str) -> bool:
-    return isinstance(function, FunctionType) and name in function.__code__.co_freevars
-
-
-def _with_task_model(node: FunctionType, name: str, tools: Tools) -> FunctionType:
-    """Copies the model node, and replaces the function `name`, which it calls after all middleware."""
-    cells = dict(zip(node.__code__.co_freevars, node.__closure__ or (), strict=True))
-    execute = cells[name].cell_contents
-
-    def execute_in_task(request: Any) -> Any:
-        if hosted := [tool for tool in request.tools if isinstance(tool, dict)]:
-            names = [tool.get("type") or tool.get("name") for tool in hosted]
-            raise PermanentError(f"cannot record the hosted tools {names}; use function tools")
-        return execute(request.override(model=_chat_model(request.model, tools)))
-
-    cells[name] = CellType(execute_in_task)
-    return FunctionType(node.__code__, node.__globals__, node.__name__, node.__defaults__, tuple(cells.values()))
-
-
-def _chat_model(original: Any, tools: Tools) -> ChatOpenAI:
-    client, async_client = model.client(tools.lease), model.async_client(tools.lease)
-    return ChatOpenAI(
-        model=model.NAME,
-        api_key=SecretStr("unused"),
-        root_client=client,
-        client=client.chat.completions,
-        root_async_client=async_client,
-        async_client=async_client.chat.completions,
-        use_responses_api=False,
-        cache=False,
-        temperature=getattr(original, "temperature", None),
-        max_completion_tokens=getattr(original, "max_tokens", None),
-        reasoning_effort=getattr(original, "reasoning_effort", None),
+def _is_native(model: object) -> bool:
+    """Whether the transport sees a model's requests."""
+    return type(model).__name__ == "ChatAnthropic" or any(
+        base.__name__ == "BaseChatOpenAI" for base in type(model).__mro__
     )
 
 
-def _with_steps(node: ToolNode, tools: Tools) -> ToolNode:
-    """Copies the tool node, and replaces the methods that it calls after all middleware."""
+def _recorded(model: Any) -> Any:
+    if not isinstance(model, BaseChatModel) or _is_native(model):
+        return model
+    return ChatOpenAI(
+        model=str(getattr(model, "model_name", None) or getattr(model, "model", None) or type(model).__name__),
+        base_url=NO_URL,
+        api_key=SecretStr(NO_KEY),
+        use_responses_api=False,
+        temperature=getattr(model, "temperature", None),
+        max_completion_tokens=getattr(model, "max_tokens", None),
+        reasoning_effort=getattr(model, "reasoning_effort", None),
+    )
 
-    def execute(request: Any, *rest: Any) -> Any:
-        call = request.tool_call
-        if request.tool is None:
-            return node._execute_tool_sync(request, *rest)
 
-        def run(args: Args) -> Any:
-            with _no_pause(call["name"]):
-                return _record(node._execute_tool_sync(request.override(tool_call={**call, "args": args}), *rest))
+@hook(ModelRequest, "__init__")
+def _model_request(_: Tools, original: Any, request: Any, *, model: Any, **fields: Any) -> None:
+    original(request, model=_recorded(model), **fields)
 
-        return _restore(tools.step(call["name"], call["id"], call["args"]).run(run), call)
 
-    async def aexecute(request: Any, *rest: Any) -> Any:
-        call = request.tool_call
-        if request.tool is None:
-            return await node._execute_tool_async(request, *rest)
+def _refuse_foreign(_: Tools, original: Any, model: Any, *args: Any, **kwargs: Any) -> Any:
+    if not _is_native(model):
+        raise PermanentError(
+            f"cannot record the calls of a {type(model).__name__}; use `task.wrap(model)` in its place, or a "
+            "ChatOpenAI or ChatAnthropic"
+        )
+    return original(model, *args, **kwargs)
 
-        async def run(args: Args) -> Any:
-            with _no_pause(call["name"]):
-                edited = request.override(tool_call={**call, "args": args})
-                return _record(await node._execute_tool_async(edited, *rest))
 
-        return _restore(await tools.step(call["name"], call["id"], call["args"]).arun(run), call)
+hook(BaseChatModel, "_get_invocation_params")(_refuse_foreign)
+for _name in "generate", "agenerate", "stream", "astream":
+    hook(BaseLLM, _name)(_refuse_foreign)
 
-    clone = copy.copy(node)
-    vars(clone).update(func=clone._func, afunc=clone._afunc, _execute_tool_sync=execute, _execute_tool_async=aexecute)
-    return clone
+
+def _runs_subagent(tools: Tools, tool: BaseTool) -> bool:
+    function = getattr(tool, "func", None)
+    is_task = tool.name == "task" and getattr(function, "__module__", "").startswith("deepagents.")
+    return is_task and not tools.is_declared(tool.name)
+
+
+@hook(ToolNode, "_execute_tool_sync")
+def _execute(tools: Tools, original: Any, node: ToolNode, request: Any, *rest: Any) -> Any:
+    call = request.tool_call
+    if request.tool is None:
+        return original(node, request, *rest)
+
+    def run(args: Args) -> Any:
+        with _recording(request.tool):
+            return original(node, request.override(tool_call={**call, "args": args}), *rest)
+
+    def record(args: Args) -> Any:
+        with _interrupts():
+            return _stored(run(args))
+
+    if _runs_subagent(tools, request.tool):
+        # This step passes the policy. The subagent then makes its own, and is replayed like any agent.
+        outcome = tools.step(call["name"], call["id"], call["args"], "read").run(lambda args: args)
+        return run(outcome.value()) if outcome.ok else _message(outcome, call)
+    step = tools.step(call["name"], call["id"], call["args"])
+    return _message(tools.call(step, request.runtime.context, record), call)
+
+
+@hook(ToolNode, "_execute_tool_async")
+async def _aexecute(tools: Tools, original: Any, node: ToolNode, request: Any, *rest: Any) -> Any:
+    call = request.tool_call
+    if request.tool is None:
+        return await original(node, request, *rest)
+
+    async def run(args: Args) -> Any:
+        with _recording(request.tool):
+            return await original(node, request.override(tool_call={**call, "args": args}), *rest)
+
+    async def allow(args: Args) -> Args:
+        return args
+
+    async def record(args: Args) -> Any:
+        with _interrupts():
+            return _stored(await run(args))
+
+    if _runs_subagent(tools, request.tool):
+        outcome = await tools.step(call["name"], call["id"], call["args"], "read").arun(allow)
+        return await run(outcome.value()) if outcome.ok else _message(outcome, call)
+    step = tools.step(call["name"], call["id"], call["args"])
+    return _message(await tools.acall(step, request.runtime.context, record), call)
+
+
+class _DirectCall:
+    """The call of a tool that a graph's own node makes."""
+
+    def __init__(self, tools: Tools, tool: BaseTool, tool_input: Any, call_id: str | None) -> None:
+        self._input = tool_input
+        self._call = {"name": tool.name, "id": call_id}
+        own = tool._filter_injected_args(tool_input) if isinstance(tool_input, dict) else {"input": tool_input}
+        self.step = tools.step(tool.name, call_id, to_jsonable_python(own, fallback=lambda value: type(value).__name__))
+
+    def input(self, args: Args) -> Any:
+        if args == self.step.args:
+            return self._input
+        return {**self._input, **args} if isinstance(self._input, dict) else args.get("input")
+
+    def result(self, outcome: Outcome) -> Any:
+        message = _message(outcome, self._call) if self._call["id"] else _unpacked(outcome)
+        return for_model(outcome) if message is None else message
+
+
+@hook(BaseTool, "run")
+def _run_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: Any, *args: Any, **kwargs: Any) -> Any:
+    if _node_tool.get() is tool:
+        return original(tool, tool_input, *args, **kwargs)
+    call = _DirectCall(tools, tool, tool_input, kwargs.get("tool_call_id"))
+
+    def run(edited: Args) -> Any:
+        with _recording(tool), _interrupts():
+            return _stored(original(tool, call.input(edited), *args, **kwargs))
+
+    return call.result(call.step.run(run))
+
+
+@hook(BaseTool, "arun")
+async def _arun_tool(tools: Tools, original: Any, tool: BaseTool, tool_input: Any, *args: Any, **kwargs: Any) -> Any:
+    if _node_tool.get() is tool:
+        return await original(tool, tool_input, *args, **kwargs)
+    call = _DirectCall(tools, tool, tool_input, kwargs.get("tool_call_id"))
+
+    async def run(edited: Args) -> Any:
+        with _recording(tool), _interrupts():
+            return _stored(await original(tool, call.input(edited), *args, **kwargs))
+
+    return call.result(await call.step.arun(run))
 
 
 @contextlib.contextmanager
-def _no_pause(name: str) -> Iterator[None]:
+def _recording(tool: BaseTool) -> Iterator[None]:
+    token = _node_tool.set(tool)
     try:
         yield
-    except GraphBubbleUp as error:
-        raise paused(name) from error
+    finally:
+        _node_tool.reset(token)
 
 
-def _record(result: Any) -> Any:
+@contextlib.contextmanager
+def _interrupts() -> Iterator[None]:
+    """Records an interrupt as a call without effect. LangGraph runs the tool again when its graph is resumed."""
+    try:
+        yield
+    except GraphInterrupt as error:
+        raise NoEffect(_INTERRUPT + _pack([each.value for each in error.args[0]])) from error
+
+
+def _pack(value: Any) -> str:
+    return base64.b64encode(JsonPlusSerializer().dumps_typed(value)[1]).decode()
+
+
+def _unpack(text: str) -> Any:
+    return JsonPlusSerializer().loads_typed(("msgpack", base64.b64decode(text)))
+
+
+def _stored(result: Any) -> Any:
     if isinstance(result, ToolMessage) and result.status == "error":
         raise NoEffect(result.text)
     if isinstance(result, ToolMessage) and result.artifact is None:
         return result.content
-    # A Command, or a message with an artifact.
-    return {_PACKED: base64.b64encode(JsonPlusSerializer().dumps_typed(result)[1]).decode()}
+    # A Command, a message with an artifact, or the value of a direct call.
+    return result if isinstance(result, str | None) else {_PACKED: _pack(result)}
 
 
-def _restore(outcome: Outcome, call: Args) -> Any:
+def _unpacked(outcome: Outcome) -> Any:
+    """Returns a recorded value that is not plain content, if there is one. Raises a recorded interrupt."""
+    if not outcome.ok and not outcome.unknown and _INTERRUPT in outcome.text:
+        if outcome.cause and isinstance(outcome.cause.__cause__, GraphInterrupt):
+            raise outcome.cause.__cause__
+        # Each call takes one of the answers that the tool has had so far, and the last one raises.
+        while True:
+            interrupt(_unpack(outcome.text.partition(_INTERRUPT)[2])[0])
     if outcome.ok and isinstance(value := outcome.value(), dict) and _PACKED in value:
-        return JsonPlusSerializer().loads_typed(("msgpack", base64.b64decode(value[_PACKED])))
+        return _unpack(value[_PACKED])
+    return None
+
+
+def _message(outcome: Outcome, call: Args) -> Any:
+    if (value := _unpacked(outcome)) is not None:
+        return value
     content: Any = msg_content_output(for_model(outcome))
     return ToolMessage(content, name=call["name"], tool_call_id=call["id"], status="success" if outcome.ok else "error")
+
+
+def _checkpoint_step(tools: Tools, graph: Pregel[Any], config: Any) -> Step | None:
+    """Returns the step that records where a thread stood, when a run first uses that thread."""
+    own = ensure_config(config).get("configurable", {})
+    is_root = not own.get("checkpoint_id") and not own.get("checkpoint_ns") and "thread_id" in own
+    key = Pregel, own.get("thread_id")
+    if not is_root or not isinstance(graph.checkpointer, BaseCheckpointSaver) or key in tools.state:
+        return None
+    tools.state[key] = True
+    return Step(tools.run, "checkpoint", {"thread": str(own["thread_id"])}, "read")
+
+
+def _from_checkpoint(config: Any, recorded: str | None, latest: str | None) -> Any:
+    """Returns the configuration that forks a thread where a replayed run first found it."""
+    if recorded == latest or latest is None:
+        return config
+    config = ensure_config(config)
+    # A thread starts empty from a checkpoint that does not exist.
+    return {**config, "configurable": {**config["configurable"], "checkpoint_id": recorded or str(uuid.UUID(int=0))}}
+
+
+@hook(Pregel, "stream")
+def _stream(tools: Tools, original: Any, graph: Any, input: Any, config: Any = None, **options: Any) -> Iterator[Any]:
+    if step := _checkpoint_step(tools, graph, config):
+        latest = (graph.checkpointer.get(ensure_config(config)) or {}).get("id")
+        config = _from_checkpoint(config, step.run(lambda _: latest).value(), latest)
+    yield from original(graph, input, config, **options)
+
+
+@hook(Pregel, "astream")
+async def _astream(
+    tools: Tools, original: Any, graph: Any, input: Any, config: Any = None, **options: Any
+) -> AsyncIterator[Any]:
+    if step := _checkpoint_step(tools, graph, config):
+        latest = (await graph.checkpointer.aget(ensure_config(config)) or {}).get("id")
+
+        async def find(_: Args) -> Any:
+            return latest
+
+        config = _from_checkpoint(config, (await step.arun(find)).value(), latest)
+    async with contextlib.aclosing(original(graph, input, config, **options)) as chunks:
+        async for chunk in chunks:
+            yield chunk

@@ -2,143 +2,151 @@
 
 import copy
 import json
-import weakref
 from typing import Any
 
-from agents import (
-    Agent,
-    FunctionTool,
-    Handoff,
-    ModelBehaviorError,
-    OpenAIChatCompletionsModel,
-    OpenAIResponsesModel,
-    set_tracing_disabled,
-)
-from agents.models._openai_shared import get_use_responses_by_default
+import agents
+from agents import FunctionTool, Model, ModelBehaviorError, OpenAIChatCompletionsModel, OpenAIResponsesModel
+from agents.models import _openai_shared
+from agents.run import AgentRunner
 from agents.run_internal import run_loop, turn_preparation
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
+from agents.tracing.provider import DefaultTraceProvider
+from openai import AsyncOpenAI
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError, StepFailed
 from .._steps import Args
-from . import model
-from .tools import Tools, for_model
+from . import sessions
+from .hooks import hook
+from .tools import TOOL_CLASSES, Tools, for_model
+from .transport import NO_KEY, NO_URL
+
+TOOL_CLASSES.append(FunctionTool)
+
+# Tools that the framework runs in this process, but not as functions.
+_LOCAL_TOOLS = ("ApplyPatchTool", "ComputerTool", "CustomTool", "LocalShellTool", "ShellTool")
+_RICH_OUTPUTS = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutputFileContent)
 
 
-class _Chat(OpenAIChatCompletionsModel):
-    """The task's model, through chat completions."""
+def wrap(agent: object) -> object:
+    if not isinstance(agent, agents.Agent):
+        raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass an `Agent`")
+    return agent
 
 
-class _Responses(OpenAIResponsesModel):
-    """The task's model, through responses."""
+@hook(DefaultTraceProvider, "create_trace")
+def _create_trace(_: Tools, original: Any, *args: Any, **kwargs: Any) -> Any:
+    return original(*args, **{**kwargs, "disabled": True})
 
 
-def _uses_responses(agent: Agent[Any]) -> bool:
-    """Whether an agent would call that API by itself, and has no setting that may be meant for chat completions."""
-    settings = agent.model_settings
-    if settings.frequency_penalty or settings.presence_penalty or settings.extra_args or settings.extra_body:
-        return False
-    if agent.model is None or isinstance(agent.model, str):
-        return get_use_responses_by_default()
-    return isinstance(agent.model, OpenAIResponsesModel)
+@hook(_openai_shared, "get_default_openai_key")
+def _default_key(_: Tools, original: Any) -> Any:
+    return original() or NO_KEY
 
 
-_select_configured_model = turn_preparation.get_model_selection
+def _select_model(tools: Tools, original: Any, agent: Any, config: Any) -> Any:
+    """Replaces a model whose requests the transport would not see."""
+    selection = original(agent, config)
+    is_foreign = isinstance(selection, str) and selection.startswith(("litellm/", "any-llm/"))
+    model = selection if is_foreign or isinstance(selection, Model) else config.model_provider.get_model(selection)
+    if type(model) in (OpenAIChatCompletionsModel, OpenAIResponsesModel):
+        return selection
+    name = selection.partition("/")[2] if is_foreign else str(getattr(model, "model", type(model).__name__))
+    if AsyncOpenAI not in tools.state:
+        tools.state[AsyncOpenAI] = AsyncOpenAI(base_url=NO_URL, api_key=NO_KEY)
+    kind = OpenAIResponsesModel if isinstance(model, OpenAIResponsesModel) else OpenAIChatCompletionsModel
+    return kind(name, tools.state[AsyncOpenAI])
 
 
-def _select_model(agent: Agent[Any], run_config: Any) -> Any:
-    return agent.model if isinstance(agent.model, _Chat | _Responses) else _select_configured_model(agent, run_config)
+def _run(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> Any:
+    if (session := kwargs.get("session")) is not None:
+        sessions.follow(type(session))
+    return original(*args, **kwargs)
 
 
-# A model in RunConfig would replace a wrapped agent's, and no hook can see that. Other agents are unaffected.
 for _module in turn_preparation, run_loop:
-    vars(_module)["get_model_selection"] = _select_model
+    hook(_module, "get_model_selection")(_select_model)
+for _name in "run", "run_streamed":
+    hook(AgentRunner, _name)(_run)
 
 
-def wrap(agent: object, tools: Tools) -> Agent[Any]:
-    # For the whole process, because a guardrail or a tool can start a run of its own with the same prompt.
-    set_tracing_disabled(True)
-    copier = _Copier(tools)
-    wrapped = copier.agent(agent)
-    tools.check(tool.name for _, each in copier.agents.values() for tool in each.tools)
-    return wrapped
+@hook(agents.AgentBase, "get_all_tools")
+async def _get_all_tools(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> list[Any]:
+    return [_recorded(tools, tool) for tool in await original(*args, **kwargs)]
 
 
-class _Copier:
-    """Copies an agent and all that it hands off to."""
-
-    def __init__(self, tools: Tools) -> None:
-        self._tools = tools
-        self._client = model.async_client(tools.lease)
-        # The original stays referenced, so that its `id` is not reused.
-        self.agents: dict[int, tuple[Agent[Any], Agent[Any]]] = {}
-
-    def agent(self, agent: object) -> Agent[Any]:
-        if id(agent) in self.agents:
-            return self.agents[id(agent)][1]
-        if type(agent) is not Agent and (not isinstance(agent, Agent) or type(agent).__module__.startswith("agents.")):
-            raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass a plain `Agent`")
-        if agent.mcp_servers:
-            raise PermanentError(
-                f"cannot record the MCP servers of agent `{agent.name}`; pass their tools in `tools` instead, "
-                "from `await agent.get_mcp_tools(context)`"
-            )
-        own = (_Responses if _uses_responses(agent) else _Chat)(model.NAME, self._client)
-        clone = agent.clone(model=own, tools=[self._tool(tool) for tool in agent.tools], handoffs=[])
-        self.agents[id(agent)] = agent, clone
-        clone.handoffs = [
-            self._handoff(each) if isinstance(each, Handoff) else self.agent(each) for each in agent.handoffs
-        ]
-        return clone
-
-    def _handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
-        async def invoke(context: Any, arguments: str) -> Agent[Any]:
-            return self.agent(await handoff.on_invoke_handoff(context, arguments))
-
-        clone = copy.copy(handoff)
-        clone.on_invoke_handoff = invoke
-        if handoff._agent_ref and (target := handoff._agent_ref()):
-            clone._agent_ref = weakref.ref(self.agent(target))
-        return clone
-
-    def _tool(self, tool: Any) -> FunctionTool:
-        if not isinstance(tool, FunctionTool):
-            raise PermanentError(f"cannot record the hosted tool `{tool.name}`; use a function tool")
-        if tool._is_agent_tool:
-            raise PermanentError(
-                f"cannot record the agent inside tool `{tool.name}`; use a handoff, or a function tool that is "
-                "declared as `read` and runs `task.wrap(inner)`"
-            )
-        # By default a tool turns its exceptions into results, which would hide that a write is in doubt.
-        raising = set_function_tool_failure_error_function(copy.copy(tool), None)
-
-        async def invoke(context: ToolContext[Any], arguments: str) -> Any:
-            async def call(args: Args) -> Any:
-                try:
-                    value = await raising.on_invoke_tool(context, json.dumps(args))
-                except ModelBehaviorError as error:
-                    if error.message.startswith("Invalid JSON input"):
-                        raise NoEffect(error.message) from error
-                    raise
-                return to_jsonable_python(value, fallback=str)
-
-            try:
-                requested = json.loads(arguments or "{}")
-            except ValueError:
-                requested = None
-            if not isinstance(requested, dict):
-                return f"Invalid JSON input for tool {tool.name}: expected an object"
-            try:
-                return for_model(await self._tools.step(tool.name, context.tool_call_id, requested).arun(call))
-            except StepFailed as error:
-                text = await maybe_invoke_function_tool_failure_error_function(
-                    function_tool=tool, context=context, error=error
-                )
-                if text is None:
-                    raise
-                return text
-
+def _recorded(tools: Tools, tool: Any) -> Any:
+    """Returns a copy of a function tool whose calls are steps. The daemon decides on hosted tools."""
+    if any(base.__name__ in _LOCAL_TOOLS for base in type(tool).__mro__):
+        raise PermanentError(f"cannot record the calls of the {type(tool).__name__} `{tool.name}`; use a function tool")
+    if not isinstance(tool, FunctionTool):
+        return tool
+    # The original stays referenced, so that its `id` is not reused.
+    if id(tool) not in tools.state:
         clone = copy.copy(tool)
-        clone.on_invoke_tool = invoke
-        return clone
+        clone.on_invoke_tool = _Invoker(tools, tool)
+        tools.state[id(tool)] = tool, clone
+    return tools.state[id(tool)][1]
+
+
+class _Invoker:
+    def __init__(self, tools: Tools, tool: FunctionTool) -> None:
+        self._tools = tools
+        self._tool = tool
+
+    async def __call__(self, context: ToolContext[Any], arguments: str) -> Any:
+        try:
+            requested = json.loads(arguments or "{}")
+        except ValueError:
+            requested = None
+        if not isinstance(requested, dict):
+            return f"Invalid JSON input for tool {self._tool.name}: expected an object"
+        try:
+            if self._tool._is_agent_tool and not self._tools.is_declared(self._tool.name):
+                return await self._run_agent(context, requested)
+            return await self._run_function(context, requested)
+        except StepFailed as error:
+            text = await maybe_invoke_function_tool_failure_error_function(
+                function_tool=self._tool, context=context, error=error
+            )
+            if text is None:
+                raise
+            return text
+
+    async def _run_agent(self, context: ToolContext[Any], requested: Args) -> Any:
+        """Passes the policy in a step of its own. The agent then makes its steps, and is replayed like any other."""
+
+        async def allow(args: Args) -> Args:
+            return args
+
+        outcome = await self._tools.step(self._tool.name, context.tool_call_id, requested, "read").arun(allow)
+        if not outcome.ok:
+            return for_model(outcome)
+        return await self._tool.on_invoke_tool(context, json.dumps(outcome.value()))
+
+    async def _run_function(self, context: ToolContext[Any], requested: Args) -> Any:
+        # By default a tool turns its exceptions into results, which would hide that a write is in doubt.
+        raising = set_function_tool_failure_error_function(copy.copy(self._tool), None)
+        live: list[tuple[Any, Any]] = []
+
+        async def call(args: Args) -> Any:
+            try:
+                value = await raising.on_invoke_tool(context, json.dumps(args))
+            except ModelBehaviorError as error:
+                if error.message.startswith("Invalid JSON input"):
+                    raise NoEffect(error.message) from error
+                raise
+            live[:] = [(self._record(value), value)]
+            return live[0][0]
+
+        step = self._tools.step(self._tool.name, context.tool_call_id, requested)
+        recorded = for_model(await self._tools.acall(step, context.context, call))
+        return live[0][1] if live and live[0][0] == recorded else recorded
+
+    def _record(self, value: Any) -> Any:
+        """Returns JSON that the model reads as it would read the value itself."""
+        data = to_jsonable_python(value, fallback=str, inf_nan_mode="strings", bytes_mode="base64")
+        is_rich = all(isinstance(part, _RICH_OUTPUTS) for part in (value if isinstance(value, list) else [value]))
+        is_json = getattr(self._tool, "output_json_schema", None) is not None
+        return data if is_rich or is_json or str(data) == str(value) else str(value)

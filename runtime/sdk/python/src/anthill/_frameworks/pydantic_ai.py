@@ -1,4 +1,4 @@
-"""The adapter for pydantic-ai: a durability capability that each run gets.
+"""The adapter for pydantic-ai: a durability capability that each run of a task gets.
 
 The framework's engines record models and tools through `execute`. Here the daemon records the model's calls, because it
 pays for them, and `_Toolset` records the tools: `execute` cannot pass on an approver's edit, and would miss toolsets
@@ -8,15 +8,15 @@ that have no `id` or that are added to a run.
 import hashlib
 import json
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from openai import AsyncOpenAI
 from pydantic import TypeAdapter, ValidationError
-from pydantic_ai import RunContext
+from pydantic_ai import Agent, RunContext, Tool
 from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
-from pydantic_ai.agent import AbstractAgent, WrapperAgent
+from pydantic_ai.agent import AbstractAgent
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.durable_exec import (
     JSON_CODEC,
@@ -27,78 +27,78 @@ from pydantic_ai.durable_exec import (
     durable_unit_scope,
 )
 from pydantic_ai.durable_exec._toolset import apply_unit_side_effects
-from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed, UserError
+from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed
 from pydantic_ai.messages import ToolCallPart, ToolReturn
-from pydantic_ai.models import Model, ModelRequestParameters
+from pydantic_ai.models import Model, infer_model
 from pydantic_ai.models.openai import OpenAIChatModel
+from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.providers.openai import OpenAIProvider
-from pydantic_ai.settings import ModelSettings
-from pydantic_ai.toolsets import AbstractToolset, FunctionToolset, ToolsetTool, WrapperToolset
+from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError
 from .._steps import Args, Outcome, Step
-from . import model
-from .tools import Tools, for_model, paused
+from .hooks import hook
+from .tools import TOOL_CLASSES, Tools, for_model
+from .transport import NO_KEY, NO_URL
+
+TOOL_CLASSES.append(Tool)
+
+# The classes of models whose requests the transport sees, and the clients that they need for that.
+_NATIVE_MODELS = {"OpenAIChatModel", "OpenAIResponsesModel", "AnthropicModel"}
+_NATIVE_CLIENTS = {"AsyncOpenAI", "AsyncAzureOpenAI", "AsyncAnthropic"}
 
 _RETRY = "ModelRetry: "
+# A tool that defers its call has had no effect, and runs again when its run is continued.
+_DEFERRALS: dict[str, type[ApprovalRequired | CallDeferred]] = {
+    "ApprovalRequired: ": ApprovalRequired,
+    "CallDeferred: ": CallDeferred,
+}
 # What a tool has emitted and enqueued is recorded next to its value, or after the text of its failure.
 _EFFECTS = "pydantic-ai/side-effects"
 _SIDE_EFFECTS = TypeAdapter(UnitSideEffects)
 _TOOL_RETURN: TypeAdapter[ToolReturn[Any]] = TypeAdapter(ToolReturn)
 
 
-def wrap(agent: object, tools: Tools) -> WrapperAgent[Any, Any]:
+def wrap(agent: object) -> object:
     if not isinstance(agent, AbstractAgent):
         raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass the `Agent`")
-    return _Agent(agent, tools)
+    return agent
 
 
-class _Agent(WrapperAgent[Any, Any]):
-    def __init__(self, wrapped: AbstractAgent[Any, Any], tools: Tools) -> None:
-        super().__init__(wrapped)
-        self._tools = tools
-        self._model = _Model(
-            model.NAME,
-            provider=OpenAIProvider(openai_client=model.async_client(tools.lease)),
-            settings=wrapped.model.settings if isinstance(wrapped.model, Model) else None,
-        )
-        self._name = wrapped.name or "agent"
-
-    # A run names an agent that has no name, which would change the user's object.
-    @property
-    def name(self) -> str | None:
-        return self._name
-
-    @name.setter
-    def name(self, value: str | None) -> None:
-        self._name = value or "agent"
-
-    @asynccontextmanager
-    async def iter(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
-        # These include tools that a `prepare` function hides at first.
-        names = [name for each in self.toolsets if isinstance(each, FunctionToolset) for name in each.tools]
-        durability = _Durability(self._name, self._tools, self._model)
-        ours = [_RecordTools(durability, names), durability]
-        kwargs.update(model=self._model, infer_name=False, capabilities=[*ours, *(kwargs.get("capabilities") or ())])
-        async with self.wrapped.iter(*args, **kwargs) as run:
-            yield run
+@hook(Agent, "iter")
+def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any, **kwargs: Any) -> Any:
+    model = _recorded(tools, kwargs.get("model") or agent.model)
+    durability = _Durability(agent.name or "agent", tools, model)
+    capabilities = [_RecordTools(durability), durability, *(kwargs.get("capabilities") or ())]
+    return original(agent, *args, **{**kwargs, "model": model, "infer_name": False, "capabilities": capabilities})
 
 
-class _Model(OpenAIChatModel):
-    @classmethod
-    def supported_native_tools(cls) -> frozenset[Any]:
-        return frozenset()
+def _recorded(tools: Tools, model: Model | str | None) -> Model:
+    """Returns a model whose requests the transport sees. Another kind is replaced by one that speaks chat."""
+    if isinstance(model, Model) and _is_native(model):
+        return model
+    if isinstance(model, str) and model.startswith("anthropic:"):
+        from pydantic_ai.providers.anthropic import AnthropicProvider
 
-    def prepare_request(
-        self, model_settings: ModelSettings | None, model_request_parameters: ModelRequestParameters
-    ) -> tuple[ModelSettings | None, ModelRequestParameters]:
-        try:
-            return super().prepare_request(model_settings, model_request_parameters)
-        except UserError as error:
-            if names := [tool.kind for tool in model_request_parameters.native_tools]:
-                raise PermanentError(f"cannot record the hosted tools {names}; use function tools") from error
-            raise
+        return infer_model(model, lambda _: AnthropicProvider(api_key=NO_KEY))
+    if OpenAIProvider not in tools.state:
+        tools.state[OpenAIProvider] = OpenAIProvider(openai_client=AsyncOpenAI(base_url=NO_URL, api_key=NO_KEY))
+    provider = tools.state[OpenAIProvider]
+    if isinstance(model, str) and model.startswith("openai"):
+        return infer_model(model, lambda _: provider)
+    if isinstance(model, Model):
+        return OpenAIChatModel(model.model_name, provider=provider, settings=model.settings)
+    return OpenAIChatModel((model or "unnamed").split(":", 1)[-1], provider=provider)
+
+
+def _is_native(model: Model) -> bool:
+    if isinstance(model, WrapperModel):
+        return _is_native(model.wrapped)
+    if members := getattr(model, "models", None):
+        return all(map(_is_native, members))
+    classes = {base.__name__ for base in type(model).__mro__}
+    return bool(classes & _NATIVE_MODELS) and type(getattr(model, "client", None)).__name__ in _NATIVE_CLIENTS
 
 
 class _Durability(BaseDurabilityCapability[Any]):
@@ -110,7 +110,7 @@ class _Durability(BaseDurabilityCapability[Any]):
         wrapped_toolset_kinds=frozenset(),
     )
 
-    def __init__(self, name: str, tools: Tools, task_model: _Model) -> None:
+    def __init__(self, name: str, tools: Tools, task_model: Model) -> None:
         super().__init__(name=name)
         self.tools, self._task_model = tools, task_model
         self._backend = _Backend(name, tools)
@@ -123,11 +123,8 @@ class _Durability(BaseDurabilityCapability[Any]):
         return self._backend
 
     def get_wrapper_model(self, model: Model) -> Model:
-        """Replaces a model that another capability has selected, and keeps the name by which that one knows it."""
-        if isinstance(model, _Model):
-            return model
-        ours = self._task_model
-        return _Model(model.model_name, provider=ours._provider, profile=ours.profile, settings=ours.settings)
+        """Covers a model that another capability has selected."""
+        return _recorded(self.tools, model)
 
     async def wrap_model_request(self, ctx: RunContext[Any], *, request_context: Any, handler: Any) -> Any:
         return await handler(request_context)
@@ -141,11 +138,12 @@ class _Durability(BaseDurabilityCapability[Any]):
     def _bind_models(self, agent: AbstractAgent[Any, Any]) -> None:
         self._models_by_id = {"default": self._task_model}
 
-    def _find_model_id(self, model: Model) -> None:
-        return None
+    def _find_model_id(self, model: Model) -> str:
+        self._models_by_id[str(id(model))] = model
+        return str(id(model))
 
     async def _resolve_model_for_request(self, model_id: str | None, run_context: RunContext[Any]) -> Model:
-        return self._task_model
+        return _recorded(self.tools, self._models_by_id[model_id or "default"])
 
 
 class _Backend(JournalCallableOperationBackend[None]):
@@ -166,7 +164,7 @@ class _Backend(JournalCallableOperationBackend[None]):
         runs = [[ctx.prompt if isinstance(ctx.prompt, str) else None, ctx.tool_call_id] for ctx in contexts]
         key = hashlib.sha256(json.dumps([name, runs]).encode()).hexdigest()[:16]
         self._counts[key] += 1
-        step = Step(self._tools.lease, "durable_operation", {"name": name}, "read", f"{key}-{self._counts[key]}")
+        step = Step(self._tools.run, "durable_operation", {"name": name}, "read", f"{key}-{self._counts[key]}")
         if (outcome := await step.arun(lambda _: body())).cause:
             raise outcome.cause
         return outcome.value()
@@ -175,25 +173,17 @@ class _Backend(JournalCallableOperationBackend[None]):
 @dataclass
 class _RecordTools(AbstractCapability[Any]):
     durability: _Durability
-    names: list[str]
 
     def get_ordering(self) -> CapabilityOrdering:
         return CapabilityOrdering(position="outermost")
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
-        return _Toolset(toolset, self.durability, self.names)
+        return _Toolset(toolset, self.durability)
 
 
 @dataclass
 class _Toolset(WrapperToolset[Any]):
     durability: _Durability
-    names: list[str]
-
-    async def get_tools(self, ctx: RunContext[Any]) -> dict[str, ToolsetTool[Any]]:
-        found = await super().get_tools(ctx)
-        self.names += found.keys() - self.names
-        self.durability.tools.check(self.names)
-        return found
 
     async def call_tool(self, name: str, tool_args: Args, ctx: RunContext[Any], tool: ToolsetTool[Any]) -> Any:
         requested = _requested_args(ctx, tool_args)
@@ -213,11 +203,15 @@ class _Toolset(WrapperToolset[Any]):
                     raise
             return {"value": value, _EFFECTS: _SIDE_EFFECTS.dump_python(effects, mode="json")} if effects else value
 
+        tools = self.durability.tools
         with unit_bodies_run_here() as run_here:
-            outcome, effects = _split(await self.durability.tools.step(name, ctx.tool_call_id, requested).arun(call))
+            outcome, effects = _split(await tools.acall(tools.step(name, ctx.tool_call_id, requested), ctx.deps, call))
         await apply_unit_side_effects(ctx, effects, run_here=run_here)
         if not outcome.ok and _RETRY in outcome.text:
             raise ModelRetry(outcome.text.partition(_RETRY)[2])
+        for marker, deferral in _DEFERRALS.items():
+            if not outcome.ok and not outcome.unknown and marker in outcome.text:
+                raise deferral(json.loads(outcome.text.partition(marker)[2]))
         value = for_model(outcome)
         if isinstance(value, dict) and value.get("kind") == "tool-return":
             return _TOOL_RETURN.validate_python(value)
@@ -234,7 +228,8 @@ class _Toolset(WrapperToolset[Any]):
         except ToolFailed as error:
             raise NoEffect(error.message) from error
         except (ApprovalRequired, CallDeferred) as error:
-            raise paused(name) from error
+            marker = next(marker for marker, deferral in _DEFERRALS.items() if isinstance(error, deferral))
+            raise NoEffect(marker + json.dumps(to_jsonable_python(error.metadata))) from error
         if isinstance(value, ToolReturn):
             return _TOOL_RETURN.dump_python(value, mode="json")
         return _TOOL_RETURN.dump_python(ToolReturn(value), mode="json")["return_value"]

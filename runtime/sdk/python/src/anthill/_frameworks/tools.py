@@ -1,48 +1,130 @@
 """A framework's tool calls as steps."""
 
+import functools
+import gc
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import replace
 from typing import Any, get_args
 
-from .._errors import NoEffect, PermanentError
-from .._lease import Lease
-from .._steps import Effect, Outcome, Step
+from .._errors import LeaseLost, NoEffect, PermanentError
+from .._run import Run
+from .._steps import Args, Effect, Outcome, Step
+from .context import ContextChanges
 
-_PAUSED = "unsupported pause: "
+# The classes of the frameworks' tools. Their instances have a `name`.
+TOOL_CLASSES: list[type] = []
+
+_CONTEXT = "anthill/context"
 
 
 class Tools:
-    def __init__(self, lease: Lease, effects: Mapping[str, Effect]) -> None:
+    """The tools of all agents that one task runs."""
+
+    def __init__(self, run: Run) -> None:
+        self.run = run
+        #: What the adapters remember for the rest of the run.
+        self.state: dict[object, Any] = {}
+        self._effects: dict[str, Effect] = {}
+        self._offered: set[str] = set()
+        # The parts of a run context that a replay could not restore.
+        self._lost: list[str] = []
+
+    def declare(self, effects: Mapping[str, Effect]) -> None:
+        """Adds the effects of tools. Of two for one name, the more careful one applies."""
         for name, effect in effects.items():
             if effect not in get_args(Effect):
-                raise PermanentError(f"invalid effect {effect!r} for tool `{name}`; use `read`, `write` or `ask`")
-        self.lease, self._effects = lease, dict(effects)
+                choices = ", ".join(f"`{each}`" for each in get_args(Effect))
+                raise PermanentError(f"invalid effect {effect!r} for tool `{name}`; use one of {choices}")
+            self._effects[name] = max(effect, self._effects.get(name, effect), key=get_args(Effect).index)
 
-    def check(self, names: Iterable[str]) -> None:
-        """Rejects a misspelt name, which would leave its tool without the approval that was meant for it."""
-        known = set(names)
-        if unknown := sorted(self._effects.keys() - known):
-            raise PermanentError(f"`effects` names {unknown}, but the agent's tools are {sorted(known)}")
+    def is_declared(self, name: str) -> bool:
+        return name in self._effects
 
-    def step(self, name: str, call_id: str | None, args: Mapping[str, Any]) -> Step:
+    def note_offered(self, tools: Any) -> None:
+        """Notes the names in the `tools` of a request to a model."""
+        for tool in tools if isinstance(tools, list) else ():
+            if isinstance(tool, dict):
+                self._offered.add(tool.get("function", tool).get("name"))
+
+    def step(self, name: str, call_id: str | None, args: Mapping[str, Any], default: Effect = "write") -> Step:
+        if name not in self._effects and default == "write":
+            self._check_names(name)
         step_name = re.sub(r"[^A-Za-z0-9_-]", "_", name)[:64]
-        return Step(self.lease, step_name, args, self._effects.get(name, "write"), call_id)
+        return Step(self.run, step_name, args, self._effects.get(name, default), call_id)
+
+    def call(self, step: Step, context: object, function: Callable[[Args], Any]) -> Outcome:
+        """Runs a tool's step, and records what it changes in the run context."""
+        changes = ContextChanges(context)
+
+        def run(args: Args) -> Any:
+            self._begin(step, changes)
+            return _with_changes(function(args), changes)
+
+        return self._restored(step, changes, step.run(run))
+
+    async def acall(self, step: Step, context: object, function: Callable[[Args], Awaitable[Any]]) -> Outcome:
+        changes = ContextChanges(context)
+
+        async def run(args: Args) -> Any:
+            self._begin(step, changes)
+            return _with_changes(await function(args), changes)
+
+        return self._restored(step, changes, await step.arun(run))
+
+    def _begin(self, step: Step, changes: ContextChanges) -> None:
+        if self._lost and step.effect != "read":
+            raise _ContextLost(f"after a restart, {', '.join(self._lost)} could not be restored")
+        changes.begin()
+
+    def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
+        if isinstance(outcome.cause, _ContextLost):
+            remedy = "keep JSON values or annotated fields in the context, and submit the job again"
+            self.run.fail(f"`{step.name}` did not run: {outcome.cause}; {remedy}", pause=True)
+            raise LeaseLost(str(outcome.cause))
+        if not outcome.ok or not outcome.text.startswith(f'{{"{_CONTEXT}":'):
+            return outcome
+        record = outcome.value()
+        if not changes.has_begun:
+            lost = changes.restore(record[_CONTEXT])
+            self._lost += [f"`{name}`, which `{step.name}` has set in the run context," for name in lost]
+        return replace(outcome, text=json.dumps(record["value"]))
+
+    def _check_names(self, undeclared: str) -> None:
+        """Rejects a misspelt name, which would leave its tool without the approval that was meant for it."""
+        if unknown := sorted(name for name in self._effects.keys() - self._offered if not _is_some_tool(name)):
+            raise PermanentError(
+                f"`effects` names {unknown}, but no such tool is known; correct that, or name `{undeclared}` too"
+            )
 
 
-def paused(name: str) -> NoEffect:
-    """Returns the failure of a tool that asked its framework to pause the run, which a replay could not resume."""
-    return NoEffect(f"{_PAUSED}tool `{name}` pauses the run; remove that, and declare it as `ask` in `effects`")
+class _ContextLost(NoEffect):
+    """A write would run with another context than the one that led to it."""
+
+
+def _with_changes(value: Any, changes: ContextChanges) -> Any:
+    if (changed := changes.end()) or (isinstance(value, dict) and _CONTEXT in value):
+        return {_CONTEXT: changed, "value": value}
+    return value
+
+
+def _is_some_tool(name: str) -> bool:
+    """Whether the process has such a tool. A subagent's are not offered to a model until that agent runs."""
+    if name not in _tool_names():
+        _tool_names.cache_clear()
+    return name in _tool_names()
+
+
+@functools.cache
+def _tool_names() -> frozenset[str]:
+    classes = set(TOOL_CLASSES)
+    return frozenset(vars(each).get("name") for each in gc.get_objects() if not classes.isdisjoint(type(each).__mro__))
 
 
 def for_model(outcome: Outcome) -> Any:
     """Returns what the model reads as a tool's result. Raises StepFailed if the tool raised an exception."""
-    if outcome.ok or outcome.unknown:
-        value = outcome.value()
-    elif _PAUSED in outcome.text:
-        raise PermanentError(outcome.text.partition(_PAUSED)[2])
-    else:
-        value = outcome.text
+    value = outcome.value() if outcome.ok or outcome.unknown else outcome.text
     if not outcome.note:
         return value
     return f"{value if isinstance(value, str) else json.dumps(value)}\n\n{outcome.note}"

@@ -1,0 +1,103 @@
+"""The changes that a tool makes to its run context. A replay applies them, because it does not run the tool."""
+
+import contextlib
+import json
+from collections.abc import Mapping, MutableMapping
+from typing import Any, get_type_hints
+
+_FIELD_BYTES_MAX = 64 * 1024
+
+
+class ContextChanges:
+    """The changes of one call to the public fields of an object, or to the entries of a dictionary."""
+
+    def __init__(self, context: object) -> None:
+        self._context = context
+        self._before: dict[str, object] = {}
+        self.has_begun = False
+
+    def begin(self) -> None:
+        self.has_begun = True
+        self._before = {name: _fingerprint(value) for name, value in self._fields().items()}
+
+    def end(self) -> dict[str, list[Any] | None]:
+        """Returns each changed field: its JSON in a list, an empty list if it is gone, None if it cannot be stored."""
+        fields = self._fields()
+        changes: dict[str, list[Any] | None] = {name: [] for name in self._before.keys() - fields.keys()}
+        for name, value in fields.items():
+            if (now := _fingerprint(value)) != self._before.get(name):
+                changes[name] = None
+                with contextlib.suppress(Exception):
+                    is_storable = isinstance(now, bytes) and len(now) <= _FIELD_BYTES_MAX
+                    if is_storable and self._typed(name, stored := json.loads(now)) == value:  # type: ignore[arg-type]
+                        json.dumps(stored, allow_nan=False)
+                        changes[name] = [stored]
+        return changes
+
+    def restore(self, changes: Mapping[str, list[Any] | None]) -> list[str]:
+        """Applies recorded changes, and returns the names of the fields that could not be restored."""
+        lost = []
+        for name, change in changes.items():
+            try:
+                self._apply(name, change)
+            except Exception:
+                lost.append(name)
+        return lost
+
+    def _apply(self, name: str, change: list[Any] | None) -> None:
+        context = self._context
+        if change is None:
+            raise ValueError(name)
+        if not change:
+            return context.__delitem__(name) if isinstance(context, MutableMapping) else delattr(context, name)
+        old, new = self._fields().get(name), self._typed(name, change[0])
+        # The handler may refer to a container too, and a frozen dataclass cannot be given another one.
+        if isinstance(old, list) and isinstance(new, list):
+            old[:] = new
+        elif isinstance(old, dict | set) and type(new) is type(old):
+            old.clear()
+            old.update(new)
+        elif isinstance(context, MutableMapping):
+            context[name] = new
+        else:
+            setattr(context, name, new)
+
+    def _fields(self) -> dict[str, Any]:
+        context = self._context
+        if isinstance(context, Mapping):
+            return {name: value for name, value in context.items() if isinstance(name, str)}
+        names = [*getattr(context, "__dict__", ()), *getattr(context, "__slots__", ())]
+        return {name: getattr(context, name) for name in names if not name.startswith("_") and hasattr(context, name)}
+
+    def _typed(self, name: str, stored: Any) -> Any:
+        from pydantic import TypeAdapter
+
+        try:
+            adapter = TypeAdapter(get_type_hints(type(self._context))[name])
+        except Exception:
+            return stored
+        return adapter.validate_json(json.dumps(stored))
+
+
+def _fingerprint(value: object) -> object:
+    """Returns a value's JSON, in which a part that has none stands for its identity."""
+    from pydantic_core import to_json
+
+    # Serializing an iterator, such as an open file or a cursor, would consume it.
+    if not _is_data(value, depth=32):
+        return id(value)
+    try:
+        return to_json(value, fallback=id)
+    except Exception:
+        return id(value)
+
+
+def _is_data(value: object, depth: int) -> bool:
+    if isinstance(value, str | int | float | None):
+        return True
+    if depth == 0 or hasattr(value, "__next__"):
+        return False
+    if hasattr(value, "__dataclass_fields__") or hasattr(value, "__pydantic_fields_set__"):
+        value = [getattr(value, name, None) for name in getattr(value, "__dataclass_fields__", None) or vars(value)]
+    parts = value.values() if isinstance(value, dict) else value if isinstance(value, list | tuple | set) else ()
+    return all(_is_data(part, depth - 1) for part in parts)

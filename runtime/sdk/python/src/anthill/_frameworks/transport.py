@@ -1,0 +1,114 @@
+"""The requests that a task sends to a model's provider through httpx, as calls of the daemon's model endpoint.
+
+The daemon's key and the task's token are in no object that a framework could log or trace.
+"""
+
+import contextlib
+import functools
+import importlib
+import json
+from collections.abc import AsyncIterator, Generator, Iterator
+from typing import Any
+
+from .._errors import AnthillError
+from .._threads import start
+from .hooks import hook
+from .tools import Tools
+
+# The key and the address of a client that a task creates for a model without either. It never connects.
+NO_KEY = "unused"
+NO_URL = "http://anthill.invalid/v1"
+
+_ROUTES = ("/chat/completions", "/responses", "/messages", "/messages/count_tokens", "/embeddings")
+_UNSUPPORTED = ("/responses/compact", "/completions")
+
+
+@functools.cache
+def intercept() -> None:
+    for name in "httpx2", "httpx":
+        with contextlib.suppress(ImportError):
+            _intercept(importlib.import_module(name))
+
+
+def _intercept(httpx: Any) -> None:
+    class Stream(_Body, httpx.SyncByteStream, httpx.AsyncByteStream):  # type: ignore[misc]
+        pass
+
+    def respond(tools: Tools, request: Any, route: str, body: dict[str, Any]) -> Any:
+        # The daemon retries, and a repeated request would be another step.
+        headers = {"content-type": "application/json", "x-should-retry": "false"}
+        if route in _UNSUPPORTED:
+            error = {"message": f"anthill cannot record `{route}`; use a model through Responses, chat or Messages"}
+            return httpx.Response(400, json={"error": error}, headers=headers, request=request)
+        tools.note_offered(body.get("tools"))
+        betas = {name: request.headers[name] for name in ["anthropic-beta"] if name in request.headers}
+        parts = tools.run.call_model(route, request.content, betas)
+        try:
+            first = next(parts, b"")
+            if not body.get("stream"):
+                return httpx.Response(200, content=first + b"".join(parts), headers=headers, request=request)
+        except AnthillError as error:
+            return httpx.Response(error.status or 502, content=error.body, headers=headers, request=request)
+        headers["content-type"] = "text/event-stream"
+        return httpx.Response(200, stream=Stream(tools, first, parts), headers=headers, request=request)
+
+    @hook(httpx.Client, "send")
+    def send(tools: Tools, original: Any, client: Any, request: Any, **options: Any) -> Any:
+        if not (call := _model_call(request, httpx)):
+            return original(client, request, **options)
+        response = respond(tools, request, *call)
+        if not options.get("stream"):
+            response.read()
+        return response
+
+    @hook(httpx.AsyncClient, "send")
+    async def asend(tools: Tools, original: Any, client: Any, request: Any, **options: Any) -> Any:
+        if not (call := _model_call(request, httpx)):
+            return await original(client, request, **options)
+        response = await tools.run.in_thread(lambda: respond(tools, request, *call))
+        if not options.get("stream"):
+            await response.aread()
+        return response
+
+
+def _model_call(request: Any, httpx: Any) -> tuple[str, dict[str, Any]] | None:
+    """Returns the route and the body of a request to a model. Other services have such paths too, but no `model`."""
+    route = next((route for route in _ROUTES + _UNSUPPORTED if request.url.path.endswith(route)), None)
+    if request.method != "POST" or not route:
+        return None
+    try:
+        body = json.loads(request.content)
+    except (ValueError, httpx.RequestNotRead):
+        return None
+    asks = isinstance(body, dict) and body.keys() & {"messages", "input", "prompt", "previous_response_id"}
+    return (route, body) if asks and ("model" in body or route == "/responses") else None
+
+
+class _Body:
+    """The events of a response. If its reader stops early, the rest is read in the background, to count the reply."""
+
+    def __init__(self, tools: Tools, first: bytes, rest: Generator[bytes, None, None]) -> None:
+        self._tools = tools
+        self._first = first
+        self._rest = rest
+
+    def __iter__(self) -> Iterator[bytes]:
+        yield self._first
+        # `yield from` would close the generator with this one.
+        while part := next(self._rest, b""):
+            yield part
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        yield self._first
+        while part := await self._tools.run.in_thread(lambda: next(self._rest, b"")):
+            yield part
+
+    def close(self) -> None:
+        def drain() -> None:
+            with contextlib.suppress(BaseException):
+                list(self._rest)
+
+        start(drain)
+
+    async def aclose(self) -> None:
+        self.close()
