@@ -1,6 +1,6 @@
 import js from "@eslint/js";
 import ts from "typescript-eslint";
 
-const globals = Object.fromEntries(["AbortController", "Buffer", "URL", "console", "fetch", "process"].map((name) => [name, "readonly"]));
+const globals = Object.fromEntries(["AbortController", "AbortSignal", "Buffer", "URL", "console", "fetch", "process"].map((name) => [name, "readonly"]));
 
 export default [{ ignores: ["dist"] }, js.configs.recommended, ...ts.configs.recommended, { languageOptions: { globals } }];

@@ -1,100 +1,131 @@
-import { isDeepStrictEqual } from "node:util";
-import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
-import { asSchema, type LanguageModel, type Tool, type ToolExecutionOptions, type ToolSet } from "ai";
-import { NoEffectError, PermanentError } from "./errors.js";
-import type { Effect } from "./protocol.js";
+import { ToolLoopAgent, type LanguageModel, type ToolSet } from "ai";
+import { checkTools, during, interceptRequests, recordedModel } from "./ai/models.js";
+import { Tools, type Effects } from "./ai/tools.js";
+import { messageOf, PermanentError } from "./errors.js";
+import { checks } from "./model.js";
+import { scope } from "./run.js";
 import type { Task } from "./task.js";
 
 export interface WrapOptions {
-  /** The effect of each tool, by name. A tool that is not listed is a write. */
-  effects?: Record<string, Effect>;
+  /** The effect of each tool, by name, also of subagents' tools. A tool that is not listed is a write. */
+  effects?: Effects;
 }
 
-/** The settings that `wrap` reads. */
+type Approval = string | { type: string } | undefined;
+type Approver = (...args: never[]) => Approval | PromiseLike<Approval>;
+
+/** The settings that `wrap` reads, of AI SDK 6 and 7. */
 interface Settings {
+  model?: LanguageModel;
   tools?: ToolSet;
-  prepareStep?: (options: unknown) => Promise<object | undefined>;
+  toolApproval?: Approver | Record<string, Approval | Approver>;
+  prepareStep?: (options: object) => Promise<{ model?: LanguageModel } | undefined>;
   experimental_prepareStep?: Settings["prepareStep"];
   prepareCall?: (call: Settings) => Promise<Settings | undefined>;
 }
 
+/** The agents and models that this module has made. */
+const copies = new WeakSet<object>();
+let isFollowing = false;
+
 /**
  * Returns a copy of a `ToolLoopAgent`, or of the settings of `generateText` or `streamText`, whose model calls and tools are steps of the task.
+ * From then on, so are those of every other call that the task makes with the AI SDK.
  */
 export function wrap<T extends object>(task: Task, target: T, { effects = {} }: WrapOptions = {}): T extends { generate: unknown } ? T : T & { model: LanguageModel } {
-  if (!("generate" in target)) return wrapSettings(task, target, effects) as never;
-
-  // The agent has no public way to copy it. An object that inherits from it overrides the settings and leaves it unchanged.
-  const { settings } = target as { settings?: Settings };
-  if (!settings || !("prepareCall" in target)) {
+  if ("generate" in target && !("settings" in target && "prepareCall" in target)) {
     throw new PermanentError("only a ToolLoopAgent can be wrapped; in another agent, wrap the settings that it passes to `generateText` or `streamText`");
   }
-  // The agent's own `prepareCall` may replace the model and the tools, so it runs first.
-  const prepareCall = async (call: Settings) => wrapSettings(task, (await settings.prepareCall?.(call)) ?? call, effects, settings.tools);
-  return Object.create(target, { settings: { value: { ...settings, prepareCall } } });
+  follow();
+  const tools = Tools.of(task);
+  checks.set(tools.run, (request) => checkTools(tools, request));
+  tools.declare(effects);
+  return ("generate" in target ? copyAgent(tools, target, effects) : copySettings(tools, target, effects)) as never;
 }
 
-function wrapSettings(task: Task, settings: Settings, effects: Record<string, Effect>, inactive?: ToolSet): object {
-  const names = Object.keys({ ...inactive, ...settings.tools });
-  for (const [name, effect] of Object.entries(effects)) {
-    if (!names.includes(name)) throw new PermanentError(`\`effects\` names \`${name}\`, which is not a tool; the tools are: ${names.join(", ") || "none"}`);
-    if (!["read", "write", "ask"].includes(effect)) throw new PermanentError(`invalid effect \`${effect}\` of \`${name}\`; use read, write or ask`);
+/** Runs `fn` as if outside the task: its model calls and tools are not recorded, and pass neither budget nor policy. */
+export function unrecorded<T>(fn: () => T): T {
+  const current = scope.getStore();
+  return current ? scope.run({ ...current, isUnrecorded: true }, fn) : fn();
+}
+
+/** Returns a telemetry integration that records the tools of the calls that it sees. */
+function integration(current: () => Tools | undefined): object {
+  return {
+    onStart({ tools }: { tools?: ToolSet }) {
+      try {
+        current()?.adopt(tools);
+      } catch (error) {
+        current()?.reject(messageOf(error));
+      }
+    },
+    executeLanguageModelCall<T>({ execute, recordInputs }: { execute: () => PromiseLike<T>; recordInputs?: boolean }) {
+      const owner = current();
+      return owner ? during({ owner, isReported: recordInputs !== false }, execute) : execute();
+    },
+  };
+}
+
+/** Installs hooks for the whole process. They act only within a task that has called `wrap`. */
+function follow(): void {
+  if (isFollowing) return;
+  isFollowing = true;
+  interceptRequests();
+  // Both versions' functions for this append to the same list.
+  (globalThis.AI_SDK_TELEMETRY_INTEGRATIONS ??= []).push(integration(() => Tools.current) as never);
+  for (const method of ["generate", "stream"] as const) {
+    const original = ToolLoopAgent.prototype[method] as (this: object, options: unknown) => never;
+    ToolLoopAgent.prototype[method] = function (this: object, options: unknown) {
+      const tools = Tools.current;
+      return original.call(tools && !copies.has(this) ? copyAgent(tools, this) : this, options);
+    };
   }
-  // Under this name, `providerOptions.openai` is translated or rejected by the daemon instead of being dropped.
-  const model = createOpenAICompatible({ ...task.openai, name: "openai", includeUsage: true, supportsStructuredOutputs: true })("task");
-  const tools = Object.entries(settings.tools ?? {}).map(([name, tool]) => [name, wrapTool(task, name, tool, Object.hasOwn(effects, name) ? effects[name] : "write")]);
+}
+
+function copyAgent(tools: Tools, agent: object, effects?: Effects): object {
+  const { settings } = agent as { settings: Settings };
+  if (effects) tools.note(settings.tools);
+  // The agent's own `prepareCall` may replace the model and the tools, so it runs first.
+  const prepareCall = async (call: Settings) => copySettings(tools, (await settings.prepareCall?.(call)) ?? call, effects);
+  // The agent has no public way to copy it. An object that inherits from it overrides the settings and leaves it unchanged.
+  const copy = Object.create(agent, { settings: { value: { ...settings, prepareCall } } });
+  copies.add(copy);
+  return copy;
+}
+
+function copySettings(tools: Tools, settings: Settings, effects?: Effects): Settings {
+  const copyModel = (model?: LanguageModel) => {
+    const copy = recordedModel(tools, model);
+    copies.add(copy);
+    return copy;
+  };
   const prepareStep = settings.prepareStep ?? settings.experimental_prepareStep;
   return {
     ...settings,
-    model,
-    tools: settings.tools && Object.fromEntries(tools),
-    prepareStep: prepareStep && (async (options: unknown) => ({ ...(await prepareStep(options)), model })),
-    maxRetries: 0,
-    experimental_telemetry: { isEnabled: false },
+    model: copyModel(settings.model),
+    tools: settings.tools && tools.copy(settings.tools, effects),
+    toolApproval: copyApproval(tools, settings),
+    prepareStep: prepareStep && (async (options) => {
+      const step = await prepareStep(options);
+      return step?.model && !copies.has(step.model as object) ? { ...step, model: copyModel(step.model) } : step;
+    }),
+    // A replay would report each call again. AI SDK 6 reads the first of these, and 7 the second.
+    ...{ experimental_telemetry: { isEnabled: false }, telemetry: { integrations: [integration(() => tools)] } },
   };
 }
 
-function wrapTool(task: Task, name: string, tool: Tool, declared?: Effect): Tool {
-  if (tool.type === "provider") {
-    throw new PermanentError(`tool \`${name}\` is defined by a provider, so its calls cannot be recorded; replace it with a function tool that has \`execute\``);
-  }
-  const { execute, needsApproval } = tool;
-  // The AI SDK runs nothing for such a tool: it returns the call to the handler.
-  if (!execute) return tool;
-  if (!/^[\w-]{1,64}$/.test(name)) throw new PermanentError(`invalid tool name \`${name}\`; use 1 to 64 letters, digits, \`_\` and \`-\``);
-  const notes = new Map<string, string>();
-
-  const run = async (input: unknown, args: object, options: ToolExecutionOptions) => {
-    // The input may hold values that JSON does not preserve, so it is replaced only if an approver has edited it.
-    if (!isDeepStrictEqual(args, JSON.parse(JSON.stringify(input)))) {
-      const checked = await asSchema(tool.inputSchema).validate?.(args);
-      if (checked?.success === false) throw new NoEffectError(`the approved arguments are invalid: ${checked.error.message}`);
-      input = args;
-    }
-    const abortSignal = options.abortSignal ? AbortSignal.any([task.signal, options.abortSignal]) : task.signal;
-    const output = await execute.call(tool, input, { ...options, abortSignal });
-    if (!output?.[Symbol.asyncIterator]) return output;
-    let last;
-    for await (const part of output) last = part;
-    return last;
+/** Returns a `toolApproval` that leaves to anthill the calls for which the agent's own wants a person. */
+function copyApproval(tools: Tools, { toolApproval, tools: set }: Settings): Settings["toolApproval"] {
+  const decide = (approval: Approval, toolName: string, toolCallId: string) => {
+    if ((typeof approval === "object" ? approval?.type : approval) !== "user-approval" || !set?.[toolName]?.execute) return approval;
+    tools.asks.add(tools.run.key(toolCallId));
+    return undefined;
   };
-
-  return {
-    ...tool,
-    needsApproval: undefined,
-    // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
-    execute: async (input, options) => {
-      const key = options.toolCallId;
-      const asks = typeof needsApproval === "function" ? await needsApproval(input, options) : needsApproval;
-      notes.delete(key);
-      return task.step(name, (args) => run(input, args, options), { key, args: input as object, effect: asks ? "ask" : declared, onNote: (note) => notes.set(key, note) });
-    },
-    toModelOutput: async (call) => {
-      const note = notes.get(call.toolCallId);
-      // A draft's result does not have the shape that the tool's own function expects.
-      const own = note && call.output?.draft === true ? undefined : await tool.toModelOutput?.(call);
-      const output = own ?? (typeof call.output === "string" ? { type: "text", value: call.output } : { type: "json", value: call.output });
-      return note ? { type: "json", value: { result: "value" in output ? output.value : null, note } } : output;
-    },
-  } as Tool;
+  if (typeof toolApproval === "function") {
+    return async (call: { toolCall: { toolName: string; toolCallId: string } }) => decide(await toolApproval(call as never), call.toolCall.toolName, call.toolCall.toolCallId);
+  }
+  return toolApproval && Object.fromEntries(Object.entries(toolApproval).map(([name, rule]) => [
+    name,
+    async (input: never, call: { toolCallId: string }) => decide(typeof rule === "function" ? await rule(input, call as never) : rule, name, call.toolCallId),
+  ]));
 }

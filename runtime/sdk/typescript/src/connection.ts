@@ -19,6 +19,8 @@ export interface RequestOptions {
   idleMs?: number;
 }
 
+const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
+
 /** HTTP requests to one daemon with one key. Redirects are errors. */
 export class Connection {
   readonly server: string;
@@ -26,6 +28,7 @@ export class Connection {
   readonly #socketPath: string | undefined;
   readonly #headers: Record<string, string> = { "content-type": "application/json" };
   readonly #transport: typeof http | typeof https;
+  readonly #agent: http.Agent | undefined;
 
   constructor({ server = process.env.ANTHILL_SERVER, key = process.env.ANTHILL_KEY }: ConnectionOptions) {
     this.server = server || "http://127.0.0.1:7700";
@@ -33,6 +36,11 @@ export class Connection {
     this.#base = url ?? new URL("http://localhost");
     this.#socketPath = url ? undefined : this.server;
     this.#transport = url?.protocol === "https:" ? https : http;
+    // Node reads `proxyEnv` from 22.21 and 24.5 on. No proxy can reach this machine's loopback.
+    const { HTTP_PROXY, HTTPS_PROXY, http_proxy, https_proxy } = process.env;
+    if (url && !LOOPBACK.test(url.hostname) && (url.protocol === "https:" ? https_proxy || HTTPS_PROXY : http_proxy || HTTP_PROXY) && process.allowedNodeEnvironmentFlags.has("--use-env-proxy")) {
+      this.#agent = new this.#transport.Agent({ keepAlive: true, proxyEnv: process.env } as http.AgentOptions);
+    }
     key = key?.trim();
     if (url && key) {
       if (/[^!-~]/.test(key)) throw new TypeError("invalid API key: it contains a space or a character that is not ASCII");
@@ -47,6 +55,7 @@ export class Connection {
       method: body === undefined ? "GET" : "POST",
       path: `${this.#base.pathname.replace(/\/$/, "")}/v1${path}`,
       socketPath: this.#socketPath,
+      agent: this.#agent,
       headers: { ...headers, ...this.#headers },
     });
     // Node's own `signal` option would also destroy the socket after it has returned to the pool.
@@ -86,7 +95,7 @@ function urlOf(server: string): URL | undefined {
   if (!url || !/^https?:$/.test(url.protocol) || url.username || url.password) {
     throw new TypeError("invalid address for the daemon: expected `http://HOST:PORT` or `https://HOST:PORT`, without credentials");
   }
-  if (!hasScheme && !/^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname)) {
+  if (!hasScheme && !LOOPBACK.test(url.hostname)) {
     throw new TypeError("invalid address for the daemon: expected `https://` or `http://` before `HOST:PORT`");
   }
   return url;
@@ -109,7 +118,7 @@ function problemOf({ statusCode, headers }: http.IncomingMessage, text: string):
   }
   const detail = problem.detail ?? problem.message;
   const remedy = problem.remedy ?? (detail ? "correct the request" : "check that ANTHILL_SERVER is the daemon's address");
-  return new AnthillError(problem.code, detail ?? `unexpected HTTP status ${statusCode}`, remedy, statusCode, Number(headers["retry-after"]) || 0);
+  return new AnthillError(problem.code, detail ?? `unexpected HTTP status ${statusCode}`, remedy, statusCode, Number(headers["retry-after"]) || 0, text);
 }
 
 /** Returns whether the same request may succeed later. */
@@ -123,14 +132,14 @@ export async function backOff(failures: number, signal?: AbortSignal, error?: An
   await sleep(Math.max(ms, 1000 * (error?.retryAfterSeconds ?? 0)), undefined, { signal }).catch(() => signal?.throwIfAborted());
 }
 
-/** Repeats `send` after each error that `when` accepts. */
-export async function retry<T>(send: () => Promise<T>, when: (error: AnthillError, failures: number) => boolean, signal?: AbortSignal): Promise<T> {
+/** Repeats `send` after each error that `when` accepts. Delays stop growing after `doublingsMax` failures. */
+export async function retry<T>(send: () => Promise<T>, when: (error: AnthillError, failures: number) => boolean, signal?: AbortSignal, doublingsMax = Infinity): Promise<T> {
   for (let failures = 0; ; failures++) {
     try {
       return await send();
     } catch (error) {
       if (!(error instanceof AnthillError && when(error, failures))) throw error;
-      await backOff(failures, signal, error);
+      await backOff(Math.min(failures, doublingsMax), signal, error);
     }
   }
 }

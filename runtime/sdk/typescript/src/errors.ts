@@ -12,6 +12,8 @@ export class AnthillError extends Error {
     /** The HTTP status; undefined if no complete response arrived. */
     readonly status?: number,
     readonly retryAfterSeconds = 0,
+    /** The response as it arrived. */
+    readonly body = "",
   ) {
     super(`${code ? `${code}: ` : ""}${detail}; ${remedy}`);
   }

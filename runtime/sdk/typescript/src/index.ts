@@ -3,5 +3,6 @@ export { Client } from "./client.js";
 export type { ConnectionOptions } from "./connection.js";
 export { AnthillError, LeaseLostError, NoEffectError, PermanentError, StepError } from "./errors.js";
 export type * from "./protocol.js";
+export { stepId } from "./run.js";
 export type { StepOptions, Task } from "./task.js";
 export { Worker, type Handler, type RoleOptions, type WorkerOptions } from "./worker.js";

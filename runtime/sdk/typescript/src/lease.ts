@@ -1,27 +1,12 @@
-import { setMaxListeners } from "node:events";
-import { isTransient, retry, type Connection } from "./connection.js";
+import { once, setMaxListeners } from "node:events";
+import { backOff, isTransient, retry, type Connection } from "./connection.js";
 import { AnthillError, LeaseLostError } from "./errors.js";
+import type { Heartbeat } from "./protocol.js";
 
-/** Limits how many functions run at once, in the order of their arrival. */
-class Gate {
-  #free: number;
-  readonly #waiting: (() => void)[] = [];
-
-  constructor(size: number) {
-    this.#free = size;
-  }
-
-  async pass<T>(run: () => Promise<T>): Promise<T> {
-    if (this.#free > 0) this.#free--;
-    else await new Promise<void>((resolve) => this.#waiting.push(resolve));
-    try {
-      return await run();
-    } finally {
-      const next = this.#waiting.shift();
-      if (next) next();
-      else this.#free++;
-    }
-  }
+export interface ModelCall {
+  path: string;
+  body: string;
+  headers: Record<string, string>;
 }
 
 /** The numbered messages of one task, until its lease ends. */
@@ -30,10 +15,10 @@ export class Lease {
   readonly #token: string;
   readonly #lost = new AbortController();
   readonly signal: AbortSignal = this.#lost.signal;
+  readonly ended: Promise<unknown> = once(this.signal, "abort");
+  /** Whether it has ended, and its task is expected to continue under another lease. */
+  isSuspended = false;
   #next = 1;
-  // The daemon takes 64 messages of a task at once. Those that wait behind a write must leave room for its `done`.
-  readonly #requests = new Gate(32);
-  readonly #reports = new Gate(16);
 
   constructor(connection: Connection, token: string) {
     this.#connection = connection;
@@ -41,37 +26,77 @@ export class Lease {
     setMaxListeners(0, this.signal);
   }
 
-  lose(why: string): void {
-    this.#lost.abort(new LeaseLostError(why));
+  end(isSuspended = false): void {
+    if (this.signal.aborted) return;
+    this.isSuspended = isSuspended;
+    this.#lost.abort(new LeaseLostError("the task's lease has ended"));
   }
 
   /** Sends a message until it is handled, and returns its answer. Without a message, it returns the task's first line. */
-  send<T>(message?: object): Promise<T> {
-    const isReport = message && ("done" in message || "progress" in message || "fail" in message);
-    return (isReport ? this.#reports : this.#requests).pass(async () => {
-      const request = { body: JSON.stringify({ token: this.#token, n: message ? this.#next++ : 0, message }), signal: this.signal };
+  async send<T>(message?: object): Promise<T> {
+    const request = { body: JSON.stringify({ token: this.#token, n: message ? this.#next++ : 0, message }), signal: this.signal };
+    try {
       for (;;) {
-        const response = await this.#watch(retry(() => this.#connection.json<{ pending: boolean; answer: T }>("/worker/messages", request), isTransient, this.signal));
+        const response = await retry(() => this.#connection.json<{ pending: boolean; answer: T }>("/worker/messages", request), isTransient, this.signal);
         if (!response.pending) return response.answer;
       }
-    });
-  }
-
-  /** Sends a model call in OpenAI's format. It has no number, so it is retried only if the daemon did not accept it. */
-  complete(path: string, body: string, abort?: AbortSignal | null): Promise<string> {
-    const signal = abort ? AbortSignal.any([this.signal, abort]) : this.signal;
-    const request = { body, headers: { "anthill-task": this.#token }, signal, idleMs: 0 };
-    const wasRefused = ({ status, code }: AnthillError) => status === 429 || (status === 503 && code !== undefined);
-    return this.#requests.pass(() => this.#watch(retry(() => this.#connection.text(path, request), wasRefused, signal)));
-  }
-
-  async #watch<T>(response: Promise<T>): Promise<T> {
-    try {
-      return await response;
     } catch (error) {
-      if (error instanceof AnthillError && (error.status === 409 || error.status === 402)) this.lose(error.message);
-      this.signal.throwIfAborted();
+      await this.#throwIfEnded(error);
       throw error;
     }
+  }
+
+  /**
+   * Sends a model call and passes on its response as it arrives, in whole events and without comments. Returns false if that reports an error.
+   * The call has no number, so it is retried only if the daemon did not accept it. It outlives the lease, whose end may overtake a response.
+   */
+  async callModel({ path, body, headers }: ModelCall, onText: (text: string) => void, signal: AbortSignal): Promise<boolean> {
+    const request = { body, headers: { ...headers, "anthill-task": this.#token }, signal, idleMs: 0 };
+    const wasRefused = ({ status, code }: AnthillError) => status === 429 || (status === 503 && code !== undefined);
+    const send = async () => {
+      this.signal.throwIfAborted();
+      let rest = "";
+      let isReply = true;
+      for await (const piece of this.#connection.stream(path, request)) {
+        const events = (rest + piece).split(/\r?\n\r?\n/);
+        rest = events.pop()!;
+        for (const event of events.filter((event) => !/^:.*$/.test(event))) {
+          // A stream that has begun reports the end of the lease in an event.
+          if (event.includes('"code":"AH0')) {
+            isReply = false;
+            await this.#askDaemon();
+            this.signal.throwIfAborted();
+          }
+          onText(`${event}\n\n`);
+        }
+      }
+      if (rest) onText(rest);
+      return isReply;
+    };
+    try {
+      return await retry(send, wasRefused, signal);
+    } catch (error) {
+      await this.#throwIfEnded(error);
+      if (!(error instanceof AnthillError) || (error.status ?? 500) < 500) throw error;
+      for (let failures = 0; !(await this.#askDaemon()); failures++) await backOff(failures, this.signal);
+      // The journal may hold a reply that the handler never saw, so the attempt fails even if a framework would swallow an error.
+      await this.send({ fail: { message: `the response to a model call was lost: ${error.detail}`, again: true } });
+      this.end();
+      throw this.signal.reason;
+    }
+  }
+
+  async #throwIfEnded(error: unknown): Promise<void> {
+    // A daemon that does not respond has stopped, and its tasks continue later.
+    if (error instanceof AnthillError && (error.status === 409 || error.status === 402)) this.end(!(await this.#askDaemon()));
+    this.signal.throwIfAborted();
+  }
+
+  /** Ends the lease if the daemon has, and returns whether the daemon responded. */
+  async #askDaemon(): Promise<boolean> {
+    const request = { body: JSON.stringify({ tokens: [this.#token] }), idleMs: 10_000, signal: this.signal };
+    const response = await this.#connection.json<Heartbeat>("/worker/heartbeat", request).catch(() => undefined);
+    if (response?.lost.length) this.end(Boolean(response.suspended?.length));
+    return response !== undefined;
   }
 }

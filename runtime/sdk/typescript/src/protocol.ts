@@ -1,7 +1,13 @@
 // The lines of the program protocol, with its field names.
 
-/** `ask` is a write that needs approval. */
-export type Effect = "read" | "write" | "ask";
+/** `idempotent` is a write that may run again under the same ID, and `ask` is a write that needs approval. */
+export type Effect = "read" | "idempotent" | "write" | "ask";
+
+/** The tokens whose leases have ended, and those of them whose tasks are expected to continue. */
+export interface Heartbeat {
+  lost: string[];
+  suspended?: string[];
+}
 
 export interface Violation {
   reason: string;

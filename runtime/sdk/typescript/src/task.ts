@@ -1,8 +1,10 @@
+import { setMaxListeners } from "node:events";
 import type { Polarity } from "./api.js";
-import { AnthillError, messageOf, PermanentError, StepError } from "./errors.js";
-import type { Lease } from "./lease.js";
+import { messageOf, PermanentError, StepError } from "./errors.js";
+import { callModel, modelRequest } from "./model.js";
 import type { Effect, Question, Reply, Result, TaskInfo, Violation } from "./protocol.js";
-import { rejectNesting, runStep, valueOf } from "./step.js";
+import { scope, type Run } from "./run.js";
+import { runStep, valueOf } from "./step.js";
 
 export interface StepOptions<A> {
   /** Default: `write`. */
@@ -22,39 +24,51 @@ const BASE_URL = "http://anthill.invalid/v1";
 
 /** One run of a task. Its calls are recorded, and replayed when the task starts again. */
 export class Task {
-  /** Aborted when the lease is lost. */
+  /** Aborted when the handler should stop: the task was cancelled, or will be replayed. */
   readonly signal: AbortSignal;
-  readonly #lease: Lease;
-  readonly #calls = new Set<Promise<unknown>>();
+  readonly info: TaskInfo;
+  readonly #run: Run;
   readonly #openSteps = new Set<string>();
-  /** The reason why no further call may start. */
-  #closed: Error | undefined;
+  #hasReturned = false;
 
-  private constructor(lease: Lease, readonly info: TaskInfo) {
-    this.#lease = lease;
-    this.signal = lease.signal;
+  private constructor(run: Run) {
+    this.#run = run;
+    const stop = new AbortController();
+    setMaxListeners(0, (this.signal = stop.signal));
+    run.signal.addEventListener("abort", () => this.#hasReturned || stop.abort(run.signal.reason));
+    // The run compares its own copy with that of a later lease.
+    this.info = structuredClone(run.info);
   }
 
-  /** Runs a handler on a leased task and reports its outcome. Throws what failed the task. */
-  static async run(lease: Lease, begin: TaskInfo | null, handler: (task: Task, value: unknown) => unknown): Promise<void> {
-    const info = begin ?? await lease.send<TaskInfo>();
-    const task = new Task(lease, info);
+  /** @internal */
+  static runOf(task: Task): Run {
+    return task.#run;
+  }
+
+  /** @internal Runs a handler and reports its outcome. Throws what failed the task, unless the run had ended. */
+  static async run(run: Run, handler: (task: Task, value: unknown) => unknown): Promise<void> {
+    const task = new Task(run);
+    const { info } = task;
     try {
       let work;
       try {
-        work = await handler(task, info.input.kind === "goal" ? info.task.goal : info.input);
+        work = await scope.run({ run, steps: [] }, handler, task, info.input.kind === "goal" ? info.task.goal : info.input);
       } finally {
         // Ending the task during a write would put that write in doubt.
-        while (task.#calls.size > 0) await Promise.allSettled(task.#calls);
+        await run.settleCalls();
+        task.#hasReturned = true;
       }
-      if (task.#closed) throw task.#closed;
-      task.#closed = new Error("the task has ended; await every call before the handler returns");
+      if (run.closed) throw run.closed;
+      run.closed = new Error("the task has ended; await every call before the handler returns");
       if (work === undefined) throw new PermanentError("the handler returned nothing; return the task's work");
-      const answer = await lease.send<{ rejected: Violation[] } | null>({ finish: work });
+      const answer = await run.send<{ rejected: Violation[] } | null>({ finish: work });
       if (answer) throw new PermanentError(`the work was rejected: ${answer.rejected.map(({ reason, detail }) => `${reason}: ${detail}`).join("; ")}`);
-    } catch (error) {
-      task.#closed ??= new Error("the task has failed");
-      await lease.send({ fail: { message: messageOf(error), again: !(error instanceof PermanentError) } });
+    } catch (thrown) {
+      // A framework may have replaced the error that closed the run with one of its own.
+      const error = run.closed instanceof PermanentError ? run.closed : thrown;
+      run.closed ??= new Error("the task has failed");
+      if (run.signal.aborted) return;
+      await run.fail(messageOf(error), { again: !(error instanceof PermanentError) });
       throw error;
     }
   }
@@ -64,14 +78,15 @@ export class Task {
    * Throws a `StepError` if the step failed or was denied.
    */
   step<T, A extends object = Record<string, never>>(name: string, fn: (args: A, id: string) => T, options: StepOptions<A> = {}): Promise<Awaited<T>> {
-    return this.#call(async (): Promise<unknown> => {
-      const { effect = "write", args = {}, key, reason, onNote } = options;
-      const step = { name, key, args, effect, reason };
+    return this.#run.call(async (): Promise<unknown> => {
+      const { effect = "write", args = {}, reason, onNote } = options;
+      const key = this.#run.key(options.key);
+      const step = { name, key, args, reason, ...(effect === "idempotent" ? { effect: "write", idempotent: true } : { effect }) };
       const identity = JSON.stringify([name, key, args]);
       // Replay could swap the results of equal steps, which it tells apart only by their order of arrival.
       if (this.#openSteps.has(identity)) throw new PermanentError(`parallel steps named \`${name}\` are equal; give each its own \`key\` or \`args\``);
       this.#openSteps.add(identity);
-      const result = await runStep(this.#lease, step, fn).finally(() => this.#openSteps.delete(identity));
+      const result = await runStep(this.#run, step, fn).finally(() => this.#openSteps.delete(identity));
       if (!result.ok) throw new StepError(result);
       if (result.note) onNote?.(result.note);
       return valueOf(result);
@@ -81,69 +96,36 @@ export class Task {
   /** Calls the task's model. */
   ask(question: string | Question): Promise<Reply> {
     const ask = typeof question === "string" ? { prompt: question } : question;
-    return this.#call(async () => (await this.#lease.send<{ reply: Reply }>({ ask })).reply);
+    return this.#run.call(async () => (await this.#run.send<{ reply: Reply }>({ ask: { ...ask, within: this.#run.key() } })).reply);
   }
 
   /** Calls a tool that the role lists in its bundle. */
   tool(name: string, args: object = {}, { key, reason }: { key?: string; reason?: string } = {}): Promise<Result> {
-    return this.#call(async () => (await this.#lease.send<{ result: Result }>({ tool: { name, args, key, reason } })).result);
+    return this.#run.call(async () => (await this.#run.send<{ result: Result }>({ tool: { name, args, key: this.#run.key(key), reason } })).result);
   }
 
   /** Returns the time, which is the same on replay. Parallel calls need different keys. */
   now(key?: string): Promise<Date> {
-    return this.#track(this.step("now", () => Date.now(), { effect: "read", key }).then((ms) => new Date(ms)));
+    return this.#run.track(this.step("now", () => Date.now(), { effect: "read", key }).then((ms) => new Date(ms)));
   }
 
   /** Reports progress, also from inside a step. It need not be awaited. */
   progress(text: string): Promise<void> {
-    return this.#track(this.#closed ? Promise.reject(this.#closed) : this.#lease.send<void>({ progress: text }));
+    return this.#run.call(() => this.#run.send<void>({ progress: text }));
   }
 
   /** Proposes a lesson for later tasks. It need not be awaited. */
   propose(polarity: Polarity, text: string): Promise<void> {
-    return this.#call(() => this.#lease.send<void>({ propose: { polarity, text } }));
+    return this.#run.call(() => this.#run.send<void>({ propose: { polarity, text } }));
   }
 
-  /** Options that make an OpenAI client's chat completions and responses calls of this task: `new OpenAI(task.openai)`. They contain no secret. */
+  /** Options that make an OpenAI client's model calls those of this task: `new OpenAI(task.openai)`. They contain no secret. */
   get openai(): { baseURL: string; apiKey: string; maxRetries: number; fetch: typeof fetch } {
-    return { baseURL: BASE_URL, apiKey: "unused", maxRetries: 0, fetch: (url, init) => this.#call(() => this.#complete(String(url), init)) };
-  }
-
-  async #complete(url: string, { body, signal }: RequestInit = {}): Promise<Response> {
-    const path = ["/chat/completions", "/responses"].find((known) => url === BASE_URL + known);
-    if (!path || typeof body !== "string") {
-      return errorResponse(404, "a task serves only chat completions and responses; wrap other calls in `task.step`");
-    }
-    try {
-      const text = await this.#lease.complete(path, body, signal);
-      return new Response(text, { headers: { "content-type": text.startsWith("{") ? "application/json" : "text/event-stream" } });
-    } catch (error) {
-      if (!(error instanceof AnthillError)) throw error;
-      if (error.status && error.status < 500) return errorResponse(error.status, error.message, error.code);
-      // The journal may now hold a reply that the handler never saw, so the attempt fails even if a framework swallows this error.
-      throw (this.#closed ??= error);
-    }
-  }
-
-  #call<T>(send: () => Promise<T>): Promise<T> {
-    const checked = async () => {
-      this.signal.throwIfAborted();
-      if (this.#closed) throw this.#closed;
-      rejectNesting(this.#lease);
-      return send();
+    const send: typeof fetch = async (url, init) => {
+      const request = modelRequest(url, init);
+      if (request) return callModel(this.#run, request);
+      return Response.json({ error: { message: "a task serves only chat completions, responses and embeddings; wrap other calls in `task.step`" } }, { status: 404 });
     };
-    return this.#track(checked());
+    return { baseURL: BASE_URL, apiKey: "unused", maxRetries: 0, fetch: send };
   }
-
-  /** Also marks the call as handled: a lost lease rejects all calls at once, which must not crash the process. */
-  #track<T>(call: Promise<T>): Promise<T> {
-    const forget = () => this.#calls.delete(call);
-    this.#calls.add(call);
-    call.then(forget, forget);
-    return call;
-  }
-}
-
-function errorResponse(status: number, message: string, code?: string): Response {
-  return Response.json({ error: { message, code } }, { status });
 }

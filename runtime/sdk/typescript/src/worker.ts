@@ -1,9 +1,12 @@
 import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
 import { Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
 import { messageOf } from "./errors.js";
+import { Gate } from "./gate.js";
 import { Lease } from "./lease.js";
-import type { TaskInfo } from "./protocol.js";
+import type { Heartbeat, TaskInfo } from "./protocol.js";
+import { Run } from "./run.js";
 import { Task } from "./task.js";
 
 /** Returns the task's work. `value` is the goal if the input's kind is `goal`, and otherwise the input. */
@@ -30,11 +33,18 @@ export interface WorkerOptions extends ConnectionOptions {
   candidate?: boolean;
   /** The time after which the tasks of a dead worker start elsewhere, from 1 to 300. Default: 30. */
   leaseSeconds?: number;
+  /** How long a handler waits in place, without a slot, for a person or the daemon. After that its task is replayed. Default: 3600. */
+  waitSeconds?: number;
+  /** Maximum waiting handlers; beyond it the oldest is stopped. Default: 256. */
+  waitingMax?: number;
   /** Set to false if the roles are in a bundle of your own. */
   declare?: boolean;
-  /** Receives failed tasks and connection problems. Default: standard error. */
+  /** Receives the connection, its problems, and failed tasks. Default: standard error. */
   log?: (message: string) => void;
 }
+
+/** How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds. */
+const HELD_POLL_MS = 500;
 
 /** Takes tasks from a daemon and runs their handlers. */
 export class Worker {
@@ -42,10 +52,18 @@ export class Worker {
   readonly #connection: Connection;
   readonly #log: (message: string) => void;
   readonly #roles = new Map<string, { handler: Handler<unknown>; options: RoleOptions }>();
+  /** The handlers that run or wait, by their task's ID. */
+  readonly #runs = new Map<string, Run>();
+  /** The handlers that wait for a lease, oldest first, with their timeouts. */
+  readonly #waiting = new Map<Run, NodeJS.Timeout>();
   #isRunning = false;
 
   constructor(options: WorkerOptions = {}) {
     if (options.slots !== undefined && !(Number.isInteger(options.slots) && options.slots > 0)) throw new RangeError("`slots` must be a positive integer");
+    const { waitSeconds = 0, waitingMax = 0 } = options;
+    if (!(waitSeconds >= 0 && waitSeconds <= 24 * 86400 && waitingMax >= 0 && waitingMax <= 5000)) {
+      throw new RangeError("`waitSeconds` must be from 0 to 24 days, and `waitingMax` from 0 to 5000");
+    }
     this.#options = { ...options };
     this.#connection = new Connection(options);
     this.#log = options.log ?? ((message) => console.error(`anthill: ${message}`));
@@ -100,21 +118,29 @@ export class Worker {
     const workerData = { options: { server, key }, leaseMs: 1000 * leaseSeconds };
     const heartbeat = new Thread(new URL("./heartbeat.js", import.meta.url), { workerData, execArgv: [] });
     const leases = new Map<string, Lease>();
+    const active = new Gate(slots);
+    const roles = [...this.#roles.keys()];
     let wake = () => {};
     const release = () => new Promise<void>((resolve) => (wake = resolve));
+    let isDraining = false;
     try {
       await once(heartbeat, "message");
-      heartbeat.on("message", (lost: string[]) => lost.forEach((token) => leases.get(token)?.lose("the task's lease has ended")));
-      for (;;) {
-        while (leases.size >= slots) await release();
-        const request = { roles: [...this.#roles.keys()], version, slots: slots - leases.size, wait_seconds: 25, lease_seconds: leaseSeconds };
+      heartbeat.on("message", ({ lost, suspended }: Heartbeat) => lost.forEach((token) => leases.get(token)?.end(suspended?.includes(token))));
+      for (let isFirst = true; ; isFirst = false) {
+        while (leases.size >= slots) {
+          await Promise.race([release(), sleep(HELD_POLL_MS, undefined, { ref: false })]);
+          signal.throwIfAborted();
+          if ([...this.#runs.values()].some((run) => run.mayNeedLease)) break;
+        }
+        const free = Math.max(slots - leases.size, 0);
+        const request = { roles, version, slots: free, holding: [...this.#runs.keys()], wait_seconds: isFirst || free === 0 ? 0 : 25, lease_seconds: leaseSeconds };
         const { tasks } = await this.#post<{ tasks: { token: string; role: string; begin: TaskInfo | null }[] }>("/worker/lease", request, signal);
+        if (isFirst) this.#log(`connected to ${this.#connection.server} for the roles ${roles.join(", ")}${version ? `, version ${version}` : ""}`);
         for (const { token, role, begin } of tasks) {
           const lease = new Lease(this.#connection, token);
           leases.set(token, lease);
           heartbeat.postMessage([token, true]);
-          // A handler that ignores the loss of its lease must not keep its slot.
-          void Promise.race([this.#handle(lease, role, begin), once(lease.signal, "abort")]).then(() => {
+          void this.#serve(lease, role, begin, active, () => isDraining).then(() => {
             leases.delete(token);
             heartbeat.postMessage([token, false]);
             wake();
@@ -122,17 +148,60 @@ export class Worker {
         }
       }
     } finally {
+      isDraining = true;
+      for (const run of this.#waiting.keys()) run.end();
       while (leases.size > 0) await release();
       await heartbeat.terminate();
     }
   }
 
-  async #handle(lease: Lease, role: string, begin: TaskInfo | null): Promise<void> {
+  /** Gives a lease to the task's waiting handler if possible, and otherwise to a new one. Returns when the lease has ended. */
+  async #serve(lease: Lease, role: string, begin: TaskInfo | null, active: Gate, isDraining: () => boolean): Promise<void> {
+    let run: Run | undefined;
     try {
-      await Task.run(lease, begin, this.#roles.get(role)!.handler);
+      const info = begin ?? (await lease.send<TaskInfo>());
+      run = this.#runs.get(info.task.id);
+      run?.suspend(lease, info);
+      if (run) this.#stopWaiting(run);
+      await active.pass(async () => {
+        lease.signal.throwIfAborted();
+        if (!(await run?.attach(lease))) run = this.#start(lease, role, info);
+        // A handler that ignores the end of its lease does not keep its slot.
+        await lease.ended;
+      });
     } catch (error) {
-      if (!lease.signal.aborted) this.#log(`a task of role \`${role}\` failed: ${(error instanceof Error && error.stack) || messageOf(error)}`);
+      if (!lease.signal.aborted) this.#log(`a task of role \`${role}\` did not start: ${messageOf(error)}`);
+      lease.end();
     }
+    if (run?.latest !== lease || run.signal.aborted) return;
+    if (lease.isSuspended && !isDraining()) this.#hold(run);
+    else run.end();
+  }
+
+  #start(lease: Lease, role: string, info: TaskInfo): Run {
+    const run = new Run(lease, info);
+    const { id } = info.task;
+    this.#runs.set(id, run);
+    run.signal.addEventListener("abort", () => {
+      this.#stopWaiting(run);
+      if (this.#runs.get(id) === run) this.#runs.delete(id);
+    });
+    void Task.run(run, this.#roles.get(role)!.handler)
+      .catch((error) => this.#log(`a task of role \`${role}\` failed: ${(error instanceof Error && error.stack) || messageOf(error)}`))
+      .finally(() => run.end());
+    return run;
+  }
+
+  /** Lets a run wait for its next lease, within the limits on time and number. */
+  #hold(run: Run): void {
+    const { waitSeconds = 3600, waitingMax = 256 } = this.#options;
+    this.#waiting.set(run, setTimeout(() => run.end(), 1000 * waitSeconds));
+    for (const oldest of this.#waiting.keys()) if (this.#waiting.size > waitingMax) oldest.end();
+  }
+
+  #stopWaiting(run: Run): void {
+    clearTimeout(this.#waiting.get(run));
+    this.#waiting.delete(run);
   }
 
   /** Retries until the daemon responds or rejects the request, and logs the first failure. */
@@ -142,6 +211,6 @@ export class Worker {
       const again = (error.status ?? 0) >= 500 || isTransient(error);
       if (again && failures === 0) this.#log(`${error.detail}; retrying`);
       return again;
-    }, signal);
+    }, signal, this.#runs.size > 0 ? 2 : Infinity);
   }
 }

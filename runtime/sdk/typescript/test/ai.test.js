@@ -1,16 +1,43 @@
 import assert from "node:assert/strict";
+import http from "node:http";
+import { createRequire } from "node:module";
 import { after, before, describe, it } from "node:test";
 import { inspect } from "node:util";
-import { generateText, streamText, ToolLoopAgent } from "ai";
-import { PermanentError } from "anthill-sdk";
-import { wrap } from "anthill-sdk/ai";
+import { createAnthropic } from "@ai-sdk/anthropic";
+import { createOpenAI } from "@ai-sdk/openai";
+import { generateImage, generateText, streamText, ToolLoopAgent, wrapLanguageModel } from "ai";
+import { stepId } from "anthill-sdk";
+import { unrecorded, wrap } from "anthill-sdk/ai";
+import { z } from "zod";
 import { settingsFor } from "./support/agent.js";
-import { all, World } from "./support/world.js";
+import { all, until, World } from "./support/world.js";
 
-describe("wrap", { concurrency: 4 }, () => {
+const major = parseInt(createRequire(import.meta.url)("ai/package.json").version);
+const plainFetch = fetch;
+for (const name of ["OPENAI_API_KEY", "ANTHROPIC_API_KEY"]) delete process.env[name];
+
+const config = ({ mock }) => `
+  policy.draft_safe = ["draft/draft"]
+  models.providers.openai = { kind = "responses", base_url = "${mock.url}/v1", allow = { web_search = 0 } }
+  models.providers.anthropic = { kind = "anthropic", base_url = "${mock.url}/v1" }
+  models.prices."openai/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }
+  models.prices."anthropic/*" = { usd_per_million_in = 1.0, usd_per_million_out = 1.0 }`;
+
+describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
   const world = new World();
-  before(() => world.start(() => 'policy.draft_safe = ["draft/draft"]'));
+  before(() => world.start(config));
   after(() => world.stop());
+
+  /** Returns a job's result, and checks that anthill has booked each call that the provider got for these cases. */
+  async function resultOf(job, ...cases) {
+    const result = await world.result(job);
+    const calls = cases.flatMap((name) => world.mock.log(name, "model"));
+    assert.equal((await world.client.jobs.show(job)).spent.tokens_out, 10 * calls.length);
+    return result;
+  }
+
+  const toolOf = (execute) => ({ inputSchema: z.object({ order: z.number() }), execute });
+  const provider = () => ({ baseURL: `${world.mock.url}/v1`, apiKey: "own-key" });
 
   /** Starts a job whose handler generates text with the agent's settings, as changed by `change`. */
   async function start(t, role, effects, change = () => {}, spec = {}) {
@@ -24,10 +51,9 @@ describe("wrap", { concurrency: 4 }, () => {
 
   it("records an undeclared tool as a write", async (t) => {
     const job = await start(t, "plain", { search: "read" });
-    assert.equal(await world.client.jobs.result(job), "search 0 | refund 0\n");
+    assert.equal(await resultOf(job, "plain"), "search 0 | refund 0\n");
     const { rows } = await (await world.api(`/effects?job_id=${job}`)).json();
     assert.deepEqual(rows.map((row) => [row.tool, row.arguments, row.state]), [["refund", { order: 0 }, "done"]]);
-    assert.equal((await world.client.jobs.show(job)).spent.tokens_out, 20);
   });
 
   it("streams, with settings and with an agent, and changes neither", async (t) => {
@@ -46,22 +72,146 @@ describe("wrap", { concurrency: 4 }, () => {
     assert.equal(snapshot(), original);
   });
 
-  it("overrides models and wraps tools that `prepareCall` and `prepareStep` supply", async (t) => {
+  it("passes a stream on before it has ended", async (t) => {
+    let release;
+    world.mock.pauses.set("early", new Promise((resolve) => (release = resolve)));
+    await world.serve(t, "early", async (task, prompt) => {
+      const result = streamText({ ...wrap(task, { model: settingsFor(world.mock.url).model }), prompt });
+      for await (const text of result.textStream) release(text);
+      return result.text;
+    });
+    assert.equal(await resultOf(await world.submit("early"), "early"), "reply to early\n");
+  });
+
+  it("keeps the models and wraps the tools that call options and `prepareStep` supply", async (t) => {
     const { model, tools } = settingsFor(world.mock.url);
-    const agent = new ToolLoopAgent({ model, prepareStep: () => ({ model }), prepareCall: (call) => ({ ...call, model, tools }) });
-    await world.serve(t, "prepared", async (task, prompt) => (await wrap(task, agent, { effects: { search: "read" } }).generate({ prompt })).text);
-    const job = await world.submit("prepared");
-    assert.equal((await world.client.jobs.wait(job)).effects.done, 1);
-    assert.deepEqual(world.mock.log("prepared", "model").map(({ body }) => body.model), ["model", "model"]);
+    const named = (name) => createOpenAI(provider()).chat(`mock/${name}`);
+    const agent = new ToolLoopAgent({
+      model,
+      callOptionsSchema: z.object({ first: z.string() }),
+      prepareCall: ({ options, ...call }) => ({ ...call, model: named(options.first), tools }),
+      prepareStep: ({ stepNumber }) => (stepNumber > 0 ? { model: named("large") } : undefined),
+    });
+    await world.serve(t, "prepared", async (task, prompt) => (await wrap(task, agent, { effects: { search: "read" } }).generate({ prompt, options: { first: "small" } })).text);
+    const job = await world.submit("prepared", { model: undefined });
+    await resultOf(job, "prepared");
+    assert.equal((await world.client.jobs.show(job)).effects.done, 1);
+    assert.deepEqual(world.mock.log("prepared", "model").map(({ body }) => body.model), ["small", "large"]);
+  });
+
+  it("sends Responses and Messages as the agent wrote them, without a provider key", async (t) => {
+    const { baseURL } = provider();
+    const openai = createOpenAI({ baseURL });
+    const middleware = { specificationVersion: "v3", transformParams: ({ params }) => ({ ...params, maxOutputTokens: 77 }) };
+    const claude = wrapLanguageModel({ model: createAnthropic({ baseURL })("claude-sonnet-4-5"), middleware });
+    await world.serve(t, "protocols", async (task, prompt) => {
+      const gpt = { model: openai("gpt-5"), tools: { web: openai.tools.webSearch() }, providerOptions: { openai: { textVerbosity: "low" } } };
+      const texts = [await generateText({ ...wrap(task, gpt), prompt }), await new ToolLoopAgent({ model: claude, topK: 3 }).generate({ prompt })].map(({ text }) => text);
+      return `${texts.join(", ")}, key: ${process.env.OPENAI_API_KEY}`;
+    });
+    assert.equal(await resultOf(await world.submit("protocols", { model: undefined }), "protocols"), "reply to protocols, reply to protocols, key: undefined\n");
+    const [first, second] = world.mock.log("protocols");
+    assert.deepEqual([first.url, first.body.model, first.body.text.verbosity, first.body.tools[0].type], ["/v1/responses", "gpt-5", "low", "web_search"]);
+    assert.deepEqual([second.url, second.body.model, second.body.top_k, second.body.max_tokens], ["/v1/messages", "claude-sonnet-4-5", 3, 77]);
+  });
+
+  it("sends the calls of other providers' models as chat completions, and uses no provider's own `fetch`", async (t) => {
+    const foreign = { specificationVersion: "v3", provider: "foreign", modelId: "m", supportedUrls: {}, doGenerate: assert.fail };
+    const post = () => fetch(`${world.mock.url}/v2/chat`, { method: "POST", headers: { "user-agent": "ai-sdk/provider-utils/4" }, body: "{}" });
+    const models = [undefined, "maker/name", foreign, { ...foreign, provider: "foreign.chat", doGenerate: post }, createOpenAI({ ...provider(), fetch: assert.fail }).chat("m")];
+    await world.serve(t, "foreign", async (task, prompt) => {
+      for (const model of models) await generateText({ ...wrap(task, { model }), prompt });
+      return "done";
+    });
+    await resultOf(await world.submit("foreign"), "foreign");
+    assert.deepEqual(world.mock.log("foreign").map(({ body }) => body.model), Array(5).fill("model"));
+  });
+
+  it("lets the agent catch a provider's error", async (t) => {
+    await world.serve(t, "catches", async (task, prompt) => {
+      const settings = wrap(task, { model: createOpenAI(provider()).chat("m") });
+      const { statusCode, data } = await generateText({ ...settings, prompt: "too long" }).catch((error) => error);
+      return `${statusCode} ${data.error.code}, ${(await generateText({ ...settings, prompt })).text}`;
+    });
+    assert.equal(await resultOf(await world.submit("catches"), "catches"), "400 context_length_exceeded, reply to catches\n");
+  });
+
+  const subagents = {
+    agent: (settings, prompt) => new ToolLoopAgent(settings).generate({ prompt }),
+    generateText: (settings, prompt) => generateText({ ...settings, prompt }),
+    streamText: (settings, prompt) => streamText({ ...settings, prompt }),
+  };
+  for (const [form, call] of Object.entries(subagents)) {
+    it(`follows the task into a tool, where an approval restarts nothing: ${form}`, async (t) => {
+      const [inner, outside] = [`inner ${form}`, `outside ${form}`];
+      const settings = settingsFor(world.mock.url);
+      let starts = 0;
+      const agent = new ToolLoopAgent({ model: settings.model, tools: { delegate: toolOf(async () => (starts++, await call(settings, inner)).text) } });
+      const role = `in-${form.toLowerCase()}`;
+      await world.serve(t, role, async (task, prompt) => (starts++, await wrap(task, agent, { effects: { delegate: "write", search: "write", refund: "ask" } }).generate({ prompt })).text);
+      const job = await world.submit(role);
+      await world.approval(job);
+      // Outside the task, the same objects reach the provider and the shop directly.
+      assert.equal(await (await call(settings, outside)).text, "search 0 | refund 0");
+      assert.equal(world.mock.log(outside, "model")[0].body.model, "own-model");
+      assert.equal(world.mock.log(inner, "refund").length, 0);
+      await world.approve(job, { args: { order: 7 } });
+      assert.match(await resultOf(job, role, inner), /^search 0 \| \{"result":"refund 7"/);
+      assert.deepEqual([starts, counts(inner)], [2, [2, 1, 1]]);
+    });
+  }
+
+  it("gives an idempotent tool its key", async (t) => {
+    const keys = [];
+    const job = await start(t, "keyed", { refund: "idempotent" }, ({ tools }) => (tools.refund.execute = () => (keys.push(stepId()) === 1 ? Promise.reject(new Error("timeout")) : "paid")));
+    assert.equal(await resultOf(job, "keyed"), "search 0 | paid\n");
+    assert.match(keys[0], /^call_/);
+    assert.deepEqual(keys, [keys[0], keys[0]]);
+  });
+
+  for (const [role, customer] of [["restored", { id: 7 }], ["unrestored", new Set([7])]]) {
+    it(`runs a write after a restart only with the context that an earlier tool has set: ${role}`, async (t) => {
+      const seen = [];
+      const contextOf = (options) => options.experimental_context ?? options.context;
+      const tools = { login: toolOf((_, options) => void (contextOf(options).customer = customer)), refund: toolOf((_, options) => seen.push(contextOf(options).customer)) };
+      const prepareStep = ({ stepNumber }) => ({ activeTools: [stepNumber === 0 ? "login" : "refund"] });
+      world.mock.turns.set(role, 2);
+      await world.serve(t, role, async (task, prompt) => {
+        const context = { client: { close() {} } };
+        const settings = { ...settingsFor(world.mock.url), tools, prepareStep, experimental_context: context, toolsContext: { login: context, refund: context } };
+        return (await generateText({ ...wrap(task, settings, { effects: { login: "read", refund: "ask" } }), prompt })).text;
+      }, { waitingMax: 0 });
+      const job = await world.submit(role);
+      await world.approve(job);
+      if (role === "restored") await resultOf(job, role);
+      else await until(async () => /`customer`, which `login` has set/.test(JSON.stringify(await world.client.jobs.why(job))));
+      assert.deepEqual(seen, role === "restored" ? [customer] : []);
+    });
+  }
+
+  it("replays an agent whose timeout passes during an approval", async (t) => {
+    const timeouts = [];
+    await world.serve(t, "timeout", async (task, prompt) => {
+      timeouts.push(new AbortController());
+      return (await generateText({ ...wrap(task, settingsFor(world.mock.url), { effects: { refund: "ask" } }), prompt, abortSignal: timeouts.at(-1).signal })).text;
+    });
+    const job = await world.submit("timeout");
+    await world.client.jobs.wait(job);
+    timeouts[0].abort();
+    await world.approve(job);
+    assert.equal(await resultOf(job, "timeout"), "search 0 | refund 0\n");
+  });
+
+  it("asks for the calls that `toolApproval` leaves to a person", { skip: major < 7 }, async (t) => {
+    const job = await start(t, "approval", {}, (settings) => (settings.toolApproval = { search: "denied", refund: () => "user-approval" }));
+    await world.approve(job);
+    assert.match(await resultOf(job, "approval"), / \| refund 0\n$/);
+    assert.deepEqual(counts("approval"), [2, 0, 1]);
   });
 
   it("runs a tool with edited arguments and tells the model", async (t) => {
-    const job = await start(t, "edited", { search: "read", refund: "ask" }, (settings) => {
-      // A read that is still open when a call starts to wait for approval runs again, so the refund waits for the search.
-      const searched = new Promise((resolve) => (settings.experimental_onToolCallFinish = resolve));
-      settings.tools.refund.needsApproval = () => searched.then(() => false);
-    });
-    await world.approver.approvals.approve((await world.approval(job)).approval.approval_id, { args: { order: 7 } });
+    const job = await start(t, "edited", { search: "read", refund: "ask" });
+    await world.approve(job, { args: { order: 7 } });
     assert.match(await world.result(job), /^search 0 \| \{"result":"refund 7","note":".+"\}\n$/);
     assert.deepEqual(counts("edited"), [2, 1, 1]);
   });
@@ -103,13 +253,39 @@ describe("wrap", { concurrency: 4 }, () => {
     assert.ok(!seen[0].includes(world.key) && !seen[0].includes("anthill-task"));
   });
 
-  it("rejects what it cannot record", () => {
-    const task = { openai: {} };
-    const { tools } = settingsFor(world.mock.url);
-    const rejects = (target, effects, message) => assert.throws(() => wrap(task, target, { effects }), { name: PermanentError.name, message });
-    rejects({ tools }, { serch: "read" }, /`serch`, which is not a tool; the tools are: search, refund/);
-    rejects({ tools }, { search: "reed" }, /invalid effect `reed`/);
-    rejects({ tools: { web: { type: "provider", id: "openai.web_search" } } }, {}, /`web` is defined by a provider.*replace it/);
-    rejects({ generate() {} }, {}, /only a ToolLoopAgent/);
+  /** Calls that cannot be recorded, and the errors of their tasks. */
+  const viaHttp = (url, { method, headers, body }) => new Promise((resolve, reject) => http.request(url, { method, headers }, resolve).on("error", reject).end(body));
+  const chat = (fetch) => createOpenAI({ ...provider(), fetch }).chat("m");
+  const unrecordable = {
+    image: [({ prompt }) => generateImage({ model: createOpenAI(provider()).image("m"), prompt }), /cannot record the request to .*images.*`unrecorded`/],
+    undici: [(settings) => generateText({ ...settings, model: chat(plainFetch) }), /sends with its own `fetch`.*`wrap`/],
+    http: [(settings) => generateText({ ...settings, model: chat(viaHttp) }), /sends with its own `fetch`/],
+    frozen: [(settings) => generateText({ ...settings, tools: { refund: Object.freeze(settings.tools.refund) } }), /`refund` is frozen/],
+    misspelt: [(settings, task) => generateText(wrap(task, settings, { effects: { refnd: "ask" } })), /`refnd`, which is not a tool.*also list: search, refund/],
+    ...(major > 6 && {
+      disabled: [(settings) => generateText({ ...settings, telemetry: { isEnabled: false } }), /the tools of a call whose `telemetry`/],
+      overridden: [({ tools, prompt }, task) => generateText({ ...wrap(task, {}), tools, prompt, telemetry: { integrations: [] } }), /the tools of a call whose `telemetry`/],
+      hidden: [(settings) => generateText({ ...settings, telemetry: { recordInputs: false } }), /the tools of a call whose `telemetry`/],
+    }),
+  };
+  for (const [role, [call, message]] of Object.entries(unrecordable)) {
+    it(`fails the task before it sends a call that it cannot record: ${role}`, async (t) => {
+      await world.serve(t, role, async (task, prompt) => {
+        wrap(task, {});
+        return call({ ...settingsFor(world.mock.url), prompt, maxRetries: 0 }, task).catch(() => "swallowed");
+      });
+      await assert.rejects(world.result(await world.submit(role)), message);
+      assert.deepEqual(world.mock.log(role), []);
+    });
+  }
+
+  it("rejects invalid arguments, and leaves a call in `unrecorded` alone", async (t) => {
+    await world.serve(t, "outside", async (task, prompt) => {
+      assert.throws(() => wrap(task, {}, { effects: { search: "reed" } }), /invalid effect `reed`/);
+      assert.throws(() => wrap(task, { generate() {} }), /only a ToolLoopAgent/);
+      return (await unrecorded(() => generateText({ ...settingsFor(world.mock.url), prompt }))).text;
+    });
+    assert.equal(await resultOf(await world.submit("outside")), "search 0 | refund 0\n");
+    assert.deepEqual(counts("outside"), [2, 1, 1]);
   });
 });

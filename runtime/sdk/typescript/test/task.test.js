@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, before, describe, it } from "node:test";
-import { LeaseLostError, NoEffectError, PermanentError, StepError } from "anthill-sdk";
+import { LeaseLostError, NoEffectError, PermanentError, StepError, stepId } from "anthill-sdk";
 import OpenAI from "openai";
 import { until, World } from "./support/world.js";
 
@@ -40,7 +40,7 @@ describe("Task", { concurrency: 4 }, () => {
       const read = (name, value) => task.step(name, () => (ran.push(name), value), { effect: "read" });
       seen.push([await read("date", { at: new Date(0) }), await read("nothing"), (await read("long", "x".repeat(100_000))).length, await task.now()]);
       return task.step("refund", ({ euros }) => (ran.push("refund"), `paid ${euros}`), { effect: "ask", args: { euros: 90 }, reason: "broken", onNote: (note) => notes.push(note) });
-    });
+    }, { waitingMax: 0 });
     const job = await world.submit("edit");
     const call = await world.approval(job);
     assert.deepEqual([call.arguments, call.reason], [{ euros: 90 }, "broken"]);
@@ -78,13 +78,57 @@ describe("Task", { concurrency: 4 }, () => {
     assert.deepEqual(JSON.parse(result), [["the call had no effect: closed", false], ["timeout", true]]);
   });
 
-  it("rejects a call inside a write, and equal parallel steps", async (t) => {
-    const result = await resultOf(t, "misuse", async (task) => {
-      const nested = await task.step("outer", async () => (await task.progress("inside"), task.ask("never").catch((error) => error.message)));
+  it("makes calls inside a write, skips them with it on replay, and rejects equal parallel steps", async (t) => {
+    let attempts = 0;
+    let inner = 0;
+    const result = await resultOf(t, "nested", async (task) => {
+      const nested = await task.step("outer", async () => {
+        await task.progress("inside");
+        await Promise.all(Array.from({ length: 10 }, (_, n) => task.step("inner", () => inner++, { args: { n } })));
+        return (await task.ask("nested")).text;
+      });
+      if (++attempts === 1) throw new Error("again");
       const twin = () => task.step("twin", () => "ran", { effect: "read" }).catch((error) => error.message);
       return [nested, ...(await Promise.all([twin(), twin()]))].join("\n");
     });
-    assert.match(result, /^step `outer` is a write.*\nran\nparallel steps named `twin` are equal/);
+    assert.match(result, /^reply to nested\nran\nparallel steps named `twin` are equal/);
+    assert.deepEqual([inner, world.mock.log("nested").length], [10, 1]);
+  });
+
+  it("runs an idempotent write again with the same key", async (t) => {
+    const keys = [];
+    const charge = (args, id) => (keys.push(id, stepId()) < 4 ? Promise.reject(new Error("timeout")) : "charged");
+    assert.equal(await resultOf(t, "idempotent", (task) => task.step("charge", charge, { effect: "idempotent" })), "charged\n");
+    assert.deepEqual(keys, Array(4).fill(keys[0]));
+    assert.equal(stepId(), undefined);
+  });
+
+  it("waits for an approval in place and without a slot, and does not replay an equal call afterwards", async (t) => {
+    const starts = [];
+    await world.serve(t, "waits", async (task, goal) => {
+      starts.push(goal);
+      if (goal === "other") return "passed";
+      await task.ask(goal);
+      const paid = await task.step("refund", () => "paid", { effect: "ask" });
+      await task.ask(goal);
+      return task.signal.aborted ? "aborted" : paid;
+    }, { slots: 1 });
+    const job = await world.submit("waits");
+    await world.approval(job);
+    assert.equal(await world.client.jobs.result(await world.submit("waits", { goal: "other" })), "passed\n");
+    await world.approve(job);
+    assert.equal(await world.result(job), "paid\n");
+    assert.deepEqual([starts, world.mock.log("waits").length], [["waits", "other"], 2]);
+  });
+
+  it("stops a handler after `waitSeconds`, and replays its task", async (t) => {
+    const tasks = [];
+    await world.serve(t, "impatient", (task) => (tasks.push(task), task.step("refund", () => "paid", { effect: "ask" })), { waitSeconds: 0.1 });
+    const job = await world.submit("impatient");
+    await until(() => tasks[0]?.signal.aborted);
+    await world.approve(job);
+    assert.equal(await world.result(job), "paid\n");
+    assert.deepEqual(tasks.map(({ signal }) => signal.aborted), [true, false]);
   });
 
   it("runs more parallel writes than the daemon takes messages", async (t) => {

@@ -58,13 +58,21 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.deepEqual(second, first);
   }));
 
-  it("reconnects and replays a task after the daemon is killed", inWorld(async (world) => {
-    const { job, release } = await heldAt(world, "unrecorded", 30);
+  it("settles a write that outlives the daemon, with its only slot taken and without a restart", inWorld(async (world, t) => {
+    let starts = 0;
+    let release;
+    await world.serve(t, "outlives", async (task) => {
+      const { text } = await task.ask(`start ${++starts}`);
+      return `${text}, ${await task.step("refund", () => new Promise((resolve) => (release = resolve)))}`;
+    }, { slots: 1 });
+    const job = await world.submit("outlives");
+    await until(() => release);
     await world.killDaemon();
-    release();
+    release("paid");
     await world.startDaemon();
-    await assertReplayed(world, job);
-    assert.equal(world.mock.log("steps", "unrecorded").length, 2);
+    await until(async () => (await world.client.jobs.show(job)).status === "succeeded");
+    assert.equal(await world.client.jobs.result(job), "reply to start 1, paid\n");
+    assert.equal(starts, 1);
   }));
 
   it("leaves a write in doubt when it is killed during it", inWorld(async (world) => {
@@ -116,7 +124,7 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.ok(seen.some((piece) => /"answer":\{.*"goal":"asked"/.test(piece)));
   }));
 
-  it("declares a role's description, card, model and timeout, and logs failed tasks", inWorld(async (world, t) => {
+  it("declares a role's description, card, model and timeout, and logs its connection and failed tasks", inWorld(async (world, t) => {
     const lines = [];
     const handler = async (task, goal) => assert.fail(`${(await task.ask(goal)).text} in ${task.info.limits.seconds_max} s`);
     await world.serve(t, "options", handler, { description: "Has options.", model: "mock/other", secondsMax: 300, card: { tags: ["tagged"] }, log: (line) => lines.push(line) });
@@ -126,7 +134,8 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.equal((await until(async () => (await forecast()).choices))[0].taken, "options");
     await assert.rejects(world.client.jobs.result(await world.submit("options", { work: { attempts_max: 1 } })), /reply to options in 300 s/);
     assert.equal(world.mock.log("options", "model")[0].body.model, "other");
-    assert.match(await until(() => lines[0]), /a task of role `options` failed: .*reply to options/);
+    assert.equal(lines[0], `connected to ${world.server} for the roles options`);
+    assert.match(await until(() => lines[1]), /a task of role `options` failed: .*reply to options/);
   }));
 
   it("fails the attempt when a model call's response is lost, even if the handler ignores that", inWorld(async (world, t) => {
@@ -141,13 +150,16 @@ describe("Worker", { concurrency: 4 }, () => {
   }));
 
   it("sends a model call again only if the daemon did not accept it", async (t) => {
-    const replies = [[429, ""], [503, '{"error":{"code":"AH0704"}}'], [200, "answered"], [503, "a proxy's page"], [200, "paid twice"]];
+    const replies = [[429, ""], [503, '{"error":{"code":"AH0704"}}'], [200, "answered"], [503, "a proxy's page"], [200, '{"lost":["token"]}'], [200, "paid twice"]];
     const server = http.createServer((request, response) => response.writeHead(replies[0][0]).end(replies.shift()[1]));
     t.after(() => server.close());
     await once(server.listen(0, "127.0.0.1"), "listening");
     const lease = new Lease(new Connection({ server: `127.0.0.1:${server.address().port}`, key: "k" }), "token");
-    assert.equal(await lease.complete("/responses", "{}"), "answered");
-    await assert.rejects(lease.complete("/responses", "{}"), { status: 503 });
+    const texts = [];
+    const call = () => lease.callModel({ path: "/responses", body: "{}" }, (text) => texts.push(text), new AbortController().signal);
+    await call();
+    await assert.rejects(call(), { name: "LeaseLostError" });
+    assert.deepEqual([texts, replies.length], [["answered"], 1]);
   });
 
   it("runs at most `slots` tasks, and only those of its version", inWorld(async (world, t) => {

@@ -13,7 +13,7 @@ export function settingsFor(url) {
       execute: ({ order }, { messages }) => shop(url, messages[0].content, kind, order),
     });
   return {
-    model: createOpenAICompatible({ name: "own", baseURL: `${url}/v1` })("own-model"),
+    model: createOpenAICompatible({ name: "own", apiKey: "own-key", includeUsage: true, baseURL: `${url}/v1` })("own-model"),
     tools: { search: shopTool("search"), refund: shopTool("refund") },
     stopWhen: stepCountIs(1000),
   };

@@ -90,7 +90,7 @@ export class World {
   }
 
   async startDaemon() {
-    this.#daemon = this.#spawn(process.env.ANTHILL_BIN, ["serve", "--config", "anthill.toml", "--json", "--log", "error"]);
+    this.#daemon = this.#spawn(process.env.ANTHILL_BIN, ["serve", "--config", "anthill.toml", "--json", "--log", "error"], { OPENAI_API_KEY: "test", ANTHROPIC_API_KEY: "test" });
     for await (const line of createInterface(this.#daemon.stdout)) {
       const { ready } = JSON.parse(line);
       if (!ready) throw new Error(line);
@@ -150,6 +150,10 @@ export class World {
 
   api(path, body) {
     return fetch(`${this.server}/v1${path}`, { method: body ? "POST" : "GET", body: JSON.stringify(body), headers: { authorization: `Bearer ${this.approverKey}` } });
+  }
+
+  async approve(job, options) {
+    await this.approver.approvals.approve((await this.approval(job)).approval.approval_id, options);
   }
 
   async inDoubt(job) {

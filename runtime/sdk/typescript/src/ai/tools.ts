@@ -1,0 +1,195 @@
+// The AI SDK's tool calls as steps.
+
+import { isDeepStrictEqual } from "node:util";
+import { asSchema, type Tool, type ToolSet } from "ai";
+import { NoEffectError, PermanentError } from "../errors.js";
+import type { Effect } from "../protocol.js";
+import { scope, type Run } from "../run.js";
+import { Task } from "../task.js";
+import { restore, watch, type Changes } from "./context.js";
+
+export type Effects = Record<string, Effect>;
+
+/** From the least careful to the most. */
+const EFFECTS = ["read", "idempotent", "write", "ask"];
+const CONTEXT = "anthill/context";
+/** The members of a tool that recording replaces. */
+const MEMBERS = ["execute", "needsApproval", "toModelOutput"] as const;
+
+/** The options of `execute` in AI SDK 6 and 7. */
+interface CallOptions {
+  toolCallId: string;
+  abortSignal?: AbortSignal;
+  context?: unknown;
+  experimental_context?: unknown;
+}
+
+const byRun = new WeakMap<Run, Tools>();
+/** By the `execute` of a recorded tool: its owner, and the members that it has replaced. */
+const recorded = new WeakMap<object, { owner: Tools; members: Partial<Tool> }>();
+const redirected = new WeakSet<Tool>();
+
+/** The tools of all agents that one task runs. */
+export class Tools {
+  readonly run: Run;
+  readonly #effects = new Map<string, Effect>();
+  /** The tools of the agents that the handler has wrapped. */
+  readonly #wrappedNames = new Set<string>();
+  readonly #adopted = new WeakMap<Tool, { name: string; copy: Tool }>();
+  /** The keys of the calls for which an agent's `toolApproval` wants a person. */
+  readonly asks = new Set<string | undefined>();
+  /** The parts of a context that a replay could not restore. */
+  readonly #lost: string[] = [];
+
+  private constructor(readonly task: Task) {
+    this.run = Task.runOf(task);
+    byRun.set(this.run, this);
+  }
+
+  static of(task: Task): Tools {
+    return byRun.get(Task.runOf(task)) ?? new Tools(task);
+  }
+
+  /** The tools of the task that the caller is in, once its handler has called `wrap`. */
+  static get current(): Tools | undefined {
+    const current = scope.getStore();
+    return current && !current.isUnrecorded ? byRun.get(current.run) : undefined;
+  }
+
+  /** Fails the task, even if the AI SDK swallows the error that this returns. */
+  reject(message: string): Error {
+    return (this.run.closed ??= new PermanentError(message));
+  }
+
+  /** Adds the effects of tools. Of two for one name, the more careful one applies. */
+  declare(effects: Effects): void {
+    for (const [name, effect] of Object.entries(effects)) {
+      if (!EFFECTS.includes(effect)) throw new PermanentError(`invalid effect \`${effect}\` of \`${name}\`; use read, idempotent, write or ask`);
+      if (EFFECTS.indexOf(effect) > EFFECTS.indexOf(this.#effects.get(name) ?? "")) this.#effects.set(name, effect);
+    }
+  }
+
+  /** Notes the tools that a wrapped agent has, although a call may leave some out. */
+  note(tools: ToolSet = {}): void {
+    for (const name of Object.keys(tools)) this.#wrappedNames.add(name);
+  }
+
+  /** Returns recorded copies of an agent's tools. `own` has the effects that it was wrapped with, if it was. */
+  copy(tools: ToolSet, own?: Effects): ToolSet {
+    if (own) this.note(tools);
+    this.#checkNames(tools);
+    const effectOf = (name: string) => (!own || this.#effects.get(name) === "ask" ? this.#effects.get(name) : Object.hasOwn(own, name) ? own[name] : undefined);
+    return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#owns(tool) ? tool : this.#record(name, tool, effectOf(name))]));
+  }
+
+  /**
+   * Records the tools of a call that is already running. The AI SDK has no hook that can replace a result, so their members become
+   * accessors, which return those of a recorded copy within this task and the original ones everywhere else.
+   */
+  adopt(tools: ToolSet = {}): void {
+    const copies = this.copy(tools);
+    for (const [name, tool] of Object.entries(tools)) {
+      const other = this.#adopted.get(tool)?.name ?? name;
+      if (other !== name) throw new PermanentError(`\`${name}\` and \`${other}\` are one object, so their calls cannot be told apart; pass the call's settings through \`wrap\``);
+      if (copies[name] === tool) continue;
+      this.#adopted.set(tool, { name, copy: copies[name]! });
+      if (redirected.has(tool)) continue;
+      if (!Object.isExtensible(tool)) throw new PermanentError(`tool \`${name}\` is frozen, so its calls cannot be recorded; pass the call's settings through \`wrap\``);
+      for (const member of MEMBERS) {
+        let original = tool[member];
+        const get = () => {
+          const current = Tools.current;
+          const adopted = current && current.#adopted.get(tool);
+          return adopted ? adopted.copy[member] : original;
+        };
+        Object.defineProperty(tool, member, { get, set: (value) => (original = value), enumerable: member in tool, configurable: true });
+      }
+      redirected.add(tool);
+    }
+  }
+
+  #owns({ execute }: Tool): boolean {
+    return execute !== undefined && recorded.get(execute)?.owner === this;
+  }
+
+  /** Rejects what may be a misspelt name, which would leave its tool without the approval that was meant for it. */
+  #checkNames(tools: ToolSet): void {
+    const [unknown] = [...this.#effects].find(([name, effect]) => effect === "ask" && !this.#wrappedNames.has(name) && !Object.hasOwn(tools, name)) ?? [];
+    const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#owns(tool)).map(([name]) => name);
+    if (unknown && unlisted.length > 0) {
+      throw new PermanentError(`\`effects\` names \`${unknown}\`, which is not a tool of this agent; correct it, or if a subagent has it, also list: ${unlisted.join(", ")}`);
+    }
+  }
+
+  #record(name: string, given: Tool, effect: Effect = "write"): Tool {
+    // The provider runs such a tool, or the AI SDK returns its call to the handler.
+    if (!given.execute) return given;
+    const members = recorded.get(given.execute)?.members ?? Object.fromEntries(MEMBERS.map((member) => [member, given[member]]));
+    const { execute, needsApproval, toModelOutput } = members as Tool;
+    const notes = new Map<string, string>();
+
+    const invoke = async (input: unknown, args: object, options: CallOptions) => {
+      if (options.abortSignal?.aborted) throw new NoEffectError("the call was aborted before it started");
+      // The input may hold values that JSON does not preserve, so it is replaced only if an approver has edited it.
+      if (!isDeepStrictEqual(args, JSON.parse(JSON.stringify(input)))) {
+        const checked = await asSchema(given.inputSchema).validate?.(args);
+        if (checked?.success === false) throw new NoEffectError(`the approved arguments are invalid: ${checked.error.message}`);
+        input = args;
+      }
+      const abortSignal = options.abortSignal ? AbortSignal.any([this.task.signal, options.abortSignal]) : this.task.signal;
+      const output = await execute!.call(given, input, { ...options, abortSignal } as never);
+      if (!output?.[Symbol.asyncIterator]) return output;
+      let last;
+      for await (const part of output) last = part;
+      return last;
+    };
+
+    const tool = {
+      ...given,
+      needsApproval: undefined,
+      // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
+      execute: async (input: object, options: CallOptions) => {
+        const key = options.toolCallId;
+        const asks = this.asks.delete(this.run.key(key)) || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
+        notes.delete(key);
+        const step = { key, args: input, effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
+        return this.run.unlessAbandoned(options.abortSignal, this.#step(name, step, options.experimental_context ?? options.context, (args) => invoke(input, args, options)));
+      },
+      toModelOutput: async (call) => {
+        const note = notes.get(call.toolCallId);
+        // A draft's result does not have the shape that the tool's own function expects.
+        const own = note && call.output?.draft === true ? undefined : await toModelOutput?.call(given, call);
+        const output = own ?? (typeof call.output === "string" ? { type: "text", value: call.output } : { type: "json", value: call.output });
+        return note ? { type: "json", value: { result: "value" in output ? output.value : null, note } } : output;
+      },
+    } as Tool;
+    recorded.set(tool.execute!, { owner: this, members });
+    return tool;
+  }
+
+  /** Runs a tool's step, and records what it changes in its context. */
+  async #step(name: string, step: { args: object; effect: Effect }, context: unknown, invoke: (args: object) => Promise<unknown>): Promise<unknown> {
+    let hasRun = false;
+    let refusal: Error | undefined;
+    const outcome = await this.task.step(name.replace(/[^\w-]/g, "_").slice(0, 64), async (args) => {
+      hasRun = true;
+      if (this.#lost.length > 0 && step.effect !== "read") throw (refusal = new NoEffectError(`after a restart, ${this.#lost.join(", ")} could not be restored`));
+      const changesSince = watch(context);
+      const value = await invoke(args);
+      const changes = changesSince();
+      return Object.keys(changes).length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, value } : value;
+    }, step).catch(async (error) => {
+      if (!refusal) throw error;
+      const message = `\`${name}\` did not run: ${refusal.message}; keep JSON values in the context, and submit the job again`;
+      await this.run.fail(message, { pause: true });
+      throw error;
+    });
+    if (!isEnvelope(outcome)) return outcome;
+    if (!hasRun) this.#lost.push(...restore(context, outcome[CONTEXT]).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
+    return outcome.value ?? null;
+  }
+}
+
+function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; value?: unknown } {
+  return typeof value === "object" && value !== null && CONTEXT in value;
+}
