@@ -43,7 +43,7 @@ export async function callModel(run: Run, request: ModelRequest): Promise<Respon
       reader?.enqueue(Buffer.from(text));
       if (fields.stream) resolve(response);
     };
-    run.call(() => run.unlessAbandoned(signal, run.callModel({ path, body, headers: beta ? { "anthropic-beta": beta } : {} }, onText, signal)))
+    run.call(() => run.abortable(signal, run.callModel({ path, body, headers: beta ? { "anthropic-beta": beta } : {} }, onText, signal)))
       .then(() => (reader?.close(), resolve(response)))
       .catch((error) => (error instanceof AnthillError ? resolve(new Response(error.body, { status: error.status, headers: { "content-type": "application/json" } })) : fail(error)))
       .finally(() => signal?.removeEventListener("abort", abort));

@@ -56,6 +56,7 @@ export class Run {
   readonly #answered: object[] = [];
   readonly #proposals: object[] = [];
   readonly #open = new Set<OpenStep>();
+  readonly #signals = new Map<object, AbortSignal | null | undefined>();
   #replies = 0;
   readonly #modelCalls = new Set<{ repliesBefore: number }>();
 
@@ -100,7 +101,7 @@ export class Run {
   suspend(lease: Lease, info: TaskInfo): void {
     this.latest.end(true);
     const isSameWork = (["task", "input", "rejected"] as const).every((part) => isDeepStrictEqual(info[part], this.info[part]));
-    if (!isSameWork || !this.latest.isSuspended || this.#hasFailed) this.end();
+    if (!isSameWork || !this.latest.isSuspended || this.#hasFailed || [...this.#signals.values()].some((signal) => signal?.aborted)) this.end();
     this.latest = lease;
   }
 
@@ -218,11 +219,10 @@ export class Run {
     return this.#gate.pass(() => this.#counted(() => this.#persist(exchange)));
   }
 
-  /** Ends the run if `signal` aborts while it waits: the handler would continue without a request that a person may yet approve. */
-  unlessAbandoned<T>(signal: AbortSignal | null | undefined, call: Promise<T>): Promise<T> {
-    const abandon = () => this.isWaiting && this.end();
-    signal?.addEventListener("abort", abandon);
-    return call.finally(() => signal?.removeEventListener("abort", abandon));
+  /** Notes a call's signal. If that has aborted before the next lease, the run ends: it would give up a request that a person has approved. */
+  abortable<T>(signal: AbortSignal | null | undefined, call: Promise<T>): Promise<T> {
+    this.#signals.set(call, signal);
+    return call.finally(() => this.#signals.delete(call));
   }
 
   get #gate(): Gate {

@@ -153,7 +153,7 @@ export class Tools {
         const asks = this.asks.delete(this.run.key(key)) || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
         notes.delete(key);
         const step = { key, args: input, effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
-        return this.run.unlessAbandoned(options.abortSignal, this.#step(name, step, options.experimental_context ?? options.context, (args) => invoke(input, args, options)));
+        return this.run.abortable(options.abortSignal, this.#step(name, step, options.experimental_context ?? options.context, (args) => invoke(input, args, options)));
       },
       toModelOutput: async (call) => {
         const note = notes.get(call.toolCallId);
