@@ -194,7 +194,8 @@ impl ProgramLoop {
         self.by_request.get(&request)?.front().copied()
     }
 
-    fn take(&mut self, seq: u32) -> Option<Answered> {
+    /// Counts a step as replayed, and returns it.
+    pub fn take(&mut self, seq: u32) -> Option<Answered> {
         let known = self.past.remove(&seq)?;
         self.by_request
             .get_mut(&known.request)?
@@ -317,6 +318,20 @@ impl ProgramLoop {
             expected: expected.map(|known| (known.seq, known.body)),
             write: write.map(|(tool, _)| tool.clone()),
         })
+    }
+
+    /// Returns the numbers and bodies of the model calls that have not been replayed, up to the first such write. A program may have
+    /// made them in parallel, and so repeat any of them next.
+    pub fn calls_before_write(&self) -> Vec<(u32, Digest)> {
+        let is_write = |known: &&Answered| {
+            known
+                .call
+                .as_ref()
+                .is_some_and(|call| self.writes.contains_key(&call.id))
+        };
+        let end = self.past.values().find(is_write).map_or(0, |write| write.seq);
+        let calls = self.past.range(..end).filter(|(_, known)| known.call.is_none());
+        calls.map(|(seq, known)| (*seq, known.body)).collect()
     }
 
     /// Returns the tool of a recorded or approved write that has not been asked for again.

@@ -57,6 +57,7 @@ mod recording;
 mod shell;
 mod state;
 mod transcript;
+mod volatile;
 
 pub use crate::step_loop::{Answer, POST_ARTIFACT};
 pub use recording::Recording;

@@ -298,6 +298,7 @@ impl Node {
             bundles.of_new(spec).await?
         };
         let spec = draft::apply(spec, bundle.roles.bundle(), &*self.arguments.policy, is_fork)?;
+        let spec = planner::with_defaults(spec, bundle.roles.bundle());
         planner::validate_spec(&spec, &bundle.roles)?;
         let (spec, bundle, choices) = if is_kept {
             (spec, bundle, Vec::new())
@@ -351,6 +352,7 @@ impl Node {
     /// Says what a job would do here and what it may cost, and does none of it.
     pub async fn forecast(&self, spec: JobSpec) -> Result<Forecast, UserError> {
         let (spec, bundle) = self.services.ports.bundles.of_new(Arc::new(spec)).await?;
+        let spec = planner::with_defaults(spec, bundle.roles.bundle());
         planner::validate_spec(&spec, &bundle.roles)?;
         let (spec, bundle, choices) = Box::pin(self.choose(spec, bundle)).await?;
         let sources = self.open(&spec, Listing::Spared).await?;

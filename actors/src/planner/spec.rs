@@ -15,14 +15,12 @@ use anthill_contracts::job::bundle::{Bundle, EVERY_TOOL, Run};
 use anthill_contracts::job::choice::ADVISED;
 use anthill_contracts::job::plan::{Plan, PlanNode};
 use anthill_contracts::job::spec::{InputSpec, JobSpec, ReviewSpec, RoutingSpec, Shape, WorkSpec};
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
 use anthill_contracts::ports::model::ToolChoice;
 use serde_json::Value;
 
 use super::expand;
 use super::validate::reads_documents;
-
-/// Most bytes of a goal.
-const GOAL_BYTES_MAX: usize = 8 * 1024;
 
 /// Most inputs of a job.
 const INPUTS_MAX: usize = 64;
@@ -34,9 +32,25 @@ const PATTERN_BYTES_MAX: usize = 512;
 /// Maximum number of plans that an error lists.
 const PLANS_LISTED_MAX: usize = 12;
 
+/// Whether workers run all roles of a bundle.
+fn is_for_workers(bundle: &Bundle) -> bool {
+    let mut roles = bundle.roles.values();
+    bundle.name != CALL_BUNDLE
+        && !bundle.roles.is_empty()
+        && roles.all(|role| matches!(role.run, Run::Worker(_)))
+}
+
+/// Returns a spec with the defaults that depend on its bundle.
+pub fn with_defaults(mut spec: Arc<JobSpec>, bundle: &Bundle) -> Arc<JobSpec> {
+    if spec.work.has_open_steps() {
+        Arc::make_mut(&mut spec).work.settle_steps(is_for_workers(bundle));
+    }
+    spec
+}
+
 /// The first thing that is wrong with a spec, with its code and what is allowed.
 pub fn validate_spec(spec: &JobSpec, roles: &Roles) -> Result<(), UserError> {
-    texts(spec)?;
+    texts(spec, is_for_workers(roles.bundle()))?;
     budget(spec)?;
     shape(spec, roles)?;
     model(spec, roles)?;
@@ -57,7 +71,7 @@ fn refused(message: impl Display) -> UserError {
     UserError::new(&codes::SPEC_VALUE, message)
 }
 
-fn texts(spec: &JobSpec) -> Result<(), UserError> {
+fn texts(spec: &JobSpec, is_for_workers: bool) -> Result<(), UserError> {
     if !is_name(&spec.name) {
         let name: String = spec.name.chars().take(64).collect();
         return Err(refused(format!(
@@ -74,10 +88,15 @@ fn texts(spec: &JobSpec) -> Result<(), UserError> {
             "goal is empty: describe what you want, usually as a question",
         ));
     }
-    if spec.goal.len() > GOAL_BYTES_MAX {
+    let most = if is_for_workers {
+        JobSpec::MESSAGE_BYTES_MAX
+    } else {
+        JobSpec::GOAL_BYTES_MAX
+    };
+    if spec.goal.len() > most {
         let length = spec.goal.len();
         return Err(refused(format!(
-            "goal has {length} bytes; at most {GOAL_BYTES_MAX} are allowed"
+            "goal has {length} bytes; at most {most} are allowed"
         )));
     }
     let is_strange = |character: char| character.is_control() && !matches!(character, '\n' | '\r' | '\t');

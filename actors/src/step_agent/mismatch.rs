@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::history::RequestReader;
 use super::state::{AgentMessage, AgentState, Compared, Stage, json_blob};
+use super::volatile;
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::program_loop::{Mismatch, Wanted};
 
@@ -45,16 +46,16 @@ impl AgentState {
         wanted: Wanted,
         request: Blob,
         Mismatch { expected, write }: Mismatch,
-    ) -> Result<(), ActorProcessingErr> {
-        // The request for that write may be a parallel one that has not arrived yet.
-        if let Stage::Running(running) = &self.stage
-            && write.is_some()
-            && running.inbox.as_ref().is_some_and(|inbox| inbox.postpone())
-        {
-            return self.tell::<()>(None);
-        }
+    ) {
+        let candidates = match (&self.stage, &wanted) {
+            (Stage::Running(running), Wanted::Model(request)) if request.raw.is_some() => {
+                running.machine.calls_before_write()
+            }
+            _ => Vec::new(),
+        };
         let store = Arc::clone(&self.arguments.ports.store);
         self.spawn(self.arguments.span.clone(), async move {
+            let similar = volatile::find_similar(Arc::clone(&store), request.bytes(), candidates).await;
             let difference = match expected {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
@@ -80,9 +81,9 @@ impl AgentState {
                 wanted,
                 difference,
                 write,
+                similar,
             }))
         });
-        Ok(())
     }
 
     pub(super) fn on_compared(&mut self, compared: Compared) -> Result<(), ActorProcessingErr> {
@@ -92,6 +93,17 @@ impl AgentState {
             }
             return self.want(compared.wanted);
         };
+        let Stage::Running(running) = &mut self.stage else {
+            return Ok(());
+        };
+        if let Some(known) = compared.similar.and_then(|seq| running.machine.take(seq)) {
+            running.note(&known.answer);
+            return self.tell(Some(&known.answer));
+        }
+        // The request for that write may be a parallel one that has not arrived yet.
+        if running.inbox.as_ref().is_some_and(|inbox| inbox.postpone()) {
+            return self.tell::<()>(None);
+        }
         self.diverge(&tool, &compared.difference)
     }
 

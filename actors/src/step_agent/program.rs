@@ -386,7 +386,10 @@ impl AgentState {
                 let is_free = self.is_local_read(&action);
                 self.reserve(&action, is_free)
             }
-            Reaction::Mismatch(mismatch) => self.on_mismatch(wanted, request, mismatch),
+            Reaction::Mismatch(mismatch) => {
+                self.on_mismatch(wanted, request, mismatch);
+                Ok(())
+            }
         }
     }
 

@@ -227,6 +227,8 @@ pub(super) struct Compared {
     pub(super) difference: String,
     /// The recorded write that keeps it from running.
     pub(super) write: Option<String>,
+    /// The step whose request differs from it only in a time or an id.
+    pub(super) similar: Option<u32>,
 }
 
 /// What a process said, with the process.

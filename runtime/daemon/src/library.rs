@@ -95,7 +95,7 @@ impl Builder {
         self
     }
 
-    /// Sets how long an agent's own code and steps may run between two starts of it. The default is 600 seconds.
+    /// Sets how long an agent's own code and steps may run between two starts of it. The default is an hour.
     pub const fn seconds_max(mut self, seconds_max: u32) -> Self {
         self.worker.seconds_max = seconds_max;
         self

@@ -171,7 +171,7 @@ impl JobFold {
             job_id: state.job_id,
             name: spec.name.clone(),
             tenant: spec.tenant.clone(),
-            goal: spec.goal.clone(),
+            goal: spec.short_goal().to_owned(),
             status: state.status,
             reason: state.reason,
             detail: Some(state.detail.clone()).filter(|text| !text.is_empty()),

@@ -100,7 +100,7 @@ fn a_cancelled_or_failed_task_is_not_suspended() {
     task.say(&json!({ "fail": { "message": "the context is lost", "pause": true } }));
     served.wait_until(&job, "paused");
     assert!(task.is_lost() && !task.is_suspended());
-    worker.post(&format!("/v1/jobs/{job}/resume"), &json!({}));
+    worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
     let task = worker.lease(NONE);
     served.place.run(["job", "cancel", &job]).ok();
     wait_for("the lease to end", || task.is_lost().then_some(()));
@@ -206,7 +206,7 @@ fn a_call_keeps_its_model_unless_the_job_has_one_or_the_tenant_forbids_it() {
     let model = model();
     let served = daemon(
         &model,
-        "[serve.tenants.web]\nmodels = [\"fake/small\", \"fake/m\", \"builtin/*\"]",
+        "[serve.tenants.web]\nmodels = [\"fake/small\", \"fake/m\"]",
     );
     let worker = Worker::of(&served, "web");
     let named = |name: &str| chat(&json!({ "model": name }));
@@ -247,4 +247,82 @@ fn a_chain_of_responses_in_a_task_is_replayed() {
     });
     assert_eq!(replies[0], replies[1]);
     assert_eq!(model.calls().len(), 2);
+}
+
+#[test]
+fn a_prompt_with_another_time_is_replayed_only_before_a_write() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, &json!({ "work": { "attempts_max": 5 } }));
+    let at = |text: &str| chat(&json!({ "messages": [{ "role": "user", "content": text }] }));
+    let refund = step("refund", "a", "write");
+    let task = worker.lease(NONE);
+    task.call(CHAT, &at("Order 7 at 2026-12-30T09:59:58.12"));
+    let paid = task.done(&task.say(&refund), "paid");
+    task.call(CHAT, &at("Weather on 2026-12-30"));
+    task.say(&again());
+
+    let task = worker.lease(NONE);
+    assert_eq!(
+        task.call(CHAT, &at("Order 7 at 2026-12-31T10:00:01.5")).status,
+        200
+    );
+    assert_eq!((task.say(&refund), model.calls().len()), (paid, 2));
+    task.call(CHAT, &at("Weather on 2026-12-31"));
+    assert_eq!(model.calls().len(), 3);
+    task.say(&again());
+
+    let other_order = worker
+        .lease(NONE)
+        .call(CHAT, &at("Order 8 at 2026-12-31T10:00:01.5"));
+    assert_eq!(other_order.status, 409);
+    assert_eq!(served.wait_until(&job, "paused")["reason"], "diverged");
+}
+
+#[test]
+fn a_job_of_workers_has_room_for_a_real_agent_and_says_that_it_waits_for_one() {
+    let served = daemon(&model(), "");
+    let worker = Worker::of(&served, "web");
+    let message = "é".repeat(512 * 1024);
+    let job = worker.submit(NONE, &json!({ "goal": message }));
+    let shown = || {
+        served
+            .place
+            .run(["job", "show", &job])
+            .ok()
+            .contains("worker of the role `support`")
+    };
+    wait_for("the reason", || shown().then_some(()));
+    let task = worker.lease(NONE);
+    assert_eq!(task.begin["task"]["goal"], message);
+    assert_eq!(
+        [
+            &task.begin["limits"]["steps_max"],
+            &task.begin["limits"]["seconds_max"]
+        ],
+        [1000, 3600]
+    );
+    task.say(&finish());
+    assert_eq!(served.wait_until(&job, "succeeded")["goal"], message[..8192]);
+
+    for (work, steps) in [("work.priority = 2", 1000), ("work.steps_per_task_max = 24", 24)] {
+        let file =
+            format!("name = \"help\"\ngoal = \"Help.\"\ntenant = \"web\"\nbundle = \"support\"\n{work}");
+        served.place.write("job.toml", file);
+        let limits = std::thread::scope(|scope| {
+            scope.spawn(|| served.place.run(["run", "job.toml"]).ok());
+            let task = worker.lease(NONE);
+            task.say(&finish());
+            task.begin["limits"].clone()
+        });
+        assert_eq!(limits["steps_max"], steps);
+    }
+    let job = json!({ "name": "help", "goal": message + "!", "bundle": "support" });
+    assert!(
+        worker
+            .post_with("/v1/jobs", "", &job)
+            .text()
+            .contains("at most 1048576")
+    );
 }

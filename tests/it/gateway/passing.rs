@@ -344,14 +344,7 @@ fn what_could_not_be_checked_or_would_reach_the_wrong_model_is_not_sent() {
     let task = worker.lease(NONE);
     let raw = json!({ "ask": { "raw": { "api": "chat", "fields": "{}", "items": ["{}"] } } });
     assert!(task.say(&raw)["rejected"].is_array());
-    let header = format!("anthill-task: {}\r\n", task.token);
-    worker.post_with("/v1/embeddings", &header, &json!({ "model": "e", "input": "Hi" }));
-    let asked: Vec<_> = model
-        .calls()
-        .iter()
-        .map(|call| call.body()["model"].clone())
-        .collect();
-    assert_eq!(asked, ["e"]);
+    assert_eq!(model.calls().len(), 0);
     assert_eq!(
         post_text(&worker, CHAT, &with_key(r"x_\ud83d\ude00\\ud800")).status,
         200
@@ -587,6 +580,11 @@ fn models_embeddings_and_counts_of_tokens_are_served_under_budgets() {
         served.wait_until(job_of(&reply), "succeeded")["spent"]["usd_micro"],
         8
     );
+    let worker = Worker::of(&served, "tasks");
+    worker.submit(NONE, &json!({ "model": "fake/chat" }));
+    let header = format!("anthill-task: {}\r\n", worker.lease(NONE).token);
+    let reply = worker.post_with("/v1/embeddings", &header, &texts);
+    assert_eq!((reply.status, model.calls()[1].body()), (200, &texts));
     assert_eq!(
         Worker::of(&served, "poor")
             .post_with("/v1/embeddings", "", &texts)
@@ -603,7 +601,7 @@ fn models_embeddings_and_counts_of_tokens_are_served_under_budgets() {
         reply.json()["input_tokens"].as_u64().expect("a count")
     };
     assert!(
-        (1..20).contains(&count(&served)) && model.calls().len() == 1,
+        (1..20).contains(&count(&served)) && model.calls().len() == 2,
         "an estimate"
     );
     assert_eq!(count(&daemon_of(&model, Protocol::Anthropic, "")), 42);

@@ -179,7 +179,7 @@ fn inputs_and_numbers_of_specs_are_bounded() {
 #[test]
 fn texts_lists_and_rounds_go_up_to_their_bounds_and_no_further() {
     let changes: [fn(&mut JobSpec, usize); 5] = [
-        |s, more| s.goal = "x".repeat(GOAL_BYTES_MAX + more),
+        |s, more| s.goal = "x".repeat(JobSpec::GOAL_BYTES_MAX + more),
         |s, more| s.inputs = vec![s.inputs[0].clone(); INPUTS_MAX + more],
         |s, more| s.inputs[0].include = vec!["*.md".to_owned(); PATTERNS_MAX + more],
         |s, more| s.inputs[0].exclude = vec!["x".repeat(PATTERN_BYTES_MAX + more)],

@@ -7,6 +7,7 @@ use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::level::Level;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
+use anthill_contracts::job::why::Kind;
 use anthill_contracts::ports::colony::{JobReads, JobView};
 use anthill_contracts::ports::store::{JobFilter, JobStatus, TaskRow};
 use serde_json::{Value, json};
@@ -200,6 +201,13 @@ async fn show(
     }
     let next = next_of(jobs, &job, call).await?;
     show_head((&job, next), console)?;
+    if job.is_led && job.row.status == JobStatus::Running {
+        // The job is shown even if its node cannot say what it waits for.
+        let reasons = jobs.why(job_id).await.map(|why| why.reasons).unwrap_or_default();
+        for reason in reasons.iter().filter(|reason| reason.kind == Kind::Worker) {
+            console.line(format!("  why        {}", reason.text))?;
+        }
+    }
     // Where no task was given a model of its own, the table names none.
     if job.row.spent.tokens_in > 0 && tasks.iter().all(|task| task.model.is_none()) {
         let frames = jobs.frames(job_id, 1, 1).await?;

@@ -93,6 +93,17 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
+    /// Maximum size of a goal that a model of anthill's own agents or a program reads.
+    pub const GOAL_BYTES_MAX: usize = 8 * 1024;
+
+    /// The same for a job whose roles are all run by workers.
+    pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
+    /// Returns as much of the goal as lists show and the knowledge compares.
+    pub fn short_goal(&self) -> &str {
+        &self.goal[..self.goal.floor_char_boundary(Self::GOAL_BYTES_MAX)]
+    }
+
     /// The models between which the workers of a role are routed: those that the role names, else those of the job.
     /// Without any they take the job's `model`.
     pub fn models_of<'a>(&'a self, role: Option<&'a RoleSpec>) -> &'a [ModelName] {
@@ -269,13 +280,17 @@ impl Default for ReviewSpec {
 
 /// Concurrency, retry and size limits, and model settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, remote = "Self")]
+#[schemars(!remote)]
 pub struct WorkSpec {
     /// Maximum concurrent workers.
     pub workers_max: u32,
     /// Maximum attempts per task and model when agents crash or stall.
     pub attempts_max: u32,
-    /// Maximum steps per task across all its models; each model leaves the last steps for the next larger one.
+    /// Maximum steps per task across all its models; each model leaves the last steps for the next larger one. The default is
+    /// 1 000 if workers run all roles of the bundle.
+    #[serde(default = "omitted", skip_serializing_if = "is_omitted")]
+    #[schemars(!default, !skip_serializing_if)]
     pub steps_per_task_max: u32,
     /// Maximum tokens per prompt. A longer conversation is replaced by a new one without old tool results and surplus
     /// passages.
@@ -297,9 +312,72 @@ pub struct WorkSpec {
     /// How long a model's answer is reused for an identical request of the same tenant, such as `1h`. Default: never.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<Millis>,
+    /// Whether the job's author left `steps_per_task_max` out. JSON and TOML keep that until the job is submitted.
+    #[serde(skip)]
+    pub omits_steps: Omission,
+}
+
+/// Whether a value was left out. It takes no part in comparisons, because journals do not store it.
+#[derive(Debug, Clone, Copy, Default, Eq)]
+pub struct Omission(bool);
+
+impl PartialEq for Omission {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+/// The number that stands for an omitted one while a `WorkSpec` is read or written.
+const fn omitted() -> u32 {
+    u32::MAX
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+const fn is_omitted(number: &u32) -> bool {
+    *number == omitted()
+}
+
+impl<'de> Deserialize<'de> for WorkSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut work = Self::deserialize(deserializer)?;
+        work.omits_steps = Omission(is_omitted(&work.steps_per_task_max));
+        if work.omits_steps.0 {
+            work.steps_per_task_max = Self::STEPS_OF_MODELS;
+        }
+        Ok(work)
+    }
+}
+
+impl Serialize for WorkSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut work = self.clone();
+        if serializer.is_human_readable() && self.has_open_steps() {
+            work.steps_per_task_max = omitted();
+        }
+        Self::serialize(&work, serializer)
+    }
 }
 
 impl WorkSpec {
+    /// The default of `steps_per_task_max`.
+    const STEPS_OF_MODELS: u32 = 24;
+
+    /// The same for the agents of workers, which have limits of their own.
+    const STEPS_OF_WORKERS: u32 = 1000;
+
+    /// Whether nobody has set `steps_per_task_max` yet.
+    pub const fn has_open_steps(&self) -> bool {
+        self.omits_steps.0 && self.steps_per_task_max == Self::STEPS_OF_MODELS
+    }
+
+    /// Sets `steps_per_task_max` to its default, unless it is set.
+    pub const fn settle_steps(&mut self, is_for_workers: bool) {
+        if is_for_workers && self.has_open_steps() {
+            self.steps_per_task_max = Self::STEPS_OF_WORKERS;
+        }
+        self.omits_steps = Omission(false);
+    }
+
     /// The last priority.
     pub const PRIORITY_MAX: u8 = 5;
 
@@ -324,7 +402,7 @@ impl Default for WorkSpec {
         Self {
             workers_max: 8,
             attempts_max: 3,
-            steps_per_task_max: 24,
+            steps_per_task_max: Self::STEPS_OF_MODELS,
             context_tokens_max: 32_000,
             answer_tokens_max: 16_000,
             file_bytes_max: 64 * 1024 * 1024,
@@ -334,6 +412,7 @@ impl Default for WorkSpec {
             temperature: None,
             tool_choice: None,
             cache: None,
+            omits_steps: Omission(true),
         }
     }
 }

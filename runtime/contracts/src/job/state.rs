@@ -585,7 +585,9 @@ impl JobState {
         self.status = JobStatus::Running;
         self.reason = None;
         (self.until, self.obstacle, self.provider) = (None, None, None);
-        self.detail.clear();
+        if !self.job_id.is_call() {
+            self.detail.clear();
+        }
         let mut stopped = Vec::new();
         for (position, (_, task)) in self.tasks.iter_mut().enumerate() {
             if task.status == TaskStatus::Running {

@@ -70,8 +70,8 @@ def start(anthill_daemon):
     yield start
     for worker, running in started:
         worker.stop()
-        for lease in list(worker._leases.values()):
-            lease.end()
+        for each in [*worker._runs.values(), *worker._leases.values()]:
+            each.end()
         running.exception(120)
 
 
@@ -80,8 +80,9 @@ def run(start, submit):
     """Submits a job for a new worker with this handler, and returns the job's ID."""
     numbers = itertools.count()
 
-    def run(handler, goal="order", **job):
-        worker, role = Worker(), f"role-{next(numbers)}-x"
+    def run(handler, goal="order", *, waits=True, **job):
+        """Unless the handler `waits`, each approval restarts it, as a crash would."""
+        worker, role = Worker(waiting_max=256 * waits), f"role-{next(numbers)}-x"
         worker.role(role)(handler)
         start(worker)
         return submit(role, goal, **job)

@@ -17,6 +17,16 @@ def until(condition):
     return value
 
 
+def in_doubt(client):
+    return client._get("/effects?state=in_doubt")["rows"]
+
+
+def approve(client, job, **options):
+    [call] = until(lambda: client.approvals(job_id=job))
+    client.approve(call["approval"]["approval_id"], **options)
+    return call
+
+
 def call_shop(url, tool, order, **args):
     request = urllib.request.Request(f"{url}/{tool}", json.dumps({"order": order, **args}).encode())
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
@@ -60,8 +70,12 @@ class World(ThreadingHTTPServer):
         self._gate[1].set()
 
     def arrive(self, order, point, body):
-        held, released = self._gate
+        gate = self._gate
         self.log.append((order, point, body))
+        self.wait_at(point, gate)
+
+    def wait_at(self, point, gate=None):
+        held, released = gate or self._gate
         if point == held:
             released.wait()
 
@@ -110,6 +124,9 @@ class _Handler(BaseHTTPRequestHandler):
     do_GET = do_POST
 
     def _complete(self, body):
+        if body["messages"][-1].get("content") == "too long":
+            error = {"code": "context_length_exceeded", "message": "The maximum context length is 8 tokens."}
+            return self._respond("application/json", json.dumps({"error": error}), 400)
         message, reason = self.server.complete(body)
         part = "delta" if body.get("stream") else "message"
         choice = {"index": 0, part: {"role": "assistant", **message}, "finish_reason": reason}
@@ -119,12 +136,18 @@ class _Handler(BaseHTTPRequestHandler):
         response = {**head, "model": "mock", "choices": [choice]}
         if body.get("stream"):
             events = json.dumps(response), json.dumps({**response, "choices": [], "usage": usage}), "[DONE]"
-            return self._respond("text/event-stream", "".join(f"data: {event}\n\n" for event in events))
+            start = json.dumps({**response, "choices": [{"index": 0, "delta": {"content": "early "}}]})
+            first = f"data: {start}\n\n" if message.get("content") == "echo slow" else ""
+            rest = "".join(f"data: {event}\n\n" for event in events)
+            return self._respond("text/event-stream", first + rest, held=len(rest) if first else 0)
         self._respond("application/json", json.dumps({**response, "usage": usage}))
 
-    def _respond(self, kind, text):
-        self.send_response(200)
+    def _respond(self, kind, text, status=200, held=0):
+        self.send_response(status)
         self.send_header("content-type", kind)
         self.send_header("content-length", str(len(text.encode())))
         self.end_headers()
-        self.wfile.write(text.encode())
+        self.wfile.write(text[: len(text) - held].encode())
+        if held:
+            self.server.wait_at("end of stream")
+            self.wfile.write(text[-held:].encode())

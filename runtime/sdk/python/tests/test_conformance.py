@@ -35,7 +35,7 @@ class Attempts:
     async def _handle(self, task):
         if (units := self._crash_after) is not None:
             self._crash_after = None
-            _crash_after(task._lease, units)
+            _crash_after(task._run.attached(), units)
         try:
             self._outputs.put((await task.wrap(self.agent).run(self.prompt)).output)
         except Exception as error:
@@ -64,7 +64,7 @@ def _crash_after(lease, units):
             count()
         return await asend(message, **options)
 
-    lease.call_model = lambda path, body: count() or call_model(path, body)
+    lease.call_model = lambda *request, **options: count() or call_model(*request, **options)
     lease.asend = counted_asend
 
 

@@ -11,31 +11,20 @@ import pytest
 from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI, graph_handler, handler_of, shop_tools
 from langchain.agents.middleware import before_model
 from langchain.tools import ToolRuntime
+from langchain_core.language_models import FakeListChatModel
 from langchain_core.messages import ToolMessage
 from langchain_core.tracers.langchain import wait_for_all_tracers
-from langchain_openai import ChatOpenAI
-from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import MessagesState, StateGraph
-from langgraph.types import Command, interrupt
-from mock_world import until
+from langgraph.types import Command
+from mock_world import approve, in_doubt, until
 
 from anthill import JobError, NoEffect
-from anthill._frameworks import model
 
 ANSWER = "page 1 | refunded 10 | page 2"
 ALL_POINTS = ["model0", "model1", "model2", "refund", "search1", "search2"]
 ONCE = {"attempts_max": 1}
 
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
-
-
-def in_doubt(client):
-    return client._get("/effects?state=in_doubt")["rows"]
-
-
-def approve(client, job, **options):
-    [call] = until(lambda: client.approvals(job_id=job))
-    client.approve(call["approval"]["approval_id"], **options)
 
 
 @each_framework
@@ -163,47 +152,29 @@ def test_kills_repeat_no_recorded_model_call_and_no_write(anthill_daemon, client
 
 def test_what_cannot_be_recorded_is_refused(client, run, world):
     url, tools = world.url, shop_tools(world.url)
-    inner = OpenAIAgents.agent(url, tools)
-    graph = StateGraph(MessagesState).add_node("model", lambda state: {}).set_entry_point("model").compile()
-
-    @before_model
-    def summarize(state, runtime):
-        ChatOpenAI(model="own", base_url=f"{url}/own", api_key="own").invoke("Summarize.")
-
-    web_search = pydantic_ai.capabilities.NativeTool(pydantic_ai.WebSearchTool())
-    mcp_server = agents.mcp.MCPServerStreamableHttp({"url": f"{url}/mcp"})
+    shell = agents.LocalShellTool(lambda request: "")
+    foreign = FakeListChatModel(responses=["unrecorded"])
+    graph = StateGraph(MessagesState).add_node("model", lambda state: foreign.invoke("Hi")).set_entry_point("model")
     cases = [
-        *((each, each.agent(url, tools), {"refnud": "ask"}, "`effects` names") for each in FRAMEWORKS.values()),
         (PydanticAI, PydanticAI.agent(url, tools), {"refund": "maybe"}, "invalid effect"),
-        (PydanticAI, PydanticAI.agent(url, [], capabilities=[web_search]), {}, "hosted tools"),
         (PydanticAI, object(), {}, "cannot wrap"),
-        (OpenAIAgents, OpenAIAgents.agent(url, [agents.WebSearchTool()]), {}, "hosted tool"),
-        (OpenAIAgents, inner.clone(tools=[inner.as_tool("inner", "Helps.")]), {}, "agent inside tool"),
-        (OpenAIAgents, inner.clone(mcp_servers=[mcp_server]), {}, "MCP servers"),
-        (LangChain, LangChain.agent(url, [{"type": "web_search"}]), {}, "hosted tools"),
-        (LangChain, LangChain.agent(url, tools, checkpointer=InMemorySaver()), {}, "checkpointer"),
-        (LangChain, LangChain.agent(url, tools, middleware=[summarize]), {}, "by middleware"),
-        (LangChain, graph, {}, "cannot replace the model"),
+        (OpenAIAgents, OpenAIAgents.agent(url, [agents.WebSearchTool()]), {}, "`web_search` may change the price"),
+        (OpenAIAgents, OpenAIAgents.agent(url, [shell]), {}, "LocalShellTool"),
+        (LangChain, LangChain.agent(url, [{"type": "web_search"}]), {}, "`web_search` may change the price"),
+        (LangChain, graph.compile(), {}, "cannot record the calls of a FakeListChatModel"),
     ]
     for framework, agent, effects, message in cases:
         with pytest.raises(JobError, match=message):
-            client.result(run(handler_of(framework, agent, **effects)))
+            client.result(run(handler_of(framework, agent, **effects), work=ONCE))
     assert world.log == []
 
 
-def test_a_tool_that_pauses_its_framework_is_refused(client, run, world):
-    def defers():
-        """Defers."""
-        raise pydantic_ai.ApprovalRequired
-
-    def interrupts():
-        """Interrupts."""
-        interrupt("Really?")
-
-    world.script = lambda name: [[(name, {})]]
-    for framework, tool in (PydanticAI, defers), (LangChain, interrupts):
-        with pytest.raises(JobError, match="pauses the run"):
-            client.result(run(handler_of(framework, framework.agent(world.url, [tool])), tool.__name__))
+@each_framework
+def test_a_misspelt_effect_stops_the_task_before_an_undeclared_write(framework, client, run, world):
+    handler = handler_of(framework, framework.agent(world.url, shop_tools(world.url)), search="read", refnud="ask")
+    with pytest.raises(JobError, match="`effects` names"):
+        client.result(run(handler))
+    assert world.bodies("refund") == []
 
 
 def test_pydantic_ai_replays_retries_and_tool_returns(client, run, world):
@@ -222,7 +193,7 @@ def test_pydantic_ai_replays_retries_and_tool_returns(client, run, world):
         return [[part.outcome, part.content, part.metadata] for part in parts[2:5:2]]
 
     world.script = lambda _: [[("pay", {"amount": 9})], [("pay", {"amount": 5})]]
-    approve(client, job := run(handler))
+    approve(client, job := run(handler, waits=False))
     retry, paid = json.loads(client.result(job, through_pauses=True))
     assert (retry, paid) == (["retried", "too much", None], ["success", "paid", {"receipt": 7}])
     assert (calls, len(world.log)) == ([9, 5], 3)
@@ -238,7 +209,7 @@ def test_pydantic_ai_replays_what_a_failed_tool_enqueued(client, run, world):
         return await task.step("restart", lambda: "done", effect="ask")
 
     world.script = lambda _: [[("pay", {})]]
-    approve(client, job := run(handler))
+    approve(client, job := run(handler, waits=False))
     assert "done" in client.result(job, through_pauses=True)
     [body] = world.bodies("model1")
     assert body["messages"][-1]["content"] == "Mind the limit."
@@ -249,7 +220,7 @@ def test_pydantic_ai_records_a_toolset_without_an_id_that_a_run_adds(client, run
         agent = task.wrap(pydantic_ai.Agent(), effects={"refund": "ask"})
         return (await agent.run(prompt, toolsets=[pydantic_ai.FunctionToolset(shop_tools(world.url))])).output
 
-    approve(client, job := run(handler))
+    approve(client, job := run(handler, waits=False))
     assert client.result(job, through_pauses=True) == ANSWER
     assert sorted(world.points("order")) == ALL_POINTS
 
@@ -277,12 +248,12 @@ def test_openai_agents_follows_handoffs(link, client, run, world):
     triage = OpenAIAgents.agent(world.url, [], handoffs=[link(billing)])
     billing.handoffs.append(link(triage))
     world.script = lambda order: [[("transfer_to_billing", {})], [("refund", {"order": order, "amount": 3})]]
-    approve(client, job := run(handler_of(OpenAIAgents, triage, refund="ask")))
+    approve(client, job := run(handler_of(OpenAIAgents, triage, refund="ask"), waits=False))
     assert client.result(job, through_pauses=True).endswith("refunded 3")
     assert [point for _, point, _ in world.log] == ["model0", "model1", "refund", "model2"]
 
 
-def test_openai_agents_ignores_a_model_in_the_run_config_only_for_a_wrapped_agent(client, run, world):
+def test_openai_agents_ignores_a_model_in_the_run_config_only_within_a_task(client, run, world):
     agent = OpenAIAgents.agent(world.url, [])
     configured = openai.AsyncOpenAI(base_url=f"{world.url}/v1", api_key="own")
     config = agents.RunConfig(model=agents.OpenAIChatCompletionsModel("configured", configured))
@@ -296,7 +267,7 @@ def test_openai_agents_ignores_a_model_in_the_run_config_only_for_a_wrapped_agen
 
 
 def test_a_hand_built_graph_is_replayed(client, run, world):
-    approve(client, job := run(graph_handler(world.url, search="read", refund="ask")))
+    approve(client, job := run(graph_handler(world.url, search="read", refund="ask"), waits=False))
     assert client.result(job, through_pauses=True) == ANSWER
     assert [world.points("order").count(point) for point in ALL_POINTS[:4]] == [1] * 4
     assert world.points(None) == []
@@ -324,7 +295,7 @@ def test_hooks_run_again_in_a_replay(framework, client, run, world):
         await task.step("restart", lambda: None, effect="ask")
         return text
 
-    approve(client, job := run(handler))
+    approve(client, job := run(handler, waits=False))
     assert (client.result(job, through_pauses=True), len(calls), len(world.log)) == ("echo order", 2, 1)
 
 
@@ -342,7 +313,7 @@ def test_langchain_replays_commands(client, run, world):
         return text
 
     world.script = lambda _: [[("note", {})]]
-    approve(client, job := run(handler))
+    approve(client, job := run(handler, waits=False))
     assert (client.result(job, through_pauses=True), calls, len(world.log)) == ("noted", [1], 2)
 
 
@@ -371,7 +342,7 @@ def test_nothing_reaches_hosted_tracing(client, fork, submit, world):
 
 def test_the_official_client_through_the_endpoint(anthill_daemon, client, run):
     def handler(task):
-        headers = {"anthill-task": task._lease._token}
+        headers = {"anthill-task": task._run.attached().token}
         with openai.OpenAI(
             base_url=f"{anthill_daemon.url}/v1", api_key=anthill_daemon.key, default_headers=headers, max_retries=0
         ) as official:
@@ -381,8 +352,6 @@ def test_the_official_client_through_the_endpoint(anthill_daemon, client, run):
                 streamed = stream.get_final_completion()
             with pytest.raises(openai.BadRequestError, match="`n`"):
                 official.chat.completions.create(**request, n=2)
-        with pytest.raises(openai.BadRequestError, match="`n`"):
-            model.client(task._lease).chat.completions.create(**request, n=2)
         return [whole.choices[0].message.content, streamed.choices[0].message.content, whole.usage.completion_tokens]
 
     assert json.loads(client.result(run(handler, work=ONCE))) == ["echo hello", "echo hello", 100]

@@ -1,15 +1,17 @@
 import asyncio
+import contextlib
 import dataclasses
 import json
 import os
 import signal
 import subprocess
 import threading
+import time
 
 import pytest
-from mock_world import call_shop, until
+from mock_world import approve, call_shop, in_doubt, until
 
-from anthill import AnthillError, JobError, LeaseLost, NoEffect, PermanentError, StepFailed, Worker
+from anthill import AnthillError, JobError, LeaseLost, NoEffect, PermanentError, StepFailed, Worker, step_id
 
 ONCE = {"attempts_max": 1}
 
@@ -47,7 +49,7 @@ def test_an_async_handler_with_more_parallel_steps_than_may_be_in_flight(client,
         total = sum(await asyncio.gather(*steps)) + await task.step("one", lambda: 1)
         return (await task.ask(str(total))).text
 
-    assert client.result(run(handler, work={"steps_per_task_max": 100, **ONCE})) == "echo 6321"
+    assert client.result(run(handler, work=ONCE)) == "echo 6321"
 
 
 def test_a_handler_asks_for_its_task_if_the_lease_lacks_it(client, start, submit):
@@ -160,17 +162,106 @@ def test_failed_steps(client, run):
     ]
 
 
-def test_a_call_may_be_nested_in_a_read_but_not_in_a_write(client, run):
+@pytest.mark.parametrize("effect", ["read", "write"])
+def test_calls_within_a_step_are_skipped_with_it_in_a_replay(effect, client, run, world):
+    notes = []
+
     def handler(task):
-        def write():
-            with pytest.raises(PermanentError, match="inside the step `write`"):
-                task.ask("inner")
-            task.progress("still allowed")
-            return "refused"
+        def outer():
+            task.progress("started")
+            task.step("note", lambda: notes.append(task.step("look", lambda: 1, effect="read")))
+            return task.ask("inner").text
 
-        return [task.step("read", lambda: task.ask("inner").text, effect="read"), task.step("write", write)]
+        return [task.step("outer", outer, effect=effect), task.step("mail", lambda: "sent", effect="ask")]
 
-    assert json.loads(client.result(run(handler, work=ONCE))) == ["echo inner", "refused"]
+    approve(client, job := run(handler, waits=False, work=ONCE))
+    assert json.loads(client.result(job, through_pauses=True)) == ["echo inner", "sent"]
+    assert (notes, len(world.log)) == ([1], 1)
+
+
+def waiting_worker(starts, **options):
+    worker = Worker(**options)
+
+    @worker.role("waiting")
+    def handler(task, goal) -> str:
+        starts.append(goal)
+        task.propose("do", "Look up the order first.")
+        task.ask(goal)
+        return task.step("refund", lambda: "paid", effect="read" if goal == "quick" else "ask") + task.ask(goal).text
+
+    return worker
+
+
+def test_a_handler_waits_for_approvals_without_its_slot_and_gets_its_task_back(client, start, submit, world):
+    starts, others = [], []
+    start(waiting_worker(starts, slots=1))
+    jobs = [submit("waiting", goal) for goal in ("first", "second")]
+    assert [client.wait(job)["status"] for job in jobs] == ["paused"] * 2
+    assert client.result(submit("waiting", "quick")) == "paidecho quick"
+    start(other := waiting_worker(others))
+    until(lambda: other._polls._busy)
+    for job in jobs:
+        approve(client, job)
+    assert [client.result(job, through_pauses=True) for job in jobs] == ["paidecho first", "paidecho second"]
+    assert (sorted(starts), others) == (["first", "quick", "second"], [])
+    # The second call equals the first, and is not its replay.
+    assert world.points("first") == ["model0"] * 2
+
+
+@pytest.mark.parametrize("limit", [{"waiting_max": 1}, {"wait_seconds": 0.01}], ids=["number", "time"])
+def test_a_handler_that_may_wait_no_longer_is_replayed(limit, client, start, submit, world):
+    start(worker := waiting_worker(starts := [], **limit))
+    client.wait(first := submit("waiting", "first"))
+    client.wait(submit("waiting", "second"))
+    until(lambda: len(worker._runs) <= limit.get("waiting_max", 0))
+    approve(client, first)
+    assert client.result(first, through_pauses=True) == "paidecho first"
+    assert (starts, world.points("first")) == (["first", "second", "first"], ["model0"] * 2)
+
+
+def test_a_timeout_in_the_handler_does_not_lose_an_approved_write(client, run):
+    timeouts = [0.5, None]
+
+    async def handler(task) -> str:
+        await task.progress("started")
+        with contextlib.suppress(asyncio.TimeoutError):
+            return await asyncio.wait_for(task.step("refund", lambda: "paid", effect="ask"), timeouts[0])
+        return "gave up"
+
+    job = run(handler)
+    client.wait(job)
+    timeouts.pop(0)
+    time.sleep(1)
+    approve(client, job)
+    assert client.result(job, through_pauses=True) == "paid"
+
+
+def test_an_idempotent_write_is_repeated_with_its_key(client, run):
+    keys = []
+
+    def charge():
+        keys.append(step_id())
+        if len(keys) == 1:
+            raise ConnectionResetError
+        return "charged"
+
+    job = run(lambda task: task.step("charge", charge, effect="idempotent"), work=ONCE)
+    assert "charged" in client.result(job)
+    assert keys == [keys[0]] * 2 and keys[0].startswith("call_")
+
+
+def test_a_write_that_a_person_retries_runs_again_in_the_waiting_handler(client, run):
+    outcomes = iter([ConnectionResetError(), None])
+
+    def refund():
+        if error := next(outcomes):
+            raise error
+        return "paid"
+
+    job = run(lambda task: task.step("refund", refund))
+    [call] = until(lambda: in_doubt(client))
+    client._change(f"/effects/{call['call_id']}/resolve", {"finding": "retry"})
+    assert "paid" in client.result(job, through_pauses=True)
 
 
 def test_approval_with_edited_arguments_and_denial(client, run):
@@ -330,22 +421,30 @@ def refunding(new_worker, shop):
     worker.run()
 
 
-@pytest.mark.parametrize("victim", ["worker", "daemon"])
-def test_replay_after_a_kill_of_the(victim, anthill_daemon, client, fork, submit, world):
+def test_replay_after_a_kill_of_the_worker(client, fork, submit, world):
     world.hold("search1")
-    worker = fork(refunding, lease_seconds=4 if victim == "worker" else 30)
+    worker = fork(refunding, lease_seconds=4)
     job = submit("refunding")
     until(lambda: "search1" in world.points("order"))
-    if victim == "worker":
-        worker.kill()
-        worker = fork(refunding)
-    else:
-        anthill_daemon.kill()
-        anthill_daemon.start()
+    worker.kill()
+    worker = fork(refunding)
     until(lambda: world.points("order").count("search1") == 2)
     world.release()
     assert json.loads(client.result(job)) == ["echo order", world.bodies("refund")[0]["at"], worker.pid]
     assert world.points("order") == ["model0", "refund", "search1", "search1"]
+
+
+@pytest.mark.parametrize("point", ["refund", "search1"])
+def test_a_worker_without_a_free_slot_outlives_its_daemon_in(point, anthill_daemon, client, fork, submit, world):
+    world.hold(point)
+    fork(refunding, slots=1)
+    job = submit("refunding")
+    until(lambda: point in world.points("order"))
+    anthill_daemon.kill()
+    anthill_daemon.start()
+    world.release()
+    assert json.loads(client.result(job))[0] == "echo order"
+    assert world.points("order") == ["model0", "refund", "search1"]
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])

@@ -73,7 +73,7 @@ impl<'a> Material<'a> {
         let input = item.map(|item| item_text(item) + INPUT_END);
         let words = [
             input.as_deref(),
-            Some(agent.spec.goal.as_str()),
+            Some(agent.spec.short_goal()),
             agent.node.and_then(|node| node.instructions.as_deref()),
         ];
         Some(RecallRequest {

@@ -118,12 +118,14 @@ pub(super) fn name_of(caller: &Caller, key: &str) -> Result<String, UserError> {
 /// The hash of a job as it was asked for.
 pub(super) fn hash_of(spec: &JobSpec) -> Result<Digest, UserError> {
     let invalid = |error| UserError::new(&codes::SPEC_VALUE, error);
-    let mut asked = serde_json::to_value(JobSpec {
-        trace: None,
-        ..spec.clone()
-    })
-    .map_err(invalid)?;
-    drop_defaults(&mut asked, &json!(defaults().map_err(invalid)?));
+    // Releases did not tell an omitted step limit from its default.
+    let written = |mut spec: JobSpec| {
+        spec.trace = None;
+        spec.work.settle_steps(false);
+        serde_json::to_value(spec).map_err(invalid)
+    };
+    let mut asked = written(spec.clone())?;
+    drop_defaults(&mut asked, &written(defaults().map_err(invalid)?)?);
     Ok(Digest::of(canonical_json(&asked).as_bytes()))
 }
 

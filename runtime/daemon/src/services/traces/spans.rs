@@ -415,7 +415,7 @@ impl JobSpans {
                 text("gen_ai.workflow.name", &spec.name),
                 text("anthill.tenant", spec.tenant.as_str()),
             ]);
-            attributes.extend(self.content.then(|| text("anthill.goal", &spec.goal)));
+            attributes.extend(self.content.then(|| text("anthill.goal", spec.short_goal())));
         }
         attributes.extend(usage(self.job.spent.minus(self.told), TOTAL_TOKENS));
         let span = Span {

@@ -146,7 +146,8 @@ class Worker:
             waiting = list(self._waiting.values())
         self._polls.interrupt()
         # A signal handler may call this, and must not wait for a run's lock.
-        start(lambda: [run.end() for run in waiting])
+        for run in waiting:
+            start(run.end)
 
     def _serve(self, loop: asyncio.AbstractEventLoop) -> None:
         request = present(roles=list(self._roles), version=self._version, lease_seconds=self._lease_seconds)
