@@ -24,8 +24,8 @@ interface Settings {
   prepareCall?: (call: Settings) => Promise<Settings | undefined>;
 }
 
-/** The agents and models that this module has made. */
-const copies = new WeakSet<object>();
+/** The agents and models that this module has made, and their owners. */
+const copies = new WeakMap<object, Tools>();
 let isFollowing = false;
 
 /**
@@ -76,8 +76,8 @@ function follow(): void {
   for (const method of ["generate", "stream"] as const) {
     const original = ToolLoopAgent.prototype[method] as (this: object, options: unknown) => never;
     ToolLoopAgent.prototype[method] = function (this: object, options: unknown) {
-      const tools = Tools.current;
-      return original.call(tools && !copies.has(this) ? copyAgent(tools, this) : this, options);
+      const tools = copies.get(this) ?? Tools.current;
+      return tools ? tools.enter(() => original.call(copies.has(this) ? this : copyAgent(tools, this), options)) : original.call(this, options);
     };
   }
 }
@@ -89,18 +89,18 @@ function copyAgent(tools: Tools, agent: object, effects?: Effects): object {
   const prepareCall = async (call: Settings) => copySettings(tools, (await settings.prepareCall?.(call)) ?? call, effects);
   // The agent has no public way to copy it. An object that inherits from it overrides the settings and leaves it unchanged.
   const copy = Object.create(agent, { settings: { value: { ...settings, prepareCall } } });
-  copies.add(copy);
+  copies.set(copy, tools);
   return copy;
 }
 
 function copySettings(tools: Tools, settings: Settings, effects?: Effects): Settings {
   const copyModel = (model?: LanguageModel) => {
     const copy = recordedModel(tools, model);
-    copies.add(copy);
+    copies.set(copy, tools);
     return copy;
   };
   const prepareStep = settings.prepareStep ?? settings.experimental_prepareStep;
-  return {
+  return tools.bind({
     ...settings,
     model: copyModel(settings.model),
     tools: settings.tools && tools.copy(settings.tools, effects),
@@ -111,7 +111,7 @@ function copySettings(tools: Tools, settings: Settings, effects?: Effects): Sett
     }),
     // A replay would report each call again. AI SDK 6 reads the first of these, and 7 the second.
     ...{ experimental_telemetry: { isEnabled: false }, telemetry: { integrations: [integration(() => tools)] } },
-  };
+  });
 }
 
 /** Returns a `toolApproval` that leaves to anthill the calls for which the agent's own wants a person. */

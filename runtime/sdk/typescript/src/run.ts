@@ -13,7 +13,10 @@ export interface OpenStep {
   args: unknown;
   /** Set for an exclusive step, and limits the requests within it. */
   gate?: Gate;
-  /** The result that a later lease had on record. */
+  /** The number of exclusive steps that it is within. */
+  depth: number;
+  hasInnerRequests?: boolean;
+  /** Its result, once it has one. */
   result?: Result;
   /** True once its function has returned. A callback that outlives it is not within it. */
   hasReturned?: boolean;
@@ -42,7 +45,7 @@ export class Run {
   readonly #calls = new Set<Promise<unknown>>();
   // The daemon takes 64 messages of a task at once. Those that wait behind a write must leave room for those within it, and for its `done`.
   readonly #requests = new Gate(32);
-  readonly #reports = new Gate(8);
+  readonly #progress = new Gate(8);
 
   /** The task's newest lease, which the run may not be using yet. */
   latest: Lease;
@@ -57,7 +60,8 @@ export class Run {
   readonly #proposals: object[] = [];
   readonly #open = new Set<OpenStep>();
   readonly #signals = new Map<object, AbortSignal | null | undefined>();
-  #replies = 0;
+  /** For each reply of a model, the steps that its call was made within. */
+  readonly #replies: OpenStep[][] = [];
   readonly #modelCalls = new Set<{ repliesBefore: number }>();
 
   constructor(lease: Lease, readonly info: TaskInfo) {
@@ -80,14 +84,15 @@ export class Run {
     return current?.run === this ? current.steps.filter((step) => !step.hasReturned) : [];
   }
 
-  /** The text by which a request names the steps that it is made within. */
-  get path(): string {
+  /** Returns the text by which a request names the steps that it is made within, and notes the request in them. */
+  #path(): string {
+    for (const step of this.steps) step.hasInnerRequests = true;
     return this.steps.map(({ id }) => `${id}/`).join("");
   }
 
   /** Returns the key of a request that the caller makes. */
   key(own = ""): string | undefined {
-    return this.path + own || undefined;
+    return this.#path() + own || undefined;
   }
 
   end(): void {
@@ -109,7 +114,8 @@ export class Run {
   async attach(lease: Lease): Promise<boolean> {
     this.#cut.abort(new LeaseLostError("the task has a new lease"));
     setMaxListeners(0, (this.#cut = new AbortController()).signal);
-    const replies = Math.min(this.#replies, ...[...this.#modelCalls].map((call) => call.repliesBefore));
+    const settled = this.#replies.slice(0, Math.min(...[...this.#modelCalls].map((call) => call.repliesBefore)));
+    const replies = settled.filter((steps) => !steps.some(({ result }) => result)).length;
     // The daemon may also reject the message as too large.
     const isRejected = this.signal.aborted || (await lease.send({ resume: { replies, requests: this.#answered } }).catch((error) => error instanceof AnthillError));
     if (isRejected) {
@@ -122,9 +128,10 @@ export class Run {
     if (this.signal.aborted) await lease.send({ fail: { message: "its handler ended while it was being resumed", again: true } }).finally(() => lease.end());
     lease.signal.throwIfAborted();
     for (const proposal of this.#proposals) await lease.send(proposal);
-    for (const step of [...this.#open]) {
+    // A step cannot be announced while an exclusive one is open that it is not within.
+    for (const step of [...this.#open].sort((a, b) => a.depth - b.depth || Number(!b.gate) - Number(!a.gate))) {
       const { run, result } = await lease.send<{ run?: Order; result?: Result }>({ step: { ...step.intent.step, started: step.id } });
-      if (run) Object.assign(step, { id: run.id, gate: gateOf(run) });
+      if (run) Object.assign(step, { id: run.id, gate: gateOf(run, step.gate) });
       else this.#settle(step, result);
     }
     this.#isAttached = true;
@@ -170,46 +177,52 @@ export class Run {
   send<T>(original: object): Promise<T> {
     // A later lease needs the message as it is now, whatever the handler does with its objects.
     const message = JSON.parse(JSON.stringify(original));
+    const { steps } = this;
     const exchange = async (lease: Lease) => {
       const answer = await lease.send<{ run?: Order; result?: Result; reply?: object } | null>(message);
       lease.signal.throwIfAborted();
-      if (answer?.run) return { run: this.#opened(message, answer.run) };
+      if (answer?.run) return { run: this.#opened(message, answer.run, steps.filter(({ gate }) => gate).length) };
       if (answer?.result) this.#answered.push(message);
-      if (answer?.reply) this.#replies++;
+      if (answer?.reply) this.#replies.push(steps);
       if (message.propose) this.#proposals.push(message);
       return answer;
     };
     const send = () => this.#persist(exchange) as Promise<T>;
-    return (message.progress !== undefined ? this.#reports : this.#gate).pass(message.ask ? () => this.#counted(send) : send);
+    return (message.progress !== undefined ? this.#progress : this.#gate).pass(message.ask ? () => this.#counted(send) : send);
   }
 
   /** Reports a step's outcome. Returns nothing if that is unknown and the lease ends first; the step's intent must then be sent again. */
   done(step: OpenStep, outcome: Result): Promise<{ run?: OpenStep; result?: Result } | undefined> {
     let wasSent = false;
-    return this.#reports.pass(() => this.#persist(async (lease) => {
+    const send = () => this.#persist(async (lease) => {
       if (step.result) return { result: step.result };
       if (outcome.unknown) {
         if (wasSent) return undefined;
         // If a person orders a retry, the step has to run again.
         this.#open.delete(step);
+        // Only a replay could do that without repeating the requests within it.
+        if (step.hasInnerRequests) lease.signal.addEventListener("abort", () => step.result || this.end());
       }
       wasSent = true;
       const { run, result } = await lease.send<{ run?: Order; result?: Result }>({ done: { id: step.id, ...outcome } });
       lease.signal.throwIfAborted();
       this.#settle(step, result);
-      return { run: run && this.#opened(step.intent, run), result };
-    }));
+      return { run: run && this.#opened(step.intent, run, step.depth), result };
+    });
+    // The messages that wait for an exclusive step must not hold up its end.
+    return step.gate ? send() : this.#gate.pass(send);
   }
 
   /** Passes on the model endpoint's response as it arrives. `signal` only keeps a call from being sent: the daemon completes every call. */
   callModel(call: ModelCall, onText: (text: string) => void, signal?: AbortSignal | null): Promise<void> {
-    const request = { ...call, headers: { ...call.headers, "anthill-within": this.path } };
+    const request = { ...call, headers: { ...call.headers, "anthill-within": this.#path() } };
+    const { steps } = this;
     let hasBegun = false;
     const exchange = async (lease: Lease) => {
       signal?.throwIfAborted();
       try {
         const isReply = await lease.callModel(request, (text) => ((hasBegun = true), onText(text)), this.#cut.signal);
-        if (isReply && !call.path.endsWith("/count_tokens")) this.#replies++;
+        if (isReply && !call.path.endsWith("/count_tokens")) this.#replies.push(steps);
       } catch (error) {
         // The handler has seen a part of a reply, so only a replay can give it the one that counts.
         if (hasBegun) this.end();
@@ -243,13 +256,13 @@ export class Run {
   }
 
   #counted<T>(modelCall: () => Promise<T>): Promise<T> {
-    const call = { repliesBefore: this.#replies };
+    const call = { repliesBefore: this.#replies.length };
     this.#modelCalls.add(call);
     return modelCall().finally(() => this.#modelCalls.delete(call));
   }
 
-  #opened(intent: OpenStep["intent"], order: Order): OpenStep {
-    const step = { intent, id: order.id, args: order.args, gate: gateOf(order) };
+  #opened(intent: OpenStep["intent"], order: Order, depth: number): OpenStep {
+    const step = { intent, id: order.id, args: order.args, gate: gateOf(order), depth };
     this.#open.add(step);
     return step;
   }
@@ -265,6 +278,6 @@ export class Run {
   }
 }
 
-function gateOf({ exclusive }: Order): Gate | undefined {
-  return exclusive ? new Gate(8) : undefined;
+function gateOf({ exclusive }: Order, gate = new Gate(8)): Gate | undefined {
+  return exclusive ? gate : undefined;
 }

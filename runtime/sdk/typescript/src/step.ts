@@ -23,6 +23,10 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
       // The step must be closed even if its value is rejected, for example as too large.
       return run.done(open, { ok: false, unknown: true, text: `the step's result could not be recorded: ${error.detail}` });
     });
+    if (open.hasInnerRequests && !recorded?.result) {
+      await run.fail(`the step \`${intent.step.name}\` has to run again, which replays the calls within it`, { again: true });
+      throw run.signal.reason;
+    }
     answer = recorded ?? (await announce());
   }
   return answer.result!;

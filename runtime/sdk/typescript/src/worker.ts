@@ -1,9 +1,9 @@
 import { once } from "node:events";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Worker as Thread } from "node:worker_threads";
+import type { Job } from "./api.js";
 import { Connection, isTransient, retry, type ConnectionOptions } from "./connection.js";
 import { messageOf } from "./errors.js";
-import { Gate } from "./gate.js";
 import { Lease } from "./lease.js";
 import type { Heartbeat, TaskInfo } from "./protocol.js";
 import { Run } from "./run.js";
@@ -25,7 +25,7 @@ export interface RoleOptions {
 }
 
 export interface WorkerOptions extends ConnectionOptions {
-  /** Maximum concurrent tasks. Default: 4. */
+  /** Maximum concurrent tasks. A handler that has waited continues even if no slot is free. Default: 4. */
   slots?: number;
   /** The version of the handlers; the worker takes only tasks of roles with this version. */
   version?: string;
@@ -45,6 +45,15 @@ export interface WorkerOptions extends ConnectionOptions {
 
 /** How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds. */
 const HELD_POLL_MS = 500;
+/** The longest time between two checks of whether the job of a waiting handler has ended. */
+const JOB_CHECK_MS_MAX = 30_000;
+
+interface LeasedTask {
+  token: string;
+  role: string;
+  job_id: string;
+  begin: TaskInfo | null;
+}
 
 /** Takes tasks from a daemon and runs their handlers. */
 export class Worker {
@@ -54,7 +63,7 @@ export class Worker {
   readonly #roles = new Map<string, { handler: Handler<unknown>; options: RoleOptions }>();
   /** The handlers that run or wait, by their task's ID. */
   readonly #runs = new Map<string, Run>();
-  /** The handlers that wait for a lease, oldest first, with their timeouts. */
+  /** The handlers that wait for a lease, oldest first, with their timers. */
   readonly #waiting = new Map<Run, NodeJS.Timeout>();
   #isRunning = false;
 
@@ -118,7 +127,6 @@ export class Worker {
     const workerData = { options: { server, key }, leaseMs: 1000 * leaseSeconds };
     const heartbeat = new Thread(new URL("./heartbeat.js", import.meta.url), { workerData, execArgv: [] });
     const leases = new Map<string, Lease>();
-    const active = new Gate(slots);
     const roles = [...this.#roles.keys()];
     let wake = () => {};
     const release = () => new Promise<void>((resolve) => (wake = resolve));
@@ -134,13 +142,14 @@ export class Worker {
         }
         const free = Math.max(slots - leases.size, 0);
         const request = { roles, version, slots: free, holding: [...this.#runs.keys()], wait_seconds: isFirst || free === 0 ? 0 : 25, lease_seconds: leaseSeconds };
-        const { tasks } = await this.#post<{ tasks: { token: string; role: string; begin: TaskInfo | null }[] }>("/worker/lease", request, signal);
+        const { tasks } = await this.#post<{ tasks: LeasedTask[] }>("/worker/lease", request, signal);
         if (isFirst) this.#log(`connected to ${this.#connection.server} for the roles ${roles.join(", ")}${version ? `, version ${version}` : ""}`);
-        for (const { token, role, begin } of tasks) {
+        for (const task of tasks) {
+          const { token } = task;
           const lease = new Lease(this.#connection, token);
           leases.set(token, lease);
           heartbeat.postMessage([token, true]);
-          void this.#serve(lease, role, begin, active, () => isDraining).then(() => {
+          void this.#serve(lease, task, () => isDraining).then(() => {
             leases.delete(token);
             heartbeat.postMessage([token, false]);
             wake();
@@ -156,25 +165,24 @@ export class Worker {
   }
 
   /** Gives a lease to the task's waiting handler if possible, and otherwise to a new one. Returns when the lease has ended. */
-  async #serve(lease: Lease, role: string, begin: TaskInfo | null, active: Gate, isDraining: () => boolean): Promise<void> {
+  async #serve(lease: Lease, { role, job_id, begin }: LeasedTask, isDraining: () => boolean): Promise<void> {
     let run: Run | undefined;
     try {
       const info = begin ?? (await lease.send<TaskInfo>());
       run = this.#runs.get(info.task.id);
       run?.suspend(lease, info);
       if (run) this.#stopWaiting(run);
-      await active.pass(async () => {
-        lease.signal.throwIfAborted();
-        if (!(await run?.attach(lease))) run = this.#start(lease, role, info);
-        // A handler that ignores the end of its lease does not keep its slot.
-        await lease.ended;
-      });
+      lease.signal.throwIfAborted();
+      // It does not wait for a slot, because the handlers that have one may be waiting for its locks.
+      if (!(await run?.attach(lease))) run = this.#start(lease, role, info);
+      // A handler that ignores the end of its lease does not keep its slot.
+      await lease.ended;
     } catch (error) {
       if (!lease.signal.aborted) this.#log(`a task of role \`${role}\` did not start: ${messageOf(error)}`);
       lease.end();
     }
     if (run?.latest !== lease || run.signal.aborted) return;
-    if (lease.isSuspended && !isDraining()) this.#hold(run);
+    if (lease.isSuspended && !isDraining()) this.#hold(run, job_id);
     else run.end();
   }
 
@@ -192,11 +200,24 @@ export class Worker {
     return run;
   }
 
-  /** Lets a run wait for its next lease, within the limits on time and number. */
-  #hold(run: Run): void {
+  /** Lets a run wait for its next lease, within the limits on time and number, and while its job is open. */
+  #hold(run: Run, jobId: string): void {
     const { waitSeconds = 3600, waitingMax = 256 } = this.#options;
-    this.#waiting.set(run, setTimeout(() => run.end(), 1000 * waitSeconds));
+    const wait = (leftMs: number, pauseMs: number) => {
+      const timer = setTimeout(async () => {
+        const isOver = leftMs <= pauseMs || (await this.#hasEnded(jobId, run.signal));
+        if (this.#waiting.get(run) !== timer) return;
+        if (isOver) run.end();
+        else wait(leftMs - pauseMs, Math.min(2 * pauseMs, JOB_CHECK_MS_MAX));
+      }, Math.min(leftMs, pauseMs));
+      this.#waiting.set(run, timer);
+    };
+    wait(1000 * waitSeconds, 1000);
     for (const oldest of this.#waiting.keys()) if (this.#waiting.size > waitingMax) oldest.end();
+  }
+
+  #hasEnded(jobId: string, signal: AbortSignal): Promise<boolean> {
+    return this.#connection.json<Job>(`/jobs/${jobId}`, { signal, idleMs: 10_000 }).then(({ status }) => ["succeeded", "failed", "cancelled"].includes(status)).catch(() => false);
   }
 
   #stopWaiting(run: Run): void {

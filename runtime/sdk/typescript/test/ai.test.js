@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { AsyncResource } from "node:async_hooks";
 import http from "node:http";
 import { createRequire } from "node:module";
 import { after, before, describe, it } from "node:test";
@@ -187,6 +188,69 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
       else await until(async () => /`customer`, which `login` has set/.test(JSON.stringify(await world.client.jobs.why(job))));
       assert.deepEqual(seen, role === "restored" ? [customer] : []);
     });
+  }
+
+  it("restores the latest value of a field that parallel tools have changed", async (t) => {
+    const cartOf = (options) => (options.experimental_context ?? options.context).cart;
+    let starts = 0;
+    let hasLate;
+    const tools = {
+      late: toolOf(async (_, options) => (await until(() => cartOf(options).length > 0), cartOf(options).push("late"))),
+      early: { ...toolOf((_, options) => cartOf(options).push("early")), needsApproval: async () => starts > 1 && !(await until(hasLate)) },
+    };
+    await world.serve(t, "cart", async (task, prompt) => {
+      starts++;
+      const context = { cart: [] };
+      hasLate = () => context.cart.includes("late");
+      const settings = { ...settingsFor(world.mock.url), tools, experimental_context: context, toolsContext: { late: context, early: context } };
+      await generateText({ ...wrap(task, settings, { effects: { late: "read", early: "read" } }), prompt });
+      return task.step("checkout", () => context.cart.join(), { effect: "ask" });
+    }, { waitingMax: 0 });
+    const job = await world.submit("cart");
+    await world.approve(job);
+    assert.deepEqual([await resultOf(job, "cart"), starts], ["early,late\n", 2]);
+  });
+
+  for (const [form, call] of Object.entries(subagents)) {
+    it(`fails an agent that outlives its handler: ${form}`, async (t) => {
+      const role = `late-${form.toLowerCase()}`;
+      let [isWaiting, isOver, outcome] = [false, false];
+      const settings = settingsFor(world.mock.url);
+      settings.tools.search.onInputAvailable = settings.tools.refund.onInputAvailable = () => ((isWaiting = true), until(() => isOver));
+      await world.serve(t, role, async (task, prompt) => {
+        wrap(task, {});
+        outcome = Promise.resolve(call({ ...settings, onError: ({ error }) => (outcome = error) }, prompt)).then(({ text }) => text).catch((error) => error);
+        await until(() => isWaiting);
+        return "timed out";
+      });
+      await world.result(await world.submit(role));
+      isOver = true;
+      await outcome;
+      assert.match((await outcome).message, /the task has ended/);
+      assert.deepEqual(counts(role), [1, 0, 0]);
+    });
+  }
+
+  for (const form of ["agent", "settings"]) {
+    for (const place of ["none", "other"]) {
+      it(`keeps a copy with its task in a shared queue: ${form}, in the context of ${place}`, async (t) => {
+        const role = `queue-${form}-${place}`;
+        let queue = new AsyncResource("queue");
+        if (place === "other") {
+          await world.serve(t, `${role}-first`, (task) => (wrap(task, {}), (queue = new AsyncResource("queue")), "started"));
+          await world.result(await world.submit(`${role}-first`));
+        }
+        const settings = settingsFor(world.mock.url);
+        settings.onFinish = () => generateText({ model: settings.model, prompt: `${role} guard` });
+        await world.serve(t, role, async (task, prompt) => {
+          const copy = wrap(task, form === "agent" ? new ToolLoopAgent(settings) : settings, { effects: { search: "read" } });
+          return (await queue.runInAsyncScope(() => (form === "agent" ? copy.generate({ prompt }) : generateText({ ...copy, prompt })))).text;
+        });
+        const job = await world.submit(role);
+        assert.equal(await resultOf(job, role, `${role} guard`), "search 0 | refund 0\n");
+        assert.deepEqual([(await world.client.jobs.show(job)).effects.done, world.mock.log(`${role} guard`).length], [1, 1]);
+      });
+    }
   }
 
   it("replays an agent whose timeout passes during an approval", async (t) => {

@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, before, describe, it } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { LeaseLostError, NoEffectError, PermanentError, StepError, stepId } from "anthill-sdk";
 import OpenAI from "openai";
 import { until, World } from "./support/world.js";
@@ -101,6 +102,65 @@ describe("Task", { concurrency: 4 }, () => {
     assert.equal(await resultOf(t, "idempotent", (task) => task.step("charge", charge, { effect: "idempotent" })), "charged\n");
     assert.deepEqual(keys, Array(4).fill(keys[0]));
     assert.equal(stepId(), undefined);
+  });
+
+  for (const effect of ["idempotent", "write"]) {
+    it(`does not repeat the writes within a step that runs again: ${effect}`, async (t) => {
+      let [charges, tries] = [0, 0];
+      await world.serve(t, `rerun-${effect}`, (task) => task.step("order", async () => {
+        await task.step("charge", () => ++charges);
+        if (++tries === 1) throw new Error("timeout");
+        return "ordered";
+      }, { effect }));
+      const job = await world.submit(`rerun-${effect}`);
+      if (effect === "write") await world.api(`/effects/${(await until(async () => (await world.inDoubt(job))[0])).call_id}/resolve`, { finding: "retry" });
+      assert.deepEqual([await world.result(job), charges, tries], ["ordered\n", 1, 2]);
+    });
+  }
+
+  it("continues a handler without a free slot, because the one that has it waits for its lock", async (t) => {
+    let lock;
+    let starts = 0;
+    await world.serve(t, "locks", async (task, goal) => {
+      starts++;
+      await (lock ??= task.step("refund", () => "paid", { effect: "ask" }));
+      return goal;
+    }, { slots: 1 });
+    const first = await world.submit("locks");
+    await world.approval(first);
+    const second = await world.submit("locks", { goal: "second" });
+    await until(() => starts === 2);
+    await world.approve(first);
+    assert.deepEqual([await world.result(first), await world.result(second), starts], ["locks\n", "second\n", 2]);
+  });
+
+  it("stops a waiting handler when its job is cancelled", async (t) => {
+    let task;
+    await world.serve(t, "abandoned", (given) => (task = given).step("refund", assert.fail, { effect: "ask" }), { slots: 1 });
+    const job = await world.submit("abandoned");
+    await world.approval(job);
+    await world.client.jobs.wait(job);
+    // The handler must have begun to wait, and have found its job open once.
+    await sleep(1500);
+    assert.ok(!task.signal.aborted);
+    await world.client.jobs.cancel(job);
+    await until(() => task.signal.aborted);
+  });
+
+  it("runs many parallel writes within a write", async (t) => {
+    const handler = (task) => task.step("outer", async () => (await Promise.all(Array.from({ length: 80 }, (_, n) => task.step("inner", () => n, { args: { n } })))).length);
+    assert.equal(JSON.parse(await resultOf(t, "within", handler, { output: "json", spec: { work: { steps_per_task_max: 100, attempts_max: 1 } } })), 80);
+  });
+
+  it("ends a write while the results of many reads wait for it", async (t) => {
+    await world.serve(t, "behind", async (task) => {
+      let [started, ended, isWriting] = [0, 0, false];
+      const reads = Array.from({ length: 10 }, (_, n) => task.step("read", () => (started++, until(() => isWriting).then(() => ended++)), { effect: "read", args: { n } }));
+      await until(() => started === reads.length);
+      await Promise.all([...reads, task.step("write", () => ((isWriting = true), until(() => ended === reads.length)))]);
+      return "done";
+    });
+    assert.equal(await world.result(await world.submit("behind")), "done\n");
   });
 
   it("waits for an approval in place and without a slot, and does not replay an equal call afterwards", async (t) => {

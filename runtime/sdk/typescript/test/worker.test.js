@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import http from "node:http";
-import { describe, it } from "node:test";
+import { describe, it, mock } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Worker } from "anthill-sdk";
 import { Connection } from "../dist/connection.js";
@@ -75,6 +75,44 @@ describe("Worker", { concurrency: 4 }, () => {
     assert.equal(starts, 1);
   }));
 
+  it("announces an open read before an open write under a new lease, although its `run` came later", inWorld(async (world, t) => {
+    let [starts, drops, isWriting, isReading, isPaid] = [0, 0, false, false, false];
+    world.drops = (piece) => piece.includes('"exclusive":false') && !isWriting && ++drops;
+    await world.serve(t, "order", async (task) => {
+      starts++;
+      const read = task.step("read", () => ((isReading = true), until(() => isPaid)), { effect: "read" });
+      await until(() => drops);
+      await task.step("order", async () => {
+        isWriting = true;
+        await until(() => isReading);
+        isPaid = await task.step("refund", () => true, { effect: "ask" });
+      });
+      return `read ${await read}`;
+    });
+    const job = await world.submit("order");
+    await world.approve(job);
+    assert.deepEqual([await world.result(job), starts], ["read true\n", 1]);
+  }));
+
+  it("counts in `resume` only the replies outside the steps that it lists", inWorld(async (world, t) => {
+    const send = mock.method(Lease.prototype, "send");
+    t.after(() => send.mock.restore());
+    let starts = 0;
+    await world.serve(t, "counts", async (task) => {
+      starts++;
+      const body = JSON.stringify({ model: "any", messages: [{ role: "user", content: "counts" }] });
+      const both = () => Promise.all([task.ask("counts"), task.openai.fetch("/chat/completions", { body })]).then(() => null);
+      await both();
+      await task.step("ended", both);
+      return task.step("open", () => both().then(() => task.step("refund", () => "paid", { effect: "ask" })));
+    });
+    const job = await world.submit("counts");
+    await world.approve(job);
+    assert.deepEqual([await world.result(job), starts, world.mock.log("counts").length], ["paid\n", 1, 6]);
+    const resumes = send.mock.calls.map((call) => call.arguments[0]?.resume).filter((resume) => resume?.requests[0]?.step?.name === "ended");
+    assert.equal(resumes[0].replies, 4);
+  }));
+
   it("leaves a write in doubt when it is killed during it", inWorld(async (world) => {
     const { worker, job } = await heldAt(world, "refund", 4);
     await kill(worker);
@@ -117,7 +155,7 @@ describe("Worker", { concurrency: 4 }, () => {
     // On a busy machine the first line can be too late for the lease.
     let tries = 0;
     await until(async () => (await world.client.jobs.result(await world.submit("begin", { goal: `sent ${++tries}` }))).startsWith("seen"));
-    edit(/"begin":\{.*\}(?=\}\]\}|,"role":"begin","token")/, '"begin":null');
+    edit(/"begin":\{.*\}(?=\}\]\}|,("job_id":"[^"]*",)?"role":"begin","token")/, '"begin":null');
     const seen = [];
     world.drops = (piece) => void seen.push(piece);
     assert.equal(await world.client.jobs.result(await world.submit("begin", { goal: "asked" })), "asked\n");

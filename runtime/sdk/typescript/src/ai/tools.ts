@@ -25,8 +25,8 @@ interface CallOptions {
 }
 
 const byRun = new WeakMap<Run, Tools>();
-/** By the `execute` of a recorded tool: its owner, and the members that it has replaced. */
-const recorded = new WeakMap<object, { owner: Tools; members: Partial<Tool> }>();
+/** By the `execute` of a recorded tool: its owner, the members that it has replaced, and whether `wrap` has made it. */
+const recorded = new WeakMap<object, { owner: Tools; members: Partial<Tool>; isWrapped: boolean }>();
 const redirected = new WeakSet<Tool>();
 
 /** The tools of all agents that one task runs. */
@@ -40,6 +40,10 @@ export class Tools {
   readonly asks = new Set<string | undefined>();
   /** The parts of a context that a replay could not restore. */
   readonly #lost: string[] = [];
+  /** By context: when the value of each field was recorded. */
+  readonly #times = new WeakMap<object, Map<string, number>>();
+  /** The latest of these times, in microseconds. */
+  #time = 0;
 
   private constructor(readonly task: Task) {
     this.run = Task.runOf(task);
@@ -54,6 +58,17 @@ export class Tools {
   static get current(): Tools | undefined {
     const current = scope.getStore();
     return current && !current.isUnrecorded ? byRun.get(current.run) : undefined;
+  }
+
+  /** Runs `fn` in this task, also if the caller is in none or in another. */
+  enter<T>(fn: () => T): T {
+    return scope.getStore()?.run === this.run ? fn() : scope.run({ run: this.run, steps: [] }, fn);
+  }
+
+  /** Returns a copy of an object whose functions run in this task. */
+  bind<T extends object>(object: T): T {
+    const apply = (fn: () => unknown, self: unknown, args: unknown[]) => this.enter(() => Reflect.apply(fn, self, args));
+    return Object.fromEntries(Object.entries(object).map(([name, value]) => [name, typeof value === "function" ? new Proxy(value, { apply }) : value])) as T;
   }
 
   /** Fails the task, even if the AI SDK swallows the error that this returns. */
@@ -79,7 +94,7 @@ export class Tools {
     if (own) this.note(tools);
     this.#checkNames(tools);
     const effectOf = (name: string) => (!own || this.#effects.get(name) === "ask" ? this.#effects.get(name) : Object.hasOwn(own, name) ? own[name] : undefined);
-    return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#owns(tool) ? tool : this.#record(name, tool, effectOf(name))]));
+    return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#isRecorded(tool) ? tool : this.#record(name, tool, Boolean(own), effectOf(name))]));
   }
 
   /**
@@ -108,20 +123,22 @@ export class Tools {
     }
   }
 
-  #owns({ execute }: Tool): boolean {
-    return execute !== undefined && recorded.get(execute)?.owner === this;
+  /** A tool that another task has wrapped stays with that task. */
+  #isRecorded({ execute }: Tool): boolean {
+    const record = execute && recorded.get(execute);
+    return record !== undefined && (record.owner === this || record.isWrapped);
   }
 
   /** Rejects what may be a misspelt name, which would leave its tool without the approval that was meant for it. */
   #checkNames(tools: ToolSet): void {
     const [unknown] = [...this.#effects].find(([name, effect]) => effect === "ask" && !this.#wrappedNames.has(name) && !Object.hasOwn(tools, name)) ?? [];
-    const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#owns(tool)).map(([name]) => name);
+    const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#isRecorded(tool)).map(([name]) => name);
     if (unknown && unlisted.length > 0) {
       throw new PermanentError(`\`effects\` names \`${unknown}\`, which is not a tool of this agent; correct it, or if a subagent has it, also list: ${unlisted.join(", ")}`);
     }
   }
 
-  #record(name: string, given: Tool, effect: Effect = "write"): Tool {
+  #record(name: string, given: Tool, isWrapped: boolean, effect: Effect = "write"): Tool {
     // The provider runs such a tool, or the AI SDK returns its call to the handler.
     if (!given.execute) return given;
     const members = recorded.get(given.execute)?.members ?? Object.fromEntries(MEMBERS.map((member) => [member, given[member]]));
@@ -144,7 +161,7 @@ export class Tools {
       return last;
     };
 
-    const tool = {
+    const tool = this.bind({
       ...given,
       needsApproval: undefined,
       // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
@@ -162,8 +179,8 @@ export class Tools {
         const output = own ?? (typeof call.output === "string" ? { type: "text", value: call.output } : { type: "json", value: call.output });
         return note ? { type: "json", value: { result: "value" in output ? output.value : null, note } } : output;
       },
-    } as Tool;
-    recorded.set(tool.execute!, { owner: this, members });
+    } as Tool);
+    recorded.set(tool.execute!, { owner: this, members, isWrapped });
     return tool;
   }
 
@@ -177,7 +194,8 @@ export class Tools {
       const changesSince = watch(context);
       const value = await invoke(args);
       const changes = changesSince();
-      return Object.keys(changes).length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, value } : value;
+      this.#time = Math.max(this.#time + 1, 1000 * Date.now());
+      return Object.keys(changes).length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, at: this.#time, value } : value;
     }, step).catch(async (error) => {
       if (!refusal) throw error;
       const message = `\`${name}\` did not run: ${refusal.message}; keep JSON values in the context, and submit the job again`;
@@ -185,11 +203,17 @@ export class Tools {
       throw error;
     });
     if (!isEnvelope(outcome)) return outcome;
-    if (!hasRun) this.#lost.push(...restore(context, outcome[CONTEXT]).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
+    // Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
+    const times = this.#times.get(Object(context)) ?? new Map<string, number>();
+    this.#times.set(Object(context), times);
+    const newer = Object.entries(outcome[CONTEXT]).filter(([field]) => (times.get(field) ?? 0) <= outcome.at);
+    for (const [field] of newer) times.set(field, outcome.at);
+    this.#time = Math.max(this.#time, outcome.at);
+    if (!hasRun) this.#lost.push(...restore(context, Object.fromEntries(newer)).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
     return outcome.value ?? null;
   }
 }
 
-function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; value?: unknown } {
+function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; at: number; value?: unknown } {
   return typeof value === "object" && value !== null && CONTEXT in value;
 }
