@@ -342,9 +342,12 @@ impl Inbox {
         state.is_suspended |= state.end.is_none()
             && match news {
                 AgentEvent::Held(_) | AgentEvent::Stopped => true,
-                AgentEvent::Failed { failure } => {
-                    failure.concerns_job && failure.reason != ReasonCode::Diverged
-                }
+                AgentEvent::Failed { failure } => match failure.reason {
+                    ReasonCode::Diverged | ReasonCode::BudgetExhausted(Dimension::Steps) => false,
+                    // Stopping the handler would put its open write in doubt.
+                    ReasonCode::BudgetExhausted(_) => !state.exclusive.is_empty(),
+                    _ => failure.concerns_job,
+                },
                 _ => false,
             };
         let reason = match news {

@@ -29,7 +29,7 @@ mod subplans;
 mod validate;
 
 pub use estimate::Costing;
-pub use spec::{asking, is_advised, validate_spec, with_defaults};
+pub use spec::{asking, is_advised, is_for_workers, validate_spec, with_defaults};
 pub use subplans::{another_round, collapse, expand, free_name};
 pub use validate::{PlanFlaw, validate};
 

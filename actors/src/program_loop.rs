@@ -10,6 +10,7 @@
 //! Repeated calls are no sign that a program has stalled: it may look the same thing up for each row of a table. Its budget and
 //! its time bound its calls, and it has stalled only if it submits the same rejected work again.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -17,8 +18,9 @@ use anthill_contracts::digest::Digest;
 use anthill_contracts::id::{StepId, TaskId, ToolCallId};
 use anthill_contracts::job::call::arguments_blob;
 use anthill_contracts::job::protocol::{Answer, is_within};
-use anthill_contracts::ports::model::ModelRequest;
+use anthill_contracts::ports::model::{ModelReply, ModelRequest};
 use anthill_contracts::ports::tool::{ToolCall, canonical_json};
+use serde::{Deserialize, Serialize};
 
 use crate::stall::StallDetector;
 use crate::step_loop::Action;
@@ -42,6 +44,16 @@ pub struct Answered {
     pub answer: Answer,
     /// The call, unless the request went to a model.
     pub call: Option<RecordedCall>,
+}
+
+/// A model's reply as it is stored.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredReply<'a> {
+    #[serde(flatten)]
+    pub(crate) reply: Cow<'a, ModelReply>,
+    /// The path of the steps that its call was made within.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) within: String,
 }
 
 /// A recorded tool call or own step, without its arguments.
@@ -71,6 +83,8 @@ pub struct Record {
     pub writes: Writes,
     /// The calls that are in the ledger and have no step yet.
     pub open_calls: BTreeSet<ToolCallId>,
+    /// The paths of the model calls that were made within steps, by their numbers.
+    pub paths: BTreeMap<u32, String>,
 }
 
 /// A program's request.
@@ -120,6 +134,7 @@ pub struct ProgramLoop {
     /// The writes that have not been asked for again.
     writes: Writes,
     open_calls: BTreeSet<ToolCallId>,
+    paths: BTreeMap<u32, String>,
     /// The calls that have been asked for.
     asked: BTreeSet<ToolCallId>,
     /// The step after the latest that was replayed.
@@ -152,6 +167,7 @@ impl ProgramLoop {
             repeats: record.repeats,
             writes: record.writes,
             open_calls: record.open_calls,
+            paths: record.paths,
             asked: BTreeSet::new(),
             replayed_to: 0,
             has_mismatched: false,
@@ -208,36 +224,49 @@ impl ProgramLoop {
     }
 
     fn skip_within(&mut self, id: ToolCallId) {
-        let id = id.to_string();
-        let is_inner = |known: &&Answered| {
-            known
-                .call
-                .as_ref()
-                .is_some_and(|call| is_within(&call.label, &id))
-        };
-        for seq in self
-            .past
-            .values()
-            .filter(is_inner)
-            .map(|known| known.seq)
-            .collect::<Vec<_>>()
-        {
+        for seq in self.steps_within(id) {
             self.take(seq);
         }
     }
 
-    /// Counts the first `replies` of models and the calls with these digests as replayed, and returns their answers. If the record lacks
+    fn steps_within(&self, id: ToolCallId) -> Vec<u32> {
+        let id = id.to_string();
+        let is_inner = |known: &&Answered| {
+            let path = known.call.as_ref().map(|call| &call.label);
+            path.or_else(|| self.paths.get(&known.seq))
+                .is_some_and(|path| is_within(path, &id))
+        };
+        self.past
+            .values()
+            .filter(is_inner)
+            .map(|known| known.seq)
+            .collect()
+    }
+
+    /// Counts the calls with these digests, all within them, and the first `replies` outside them as replayed,
+    /// and returns their answers. If the record lacks
     /// any of them, it changes nothing and returns `None`.
     pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<Answer>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();
-        // A read that ended as unknown is not among the answers.
-        for request in calls.iter().filter(|request| !self.repeats.contains(request)) {
+        for request in calls {
             let count = counts.entry(*request).or_default();
-            seen.push(*self.by_request.get(request)?.get(*count)?);
+            match self.by_request.get(request).and_then(|steps| steps.get(*count)) {
+                Some(seq) => seen.push(*seq),
+                // A read that ended as unknown is not among the answers.
+                None if self.repeats.contains(request) => {}
+                None => return None,
+            }
             *count += 1;
         }
-        let mut of_models = self.past.values().filter(|known| known.call.is_none());
+        let ids = seen
+            .iter()
+            .filter_map(|seq| Some(self.past.get(seq)?.call.as_ref()?.id));
+        let inner: BTreeSet<u32> = ids.flat_map(|id| self.steps_within(id)).collect();
+        let mut of_models = self
+            .past
+            .values()
+            .filter(|known| known.call.is_none() && !inner.contains(&known.seq));
         let mut left = replies;
         while left > 0 {
             let known = of_models.next()?;
@@ -245,11 +274,8 @@ impl ProgramLoop {
             left -= usize::from(!is_refusal);
             seen.push(known.seq);
         }
-        let taken: Vec<_> = seen.into_iter().filter_map(|seq| self.take(seq)).collect();
-        for call in taken.iter().filter_map(|known| known.call.as_ref()) {
-            self.skip_within(call.id);
-        }
-        Some(taken.into_iter().map(|known| known.answer).collect())
+        let taken = seen.into_iter().chain(inner).filter_map(|seq| self.take(seq));
+        Some(taken.map(|known| known.answer).collect())
     }
 
     /// Returns the id of a new call, which is the same in every attempt, epoch and node. Only an unlabelled call's depends on its

@@ -268,8 +268,8 @@ pub struct Poll<'a> {
 }
 
 impl Poll<'_> {
-    /// Leases the tasks that have waited longest, and returns the role and the inbox of each.
-    pub fn take(&self) -> Vec<(String, Arc<Inbox>)> {
+    /// Leases the tasks that have waited longest, and returns the role, the job and the inbox of each.
+    pub fn take(&self) -> Vec<(String, JobId, Arc<Inbox>)> {
         let mut request = self.sleeper.request.clone();
         let lease_time = Duration::from_secs(request.lease_seconds);
         let mut state = self.queues.lock();
@@ -286,7 +286,7 @@ impl Poll<'_> {
             let listener = Listener::of_worker(lease_time, Arc::clone(&self.queues.clock));
             let inbox = listener.inbox();
             if task.worker.send(listener).is_ok() {
-                taken.push((task.demand.role, inbox));
+                taken.push((task.demand.role, task.job_id, inbox));
                 request.slots = request.slots.saturating_sub(1);
             }
         }

@@ -33,7 +33,7 @@ const PATTERN_BYTES_MAX: usize = 512;
 const PLANS_LISTED_MAX: usize = 12;
 
 /// Whether workers run all roles of a bundle.
-fn is_for_workers(bundle: &Bundle) -> bool {
+pub fn is_for_workers(bundle: &Bundle) -> bool {
     let mut roles = bundle.roles.values();
     bundle.name != CALL_BUNDLE
         && !bundle.roles.is_empty()

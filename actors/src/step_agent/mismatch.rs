@@ -53,9 +53,11 @@ impl AgentState {
             }
             _ => Vec::new(),
         };
+        let now = self.arguments.ports.clock.now();
         let store = Arc::clone(&self.arguments.ports.store);
         self.spawn(self.arguments.span.clone(), async move {
-            let similar = volatile::find_similar(Arc::clone(&store), request.bytes(), candidates).await;
+            let similar =
+                volatile::find_similar(Arc::clone(&store), (request.bytes(), now), candidates).await;
             let difference = match expected {
                 None => "the request is not on record".to_owned(),
                 Some((seq, digest)) => {
@@ -111,7 +113,7 @@ impl AgentState {
     pub(super) fn diverge(&mut self, tool: &str, difference: &str) -> Result<(), ActorProcessingErr> {
         let detail = format!(
             "after a restart, the task did not ask again for its recorded or approved write `{tool}`: {difference}; restore the code \
-             that asked for it, or cancel the job, and keep the time and random values inside steps"
+             that asked for it, or cancel the job, and read the time, random values and data that can change inside steps"
         );
         let failure = AgentFailure {
             reason: ReasonCode::Diverged,

@@ -37,6 +37,7 @@ impl AgentState {
             previous: None,
             mismatch: running.mismatch.take(),
             is_beside: false,
+            within: running.own.within.clone(),
         };
         running.calls.waiting.push_back(call);
         self.reserve_waiting()
@@ -153,7 +154,12 @@ impl AgentState {
         };
         let outcome = Outcome::Replied(without_state(&call.request), Arc::clone(reply));
         let arrival = Some(call.arrival).filter(|arrival| *arrival != (seq, 0));
-        self.keep_with((step_id, seq), &outcome, None, (call.mismatch.take(), arrival))?;
+        self.keep_with(
+            (step_id, seq),
+            &outcome,
+            None,
+            (call.mismatch.take(), arrival, call.within.clone()),
+        )?;
         Ok(Some(call))
     }
 

@@ -288,7 +288,10 @@ impl AgentState {
         }
         running.own.declared = None;
         match word {
-            Word::Ask(question) => self.on_question(*question),
+            Word::Ask(question) => {
+                running.own.within.clone_from(&question.within);
+                self.on_question(*question)
+            }
             Word::Tool(call) => {
                 running.reason.clone_from(&call.reason);
                 self.on_call(call)

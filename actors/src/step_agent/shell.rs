@@ -26,6 +26,7 @@ use super::asking::details_of;
 use super::state::{AgentMessage, AgentState, Stage, json_blob};
 use super::{AgentArguments, Answer, Composed, Prepared};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
+use crate::program_loop::StoredReply;
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
 use crate::{claims, metrics, stall};
 
@@ -408,16 +409,17 @@ impl AgentState {
             Stage::Running(running) => running.mismatch.take(),
             Stage::Preparing | Stage::Working(_) => None,
         };
-        self.keep_with(step, outcome, next, (mismatch, None))
+        self.keep_with(step, outcome, next, (mismatch, None, String::new()))
     }
 
-    /// The same, with how its request differs from the one that a restarted program was expected to repeat, and when it arrived.
+    /// The same, with how its request differs from the one that a restarted program was expected to repeat, when it arrived, and
+    /// the steps that a model call was made within.
     pub(super) fn keep_with(
         &mut self,
         (step_id, seq): (StepId, u32),
         outcome: &Outcome,
         next: Option<Reservation>,
-        (mismatch, arrival): (Option<String>, Option<(u32, u32)>),
+        (mismatch, arrival, within): (Option<String>, Option<(u32, u32)>, String),
     ) -> Result<(), ActorProcessingErr> {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
@@ -436,7 +438,8 @@ impl AgentState {
                     counted: reply.counted,
                     alias: (name != reply.model).then(|| name.to_owned()),
                 };
-                (kind, asked, json_blob(&*reply)?, reply.cost)
+                let cost = reply.cost;
+                (kind, asked, json_blob(&StoredReply { reply, within })?, cost)
             }
             Outcome::Returned(call, call_id, output) => {
                 self.arguments.craft.observe(call, output);

@@ -193,6 +193,8 @@ pub(super) struct OwnSteps {
     pub(super) declared: Option<DeclaredStep>,
     /// The id under which the program has started that step before.
     pub(super) started: String,
+    /// The path of the steps that the latest model call was made within.
+    pub(super) within: String,
     /// The reads that run now, by id.
     pub(super) reads: BTreeMap<String, Action>,
     /// The outcome of a read that is about to be recorded.
@@ -227,7 +229,7 @@ pub(super) struct Compared {
     pub(super) difference: String,
     /// The recorded write that keeps it from running.
     pub(super) write: Option<String>,
-    /// The step whose request differs from it only in a time or an id.
+    /// The step whose request differs from it only in the current time.
     pub(super) similar: Option<u32>,
 }
 
@@ -276,6 +278,8 @@ pub(super) struct OpenCall {
     pub(super) is_broken: bool,
     /// Whether another call was open when it asked for its reservation.
     pub(super) is_beside: bool,
+    /// The path of the steps that it is made within.
+    pub(super) within: String,
 }
 
 impl OpenCalls {

@@ -1,5 +1,6 @@
 //! What a program that does a role's work is told when it begins, and what of its past can be answered again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,6 @@ use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::model::ModelReply;
 use anthill_contracts::ports::native::Material;
 use anthill_contracts::ports::program::{
     GOAL_VARIABLE, ITEM_VARIABLE, Program, Speech, TASK_VARIABLE, Variables,
@@ -24,7 +24,7 @@ use serde_json::{Map, Value};
 use super::{WorkerBehavior, WorkerTask, earlier_effects, load};
 use crate::inbox::Listener;
 use crate::plain::TARGET;
-use crate::program_loop::{Answered, Record, RecordedCall};
+use crate::program_loop::{Answered, Record, RecordedCall, StoredReply};
 use crate::prompts::{leading_header, lines_of, ways_of};
 use crate::step_agent::{AgentPorts, Behavior as _, POST_ARTIFACT, Prepared, StartedProgram};
 
@@ -216,20 +216,22 @@ pub(super) async fn past(
         .filter(|step| step.round == round(task))
         .collect();
     let (first_seq, mut answers) = (steps.first().map(|step| step.seq), Vec::new());
+    let mut paths = BTreeMap::new();
     steps.sort_by_key(|step| step.arrival());
     for step in steps {
         let mut request = step.request;
         let (answer, call) = match step.kind {
             StepKind::Model { .. } => {
-                let replied: ModelReply = load(ports, step.answer).await?;
-                if replied.is_lost() {
+                let StoredReply { reply, within } = load(ports, step.answer).await?;
+                if reply.is_lost() {
                     continue;
                 }
+                paths.extend((!within.is_empty()).then_some((step.seq, within)));
                 request = load::<Replayed>(ports, step.request)
                     .await?
                     .whole
                     .unwrap_or(request);
-                (Answer::from(&replied), None)
+                (Answer::from(&*reply), None)
             }
             StepKind::Tool { call_id: id, .. } => {
                 let output: ToolOutput = load(ports, step.answer).await?;
@@ -260,6 +262,7 @@ pub(super) async fn past(
         repeats: unknown.map(|known| known.request).collect(),
         answers,
         writes: task.writes.clone(),
+        paths,
         open_calls: task.open_calls.clone(),
     })
 }

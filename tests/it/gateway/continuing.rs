@@ -195,10 +195,36 @@ fn requests_within_a_write_pass_an_approval_and_are_skipped_with_it_on_replay() 
 
     let task = worker.lease(NONE);
     assert_eq!(task.say(&delegate), delegated);
+    task.say(&ask("Hi"));
+    assert_eq!(model.calls().len(), 2);
     task.done(&task.say(&step("mail", "b", "write")), "sent");
     task.say(&finish());
     served.wait_until(&job, "succeeded");
     assert_eq!(states(&served, &job), ["done"; 4]);
+}
+
+#[test]
+fn a_hold_within_a_write_does_not_put_it_in_doubt() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    let first = worker.lease(NONE);
+    let delegate = step("delegate", "a", "write");
+    let outer = first.say(&delegate);
+    let question = json!({ "ask": { "prompt": "Hi", "within": path_of(&outer) } });
+    served.place.run(["pause", "provider:fake"]).ok();
+    assert_eq!(first.refused(&question), ended());
+    served.wait_until(&job, "paused");
+    assert_eq!(states(&served, &job), ["prepared"]);
+
+    served.place.run(["resume", "provider:fake"]).ok();
+    let task = worker.lease(NONE);
+    task.say(&started(&delegate, &outer));
+    task.say(&question);
+    task.done(&outer, "delegated");
+    task.say(&finish());
+    served.wait_until(&job, "succeeded");
 }
 
 #[test]
@@ -212,7 +238,7 @@ fn a_call_keeps_its_model_unless_the_job_has_one_or_the_tenant_forbids_it() {
     let named = |name: &str| chat(&json!({ "model": name }));
     worker.submit(NONE, NONE);
     assert_eq!(worker.lease(NONE).call(CHAT, &named("large")).status, 200);
-    worker.submit(NONE, &json!({ "model": "builtin/extract" }));
+    let job = worker.submit(NONE, &json!({ "model": "builtin/extract" }));
     let task = worker.lease(NONE);
     assert_eq!(task.call(CHAT, &named("small")).status, 200);
     let forbidden = task.call(CHAT, &named("fake/large"));
@@ -227,6 +253,8 @@ fn a_call_keeps_its_model_unless_the_job_has_one_or_the_tenant_forbids_it() {
         .map(|call| call.body()["model"].clone())
         .collect();
     assert_eq!(asked, ["m", "small"]);
+    let shown = served.place.run(["job", "show", &job]).ok();
+    assert!(shown.contains("model      fake/"), "{shown}");
 }
 
 #[test]
@@ -258,24 +286,23 @@ fn a_prompt_with_another_time_is_replayed_only_before_a_write() {
     let at = |text: &str| chat(&json!({ "messages": [{ "role": "user", "content": text }] }));
     let refund = step("refund", "a", "write");
     let task = worker.lease(NONE);
-    task.call(CHAT, &at("Order 7 at 2026-12-30T09:59:58.12"));
+    let now = served.wait_until(&job, "running")["submitted_at"]
+        .as_u64()
+        .expect("a time");
+    let now = anthill::contracts::ports::clock::Timestamp(now);
+    task.call(CHAT, &at("Order 7 at 2020-12-30T09:59:58.12Z"));
     let paid = task.done(&task.say(&refund), "paid");
-    task.call(CHAT, &at("Weather on 2026-12-30"));
+    task.call(CHAT, &at("Weather at 2020-12-30T09:59:58.12Z"));
     task.say(&again());
 
     let task = worker.lease(NONE);
-    assert_eq!(
-        task.call(CHAT, &at("Order 7 at 2026-12-31T10:00:01.5")).status,
-        200
-    );
+    assert_eq!(task.call(CHAT, &at(&format!("Order 7 at {now}"))).status, 200);
     assert_eq!((task.say(&refund), model.calls().len()), (paid, 2));
-    task.call(CHAT, &at("Weather on 2026-12-31"));
+    task.call(CHAT, &at(&format!("Weather at {now}")));
     assert_eq!(model.calls().len(), 3);
     task.say(&again());
 
-    let other_order = worker
-        .lease(NONE)
-        .call(CHAT, &at("Order 8 at 2026-12-31T10:00:01.5"));
+    let other_order = worker.lease(NONE).call(CHAT, &at(&format!("Order 8 at {now}")));
     assert_eq!(other_order.status, 409);
     assert_eq!(served.wait_until(&job, "paused")["reason"], "diverged");
 }
@@ -283,7 +310,7 @@ fn a_prompt_with_another_time_is_replayed_only_before_a_write() {
 #[test]
 fn a_job_of_workers_has_room_for_a_real_agent_and_says_that_it_waits_for_one() {
     let served = daemon(&model(), "");
-    let worker = Worker::of(&served, "web");
+    let worker = Worker::of(&served, "default");
     let message = "é".repeat(512 * 1024);
     let job = worker.submit(NONE, &json!({ "goal": message }));
     let shown = || {
@@ -307,8 +334,7 @@ fn a_job_of_workers_has_room_for_a_real_agent_and_says_that_it_waits_for_one() {
     assert_eq!(served.wait_until(&job, "succeeded")["goal"], message[..8192]);
 
     for (work, steps) in [("work.priority = 2", 1000), ("work.steps_per_task_max = 24", 24)] {
-        let file =
-            format!("name = \"help\"\ngoal = \"Help.\"\ntenant = \"web\"\nbundle = \"support\"\n{work}");
+        let file = format!("name = \"help\"\ngoal = \"Help.\"\nbundle = \"support\"\n{work}");
         served.place.write("job.toml", file);
         let limits = std::thread::scope(|scope| {
             scope.spawn(|| served.place.run(["run", "job.toml"]).ok());

@@ -160,7 +160,10 @@ fn budgets_holds_and_failures_of_the_provider_have_their_status() {
     served.wait_until(job_of(&replies[2]), "cancelled");
     let path = format!("/v1/jobs/{}", job_of(&replies[2]));
     let detail = served.admin(("GET", &path), None).json()["detail"].to_string();
-    assert!(detail.contains("budget"), "{detail}");
+    assert!(
+        detail.contains("budget") && !detail.contains("the job"),
+        "{detail}"
+    );
 
     let stranger = served.call(("POST", CHAT), Some("wrong"), Some(&small));
     assert_eq!(

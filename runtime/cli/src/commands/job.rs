@@ -1,11 +1,12 @@
 //! `anthill job`: what jobs there are, how they stand, what happened to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anthill_contracts::id::{JobId, TaskId};
+use anthill_contracts::id::{JobId, ModelName, TaskId};
 use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::{Frame, JobEvent};
 use anthill_contracts::job::level::Level;
+use anthill_contracts::job::step::StepKind;
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::why::Kind;
 use anthill_contracts::ports::colony::{JobReads, JobView};
@@ -212,7 +213,26 @@ async fn show(
     if job.row.spent.tokens_in > 0 && tasks.iter().all(|task| task.model.is_none()) {
         let frames = jobs.frames(job_id, 1, 1).await?;
         if let Some(spec) = frames.first().and_then(Frame::spec) {
-            console.line(format!("  model      {}", spec.model))?;
+            // The agents of workers may have called models of their own.
+            let mut models = BTreeSet::new();
+            if spec.model == ModelName::default() && spec.bundle.is_some() {
+                models.extend(
+                    jobs.steps(job_id)
+                        .await?
+                        .into_iter()
+                        .filter_map(|step| match step.kind {
+                            StepKind::Model { model, .. } => Some(model),
+                            StepKind::Tool { .. } => None,
+                        }),
+                );
+            }
+            if models.is_empty() {
+                models.insert(spec.model.to_string());
+            }
+            console.line(format!(
+                "  model      {}",
+                words::name(&Vec::from_iter(models).join(", "))
+            ))?;
         }
     }
     if let Some(line) = degraded(&tasks) {

@@ -133,7 +133,8 @@ pub enum Word {
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AnsweredRequests {
-    /// The number of a model's replies that it had received when it sent its oldest unanswered model call, or else in all.
+    /// The number of a model's replies that it had received when it sent its oldest unanswered model call, or else in all. Those
+    /// within `requests` are not counted.
     pub replies: usize,
     /// Its `step` and `tool` requests that have a `result`, as they were sent.
     pub requests: Vec<Word>,

@@ -827,8 +827,12 @@ impl JobState {
             } => (*until, obstacle.clone(), provider.clone()),
             _ => (None, None, None),
         };
-        // A plain call is cancelled where another job would stay paused, and keeps the cause.
-        if status != JobStatus::Cancelled || !self.job_id.is_call() {
+        // A plain call is cancelled where another job would stay paused, and keeps the cause without the advice on resuming.
+        if status == JobStatus::Cancelled && self.job_id.is_call() {
+            let advice = ["; the job resumes", ": the job stays"].map(|start| self.detail.find(start));
+            self.detail
+                .truncate(advice.into_iter().flatten().min().unwrap_or(usize::MAX));
+        } else {
             detail.clone_into(&mut self.detail);
         }
         self.spent = self.spent.plus(Amount {

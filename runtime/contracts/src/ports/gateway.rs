@@ -119,6 +119,8 @@ pub struct LeasedTask {
     pub token: String,
     /// Its role.
     pub role: String,
+    /// Its job.
+    pub job_id: JobId,
     /// The answer to message 0, if it is ready. That message can then be skipped.
     pub begin: Option<Arc<Line>>,
 }

@@ -387,7 +387,15 @@ impl Intake {
             _ => None,
         };
         let of_roles = roles.iter().flat_map(|roles| roles.bundle().roles.values());
-        for model in spec.models(of_roles).into_iter().chain(&spec.review.model) {
+        let mut models = spec.models(of_roles);
+        // Without a model in the job, the agents of workers name theirs in each call.
+        if roles
+            .as_ref()
+            .is_some_and(|roles| planner::is_for_workers(roles.bundle()))
+        {
+            models.remove(&ModelName::default());
+        }
+        for model in models.into_iter().chain(&spec.review.model) {
             if !tenant.allows(model) {
                 refused_action(&spec.tenant, "allow_list");
                 let message = format!(

@@ -59,10 +59,10 @@ def _crash_after(lease, units):
         if next(started) == units:
             lease.fail("crashed", again=True)
 
-    async def counted_asend(message, **options):
+    async def counted_asend(message, room, **options):
         if "step" in message:
             count()
-        return await asend(message, **options)
+        return await asend(message, room, **options)
 
     lease.call_model = lambda *request, **options: count() or call_model(*request, **options)
     lease.asend = counted_asend

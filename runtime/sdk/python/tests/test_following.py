@@ -5,7 +5,8 @@ import dataclasses
 import json
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
 
 import agents
 import httpx2
@@ -14,6 +15,7 @@ import pydantic_ai
 import pytest
 from example_agents import FRAMEWORKS, LangChain, OpenAIAgents, PydanticAI, handler_of, shop_tools
 from langchain.agents import create_agent
+from langchain.agents.middleware import before_model
 from langchain_core.language_models import FakeListChatModel
 from langchain_core.tools import tool
 from langchain_openai import ChatOpenAI
@@ -21,6 +23,8 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 from mock_world import approve, call_shop, until
+
+from anthill import LeaseLost
 
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
 each_way = pytest.mark.parametrize("waits", [True, False], ids=["in place", "replayed"])
@@ -47,7 +51,8 @@ def test_an_agent_inside_a_tool_needs_its_approval(framework, effects, waits, cl
 
     world.script = lambda order: [[("delegate", {"input": "inner"})] if order == "order" else refund_of(order)]
     handler = handler_of(framework, framework.agent(world.url, [delegate]), refund="ask", **effects)
-    assert client.wait(job := run(handler, waits=waits))["status"] == "paused"
+    job = run(handler, waits=waits)
+    assert client.wait(job)["status"] == "paused"
     assert world.bodies("refund") == []
     approve(client, job)
     assert client.result(job, through_pauses=True) == "refunded 3"
@@ -88,6 +93,64 @@ def test_guardrails_threads_and_other_frameworks_belong_to_the_task(client, run,
     assert_all_recorded(client, job, world, 3)
     pool.submit(httpx2.post, f"{world.url}/own/responses", json={"model": "own", "input": "Hi"}).result()
     assert world.points(None) == ["/own/responses"]
+
+
+@each_framework
+def test_a_stand_in_belongs_to_its_task_in_any_thread(framework, client, run, world):
+    agent = framework.agent(world.url, shop_tools(world.url))
+    world.script = lambda order: [refund_of(order)]
+    with ThreadPool(1) as older:
+
+        def handler(task, prompt) -> str:
+            return older.apply(lambda: framework.run_sync(task.wrap(agent, effects={"refund": "ask"}), prompt))
+
+        approve(client, job := run(handler))
+        assert client.result(job, through_pauses=True) == "refunded 3"
+    assert_all_recorded(client, job, world, 2)
+
+
+def test_an_agent_stops_when_its_handler_has_finished_without_it(client, run, world):
+    started, finished, outcome = threading.Event(), threading.Event(), Future()
+
+    @before_model
+    def dawdle(state, runtime):
+        started.set()
+        finished.wait(120)
+
+    agent = LangChain.agent(world.url, shop_tools(world.url), middleware=[dawdle])
+
+    def run_agent():
+        try:
+            outcome.set_result(LangChain.run_sync(agent, "order"))
+        except BaseException as error:
+            outcome.set_result(error)
+
+    def handler(task) -> str:
+        task.wrap(agent)
+        threading.Thread(target=run_agent).start()
+        started.wait(120)
+        return "timed out"
+
+    client.result(run(handler))
+    finished.set()
+    assert isinstance(outcome.result(120), LeaseLost) and world.log == []
+
+
+def test_parallel_tools_restore_their_context_in_the_order_in_which_they_ended(client, run, world):
+    async def add(ctx: pydantic_ai.RunContext[dict], item: str) -> str:
+        while item == "late" and not ctx.deps["cart"]:
+            await asyncio.sleep(0.01)
+        ctx.deps["cart"].append(item)
+        return item
+
+    async def handler(task, prompt):
+        agent = task.wrap(PydanticAI.agent(world.url, [add]), effects={"add": "read"})
+        await agent.run(prompt, deps=(deps := {"cart": []}))
+        return await task.step("checkout", lambda: deps["cart"], effect="ask")
+
+    world.script = lambda _: [[("add", {"item": "late"}), ("add", {"item": "early"})]]
+    approve(client, job := run(handler, waits=False))
+    assert json.loads(client.result(job, through_pauses=True)) == ["early", "late"]
 
 
 def test_another_service_with_the_same_path_is_left_alone(client, run, world):
@@ -240,6 +303,22 @@ def test_a_graph_with_a_checkpointer_an_interrupt_and_its_own_tool_node(waits, c
     approve(client, job := run(handler, "again", waits=waits))
     assert json.loads(client.result(job, through_pauses=True))[:-1] == [*first, "again", "refunded 3"]
     assert client.show(job)["spent"]["tokens_out"] == 200
+
+
+def test_a_replay_pauses_if_its_checkpointer_has_lost_the_earlier_turns(client, run, world):
+    saver = InMemorySaver()
+
+    def handler(task, prompt):
+        graph = task.wrap(LangChain.agent(world.url, [], checkpointer=saver))
+        graph.invoke({"messages": [("user", prompt)]}, {"configurable": {"thread_id": "chat"}})
+        task.step("confirm", lambda: None, effect=prompt)
+
+    client.result(run(handler, "read"))
+    client.wait(job := run(handler, "ask", waits=False))
+    saver = InMemorySaver()
+    approve(client, job)
+    row = until(lambda: (row := client.show(job)).get("reason") == "diverged" and row)
+    assert "use a persistent" in row["detail"] and len(world.log) == 2
 
 
 def test_a_deferred_tool_of_pydantic_ai_is_replayed(client, run, world):

@@ -30,7 +30,6 @@ each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=F
 @each_framework
 def test_one_agent_serves_async_sync_and_streamed_tasks_at_once(framework, client, run, world):
     agent = framework.agent(world.url, shop_tools(world.url))
-    before = dict(vars(agent))
 
     def blocking(task, prompt) -> str:
         return framework.run_sync(task.wrap(agent), prompt)
@@ -47,7 +46,10 @@ def test_one_agent_serves_async_sync_and_streamed_tasks_at_once(framework, clien
         # A tool that is not declared is a write.
         assert client.show(job)["effects"]["done"] == (3 if order == "sync" else 1)
     assert world.points(None) == []
-    assert vars(agent).keys() == before.keys() and all(vars(agent)[name] is before[name] for name in before)
+    # Outside a task, the agent calls its own provider, which has no answer.
+    with pytest.raises(Exception):  # noqa: B017
+        framework.run_sync(agent, "outside")
+    assert world.points(None)[0].startswith("/own/")
 
 
 @each_framework

@@ -1,7 +1,9 @@
+import contextlib
 import datetime
 import io
 import ipaddress
 import json
+import socket
 
 import pytest
 from cryptography import x509
@@ -10,6 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from mock_world import until
 
 from anthill import AnthillError, Client, Worker
+from anthill._http import Transport
+from anthill._threads import spawn
 from anthill._wire import Response
 
 
@@ -17,7 +21,9 @@ def serve_tls(daemon):
     """Restarts the daemon with a self-signed certificate, and returns that file."""
     key, now = ec.generate_private_key(ec.SECP256R1()), datetime.datetime.now(datetime.timezone.utc)
     name, days = x509.Name.from_rfc4514_string("CN=test"), datetime.timedelta(days=30)
-    addresses = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))])
+    addresses = x509.SubjectAlternativeName(
+        [x509.IPAddress(ipaddress.ip_address("127.0.0.1")), x509.DNSName("daemon.test")]
+    )
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - days, now + days)
     certificate = builder.add_extension(addresses, critical=False).sign(key, hashes.SHA256())
     pem, directory = serialization.Encoding.PEM, daemon.directory
@@ -60,6 +66,54 @@ def test_a_worker_connects_by(how, anthill_daemon, monkeypatch, start):
         assert [event.kind for event in client.events(job)][-1] == "end"
     worker.stop()
     assert running.result(120) is None
+
+
+@contextlib.contextmanager
+def proxy_to(port, heads):
+    """Yields the port of a proxy that forwards everything to one local port, and notes the start of each connection."""
+
+    def pipe(source, sink):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                sink.sendall(data)
+            sink.shutdown(socket.SHUT_WR)
+
+    def forward(client):
+        with client, socket.create_connection(("127.0.0.1", port)) as daemon:
+            heads.append(head := client.recv(65536))
+            client.sendall(b"HTTP/1.1 200 OK\r\n\r\n") if head.startswith(b"CONNECT") else daemon.sendall(head)
+            spawn(lambda: pipe(client, daemon))
+            pipe(daemon, client)
+
+    def accept():
+        while client := listener.accept()[0]:
+            spawn(lambda client=client: forward(client))
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        spawn(accept)
+        yield listener.getsockname()[1]
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_a_worker_and_a_client_use_a_proxy(scheme, anthill_daemon, monkeypatch, start):
+    if scheme == "https":
+        monkeypatch.setenv("SSL_CERT_FILE", str(serve_tls(anthill_daemon)))
+    with proxy_to(int(anthill_daemon.url.rpartition(":")[2]), heads := []) as port:
+        monkeypatch.setenv(f"{scheme}_proxy", f"http://user:p%40ss@127.0.0.1:{port}")
+        monkeypatch.setenv("no_proxy", "other.test")
+        monkeypatch.setenv("ANTHILL_SERVER", f"{scheme}://daemon.test")
+        assert Transport(f"{scheme}://other.test", None)._proxy is Transport(anthill_daemon.url, None)._proxy is None
+        worker = Worker()
+
+        @worker.role("proxied")
+        async def handler(task) -> str:
+            return (await task.ask("Hi")).text
+
+        start(worker)
+        with Client() as client:
+            until(lambda: "proxied" in str(client._get("/bundles")))
+            assert client.result(client.submit("proxied", "Go.", model="mock/model")) == "echo Hi"
+    assert all(b"daemon.test" in head.split()[1] and b"Basic dXNlcjpwQHNz" in head for head in heads)
 
 
 @pytest.mark.parametrize("response", [None, {"pending": True}], ids=["lost", "pending"])

@@ -250,6 +250,79 @@ def test_an_idempotent_write_is_repeated_with_its_key(client, run):
     assert keys == [keys[0]] * 2 and keys[0].startswith("call_")
 
 
+@pytest.mark.parametrize("effect", ["idempotent", "write"])
+def test_a_step_that_runs_again_does_not_repeat_the_writes_within_it(effect, client, run):
+    charges, tries = [], []
+
+    def handler(task):
+        def order():
+            task.step("charge", lambda: charges.append(1))
+            tries.append(1)
+            if len(tries) == 1:
+                raise ConnectionResetError
+
+        task.step("order", order, effect=effect)
+
+    job = run(handler)
+    if effect == "write":
+        [call] = until(lambda: in_doubt(client))
+        client._change(f"/effects/{call['call_id']}/resolve", {"finding": "retry"})
+    client.result(job, through_pauses=True)
+    assert (charges, tries) == ([1], [1, 1])
+
+
+def test_an_approved_write_within_one_in_doubt_runs_when_that_is_retried(client, run):
+    job = run(lambda task: task.step("order", lambda: task.step("refund", lambda: "paid", effect="ask")), waits=False)
+    approve(client, job)
+    [call] = until(lambda: in_doubt(client))
+    client._change(f"/effects/{call['call_id']}/resolve", {"finding": "retry"})
+    assert "paid" in client.result(job, through_pauses=True)
+
+
+def test_many_parallel_writes_within_a_write(client, run):
+    async def handler(task):
+        async def outer():
+            return sum(await asyncio.gather(*(task.step("inner", lambda n: n, {"n": n}) for n in range(80))))
+
+        return await task.step("outer", outer)
+
+    assert client.result(run(handler, work=ONCE)) == "3160"
+
+
+def test_a_read_after_an_approval_is_not_answered_by_an_earlier_one(client, run):
+    balances = iter([1, None, 3])
+
+    def handler(task):
+        def balance():
+            with contextlib.suppress(StepFailed):
+                return task.step("balance", lambda: next(balances) + 0, effect="read")
+
+        return [balance(), balance(), task.step("refund", lambda: "paid", effect="ask"), balance()]
+
+    approve(client, job := run(handler))
+    assert json.loads(client.result(job, through_pauses=True)) == [1, None, "paid", 3]
+
+
+def test_a_waiting_handler_keeps_its_lock_until_it_continues_or_its_job_is_cancelled(client, start, submit):
+    worker, lock, starts = Worker(slots=1), threading.Lock(), []
+
+    @worker.role("locking")
+    def handler(task, goal) -> str:
+        starts.append(goal)
+        with lock:
+            return task.step("refund", lambda: goal, effect="ask")
+
+    start(worker)
+    client.wait(first := submit("locking", "first"))
+    second = submit("locking", "second")
+    until(lambda: len(starts) == 2)
+    approve(client, first)
+    assert client.result(first, through_pauses=True) == "first"
+    client.wait(second)
+    client.cancel(second)
+    until(lambda: not lock.locked())
+
+
 def test_a_write_that_a_person_retries_runs_again_in_the_waiting_handler(client, run):
     outcomes = iter([ConnectionResetError(), None])
 

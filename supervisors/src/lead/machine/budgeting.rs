@@ -17,6 +17,7 @@ use super::{Bugs, Lead};
 impl<B: Bugs> Lead<B> {
     pub(super) fn on_reserve(&mut self, from: AgentKey, wanted: Reservation) {
         let step_id = wanted.step_id;
+        self.leave_enclosing_write(from.task_id);
         if let LeadState::Closing(closing) = &self.state {
             let dimension = closing.dimension().unwrap_or(Dimension::Steps);
             // Where agents are what is used up, those that were started still work: they are paid for.

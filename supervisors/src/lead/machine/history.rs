@@ -179,9 +179,9 @@ impl<B: Bugs> Lead<B> {
 
     /// Whether a restarted program asks for another write than the one that took effect, or was approved, just before the restart.
     pub(super) fn has_diverged(&self, task_id: TaskId, intent: &CallIntent) -> bool {
-        // The open call may be one within this write.
+        // A write that is in the ledger is no other one, and the open call may be within it.
         let own = self.record.job.calls.get(intent.call_id);
-        if own.is_some_and(|entry| entry.sent_at.is_some() && self.is_of_run(entry)) {
+        if own.is_some_and(|entry| self.is_of_run(entry)) {
             return false;
         }
         self.record.job.calls.of_task(task_id).any(|entry| {

@@ -183,6 +183,19 @@ impl<B: Bugs> Lead<B> {
         true
     }
 
+    /// Stops following a program's own write when the program makes a request within it. A hold that meets that request has not cut
+    /// the write off, and its agent states it again before it reports the outcome.
+    pub(super) fn leave_enclosing_write(&mut self, task_id: TaskId) {
+        let sending = self
+            .sends
+            .get(&task_id)
+            .filter(|sending| sending.in_flight.is_some());
+        let entry = sending.and_then(|sending| self.record.job.calls.get(sending.call_id));
+        if entry.is_some_and(|entry| !self.roles.own_tools().tools.contains_key(&entry.tool)) {
+            self.sends.remove(&task_id);
+        }
+    }
+
     /// Continues with a write that may have taken effect.
     pub(super) fn recover(&mut self, cx: Cx, call: &Pending<'_>) {
         let (from, call_id, tool) = (call.from, call.intent.call_id, call.tool.as_deref());

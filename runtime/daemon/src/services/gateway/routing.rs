@@ -11,8 +11,8 @@ use anthill_actors::gate::workers::Demand;
 use anthill_actors::inbox::{Inbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::NodeId;
 use anthill_contracts::id::is_name;
+use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::ports::gateway::{
     LeaseRequest, Leased, LeasedTask, LostLeases, MessageResponse, TaskMessage,
@@ -49,11 +49,11 @@ const PEER_WAIT: Duration = Duration::from_secs(3);
 pub(super) type Hints = BTreeMap<NodeId, (BTreeSet<Demand>, Duration)>;
 
 /// Leases that end at once if their poll is dropped before it responds.
-struct Undelivered(Vec<(String, Arc<Inbox>)>);
+struct Undelivered(Vec<(String, JobId, Arc<Inbox>)>);
 
 impl Drop for Undelivered {
     fn drop(&mut self) {
-        self.0.iter().for_each(|(_, inbox)| inbox.withdraw());
+        self.0.iter().for_each(|(.., inbox)| inbox.withdraw());
     }
 }
 
@@ -83,17 +83,26 @@ impl Shared {
     }
 
     async fn deliver(&self, caller: &Caller, leases: &mut Undelivered) -> Leased {
-        let slots: Vec<_> = leases.0.iter().map(|(_, inbox)| inbox.begin()).collect();
+        let slots: Vec<_> = leases.0.iter().map(|(.., inbox)| inbox.begin()).collect();
         // A description that is late is sent as the answer to message 0.
         let _ = timeout(BEGIN_WAIT, join_all(slots.iter().map(|slot| slot.wait()))).await;
-        let tasks = leases.0.drain(..).zip(&slots).map(|((role, inbox), slot)| {
-            let begin = slot.get().and_then(|begin| begin.clone().ok()?);
-            if begin.is_some() {
-                inbox.start();
-            }
-            let token = self.leases.grant(caller, &role, inbox);
-            LeasedTask { token, role, begin }
-        });
+        let tasks = leases
+            .0
+            .drain(..)
+            .zip(&slots)
+            .map(|((role, job_id, inbox), slot)| {
+                let begin = slot.get().and_then(|begin| begin.clone().ok()?);
+                if begin.is_some() {
+                    inbox.start();
+                }
+                let token = self.leases.grant(caller, &role, inbox);
+                LeasedTask {
+                    token,
+                    role,
+                    job_id,
+                    begin,
+                }
+            });
         Leased {
             tasks: tasks.collect(),
         }

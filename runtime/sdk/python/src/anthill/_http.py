@@ -1,6 +1,7 @@
-"""HTTP to a daemon, over keep-alive connections. Redirects are never followed, and proxies never used."""
+"""HTTP to a daemon, over keep-alive connections. Redirects are never followed."""
 
 import asyncio
+import base64
 import contextlib
 import ipaddress
 import json
@@ -11,10 +12,11 @@ import socket
 import ssl
 import threading
 import time
+import urllib.request
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from ._errors import AnthillError
 from ._wire import Response, decode, encode, parse_head
@@ -63,6 +65,10 @@ class Transport:
         self._headers = _header("host", host) + _header("content-type", "application/json")
         if not self._is_socket and (key := (key or _key_from_environment()).strip()):
             self._headers += _header("authorization", f"Bearer {key}")
+        self._proxy = None if self._is_socket else _proxy_for(self._url)
+        if self._proxy and not self._tls:
+            self._prefix = f"http://{host}{self._prefix}"
+            self._headers += _proxy_authorization(self._proxy)
         self._lock = threading.Lock()
         self._idle: list[_Connection] = []
         self._busy: set[_Connection] = set()
@@ -127,7 +133,7 @@ class Transport:
 
     async def try_post(self, path: str, body: bytes, timeout: float = 60) -> Any:
         """Sends a repeatable request without a thread. Returns the JSON of a plain success, and otherwise None."""
-        if (loop := asyncio.get_running_loop()) is not self.loop:
+        if (loop := asyncio.get_running_loop()) is not self.loop or self._proxy:
             return None
         writer = deadline = None
         try:
@@ -183,8 +189,17 @@ class Transport:
             with socket.socket(socket.AF_UNIX) as sock:
                 sock.connect(self.server)
                 return _Connection(sock.dup())
-        sock = socket.create_connection(self._address, _CONNECT_SECONDS_MAX)
+        address = (self._proxy.hostname, self._proxy.port or 80) if self._proxy else self._address
+        sock = socket.create_connection(address, _CONNECT_SECONDS_MAX)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if self._proxy and self._tls:
+            target = self._url.netloc.encode("idna").decode() + ("" if self._url.port else ":443")
+            head = f"CONNECT {target} HTTP/1.1\r\n{_header('host', target)}{_proxy_authorization(self._proxy)}\r\n"
+            sock.sendall(head.encode())
+            with sock.makefile("rb") as reader:
+                if (status := Response(reader).status) != 200:
+                    sock.close()
+                    raise ConnectionError(f"the proxy {self._proxy.hostname} responded with status {status}")
         return _Connection(self._tls.wrap_socket(sock, server_hostname=self._url.hostname) if self._tls else sock)
 
     async def _stream(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -229,6 +244,21 @@ def _problem(response: Response) -> AnthillError:
     if (seconds := response.headers.get("retry-after", "")).isdecimal():
         error.retry_after = min(float(seconds), 60)
     return error
+
+
+def _proxy_for(url: SplitResult) -> SplitResult | None:
+    """Returns the proxy that HTTP_PROXY or HTTPS_PROXY names, unless the host is this machine or in NO_PROXY."""
+    proxy = urllib.request.getproxies().get(url.scheme)
+    if not proxy or _is_loopback(url.hostname or "") or urllib.request.proxy_bypass(url.netloc):
+        return None
+    if (parts := urlsplit(proxy if "://" in proxy else f"http://{proxy}")).scheme != "http" or not parts.hostname:
+        raise ValueError(f"invalid {url.scheme.upper()}_PROXY: expected `http://HOST:PORT`, or the daemon in NO_PROXY")
+    return parts
+
+
+def _proxy_authorization(proxy: SplitResult) -> str:
+    credentials = base64.b64encode(unquote(f"{proxy.username}:{proxy.password or ''}").encode()).decode()
+    return _header("proxy-authorization", f"Basic {credentials}") if proxy.username else ""
 
 
 def _is_loopback(host: str) -> bool:

@@ -13,26 +13,26 @@ from ._http import Transport, delay, is_transient
 from ._threads import in_thread, spawn
 from ._wire import decode, encode
 
-# The daemon takes 64. The rest is for the messages within an exclusive step, which the others wait for.
-_IN_FLIGHT_MAX = 48
 _MESSAGES = "/worker/messages"
 _CHECK_SECONDS_MAX = 10
 
 Message = dict[str, Any]
+#: A limit on the requests in flight, if there is one.
+Room = threading.Semaphore | None
 
 
 class Lease:
     """Sends a task's messages until the lease ends. Thread-safe."""
 
-    def __init__(self, transport: Transport, token: str) -> None:
+    def __init__(self, transport: Transport, token: str, job_id: str) -> None:
         self.transport = transport
+        self.job_id = job_id
         self.token = token
         #: Whether it has ended, and its task is expected to continue under another lease.
         self.is_suspended = False
         self._envelope = b'{"token":%b,"n":' % encode(token)
         self._numbers = itertools.count(1)
         self._lock = threading.Lock()
-        self._room = threading.Semaphore(_IN_FLIGHT_MAX)
         self._ended = threading.Event()
         self._on_end: list[Callable[[], object]] = []
         self._reports: list[Future[Any]] = []
@@ -59,24 +59,24 @@ class Lease:
 
     def begin(self) -> Any:
         """Asks for the task's description."""
-        return self._deliver(self._envelope + b"0}", is_held=False)
+        return self._deliver(self._envelope + b"0}", None)
 
-    def send(self, message: Message, *, is_held: bool = True) -> Any:
-        """Sends a message and returns its answer. It `is_held` if the daemon delays it while a step is exclusive."""
+    def send(self, message: Message, room: Room = None) -> Any:
+        """Sends a message and returns its answer."""
         if self._reports and ("finish" in message or "fail" in message):
             wait(self._reports)
-        return self._deliver(self._admit(message, is_held, blocking=True), is_held)
+        return self._deliver(self._admit(message, room, blocking=True), room)
 
     async def asend(
-        self, message: Message, *, is_held: bool = True, if_cancelled: Callable[[Any], object] = lambda _: None
+        self, message: Message, room: Room = None, *, if_cancelled: Callable[[Any], object] = lambda _: None
     ) -> Any:
         """Like `send`. After a cancellation the message is still delivered, and `if_cancelled` gets its answer."""
         if self._reports and "finish" in message:
             await in_thread(lambda: wait(self._reports))
-        body, delivery = self._admit(message, is_held, blocking=False), None
+        body, delivery = self._admit(message, room, blocking=False), None
 
         def deliver() -> Any:
-            return self._deliver(body, is_held) if body else self.send(message)
+            return self._deliver(body, room) if body else self.send(message, room)
 
         try:
             response = body and not self.has_ended and await self.transport.try_post(_MESSAGES, body)
@@ -85,8 +85,8 @@ class Lease:
         except asyncio.CancelledError:
             self.report(lambda: if_cancelled(delivery.result() if delivery else deliver()))
             raise
-        if is_held:
-            self._room.release()
+        if room:
+            room.release()
         return response.get("answer")
 
     def report(self, send: Callable[[], object]) -> None:
@@ -94,11 +94,11 @@ class Lease:
         self._reports.append(spawn(send))
 
     def call_model(
-        self, path: str, body: bytes, headers: Mapping[str, str], *, is_held: bool
+        self, path: str, body: bytes, headers: Mapping[str, str], room: Room
     ) -> Generator[bytes, None, None]:
         """Yields the endpoint's response as it arrives. The call has no number, so only a rejected one is repeated."""
         headers = {**headers, "anthill-task": self.token}
-        with self._room if is_held else contextlib.nullcontext():
+        with room or contextlib.nullcontext():
             for failures in itertools.count(1):
                 self._check_alive()
                 try:
@@ -125,19 +125,19 @@ class Lease:
     def fail(self, message: str, **how: bool) -> None:
         try:
             with contextlib.suppress(LeaseLost):
-                self.send({"fail": {"message": message, **how}}, is_held=False)
+                self.send({"fail": {"message": message, **how}})
         finally:
             self.end()
 
-    def _admit(self, message: Message, is_held: bool, *, blocking: bool) -> bytes:
+    def _admit(self, message: Message, room: Room, *, blocking: bool) -> bytes:
         """Takes room and a number for a message, and returns its request. That is empty if there is no room."""
         encoded = encode(message)
-        if is_held and not self._room.acquire(blocking):
+        if room and not room.acquire(blocking):
             return b""
         with self._lock:
             return b'%b%d,"message":%b}' % (self._envelope, next(self._numbers), encoded)
 
-    def _deliver(self, body: bytes, is_held: bool) -> Any:
+    def _deliver(self, body: bytes, room: Room) -> Any:
         """Repeats an admitted request until it is answered, and frees its room."""
         failures = 0
         try:
@@ -156,8 +156,8 @@ class Lease:
                 if not answer["pending"]:
                     return answer.get("answer")
         finally:
-            if is_held:
-                self._room.release()
+            if room:
+                room.release()
 
     def _check_alive(self) -> None:
         if self.has_ended:

@@ -6,13 +6,17 @@ import threading
 from collections.abc import Callable, Generator, Iterator, Mapping
 from concurrent.futures import Future
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from ._errors import AnthillError, LeaseLost, PermanentError
-from ._lease import Lease, Message
+from ._lease import Lease, Message, Room
 from ._threads import in_thread
 from ._wire import decode, encode, to_json
+
+# The daemon queues 64 messages. The rest is for those within exclusive steps, which the others wait for.
+_IN_FLIGHT_MAX = 48
+_INNER_IN_FLIGHT_MAX = 8
 
 
 @dataclass(eq=False)
@@ -23,7 +27,11 @@ class OpenStep:
     id: str
     args: dict[str, Any]
     is_exclusive: bool
-    #: The result that a later lease had on record.
+    #: The number of exclusive steps that it is within.
+    depth: int
+    room: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(_INNER_IN_FLIGHT_MAX))
+    has_inner_requests: bool = False
+    #: Its result, once it has one.
     result: Message | None = None
 
 
@@ -33,6 +41,8 @@ class Scope:
 
     run: "Run"
     steps: tuple[OpenStep, ...] = ()
+    #: Whether it is that of a thread which the run has started, and which may go on to serve others.
+    is_loose: bool = False
 
 
 scope: ContextVar[Scope | None] = ContextVar("anthill_scope", default=None)
@@ -43,8 +53,10 @@ def open_steps() -> tuple[OpenStep, ...]:
 
 
 def path() -> str:
-    """Returns the text by which a request names the steps that it is made within."""
-    return "".join(f"{step.id}/" for step in open_steps())
+    """Returns the text by which a request names the steps that it is made within, and notes the request in them."""
+    for step in (steps := open_steps()):
+        step.has_inner_requests = True
+    return "".join(f"{step.id}/" for step in steps)
 
 
 def step_id() -> str | None:
@@ -75,7 +87,9 @@ class Run:
         self._answered: list[bytes] = []
         self._proposals: list[Message] = []
         self._open: list[OpenStep] = []
-        self._replies = 0
+        self._room = threading.Semaphore(_IN_FLIGHT_MAX)
+        # For each reply of a model, the steps that its call was made within.
+        self._replies: list[tuple[OpenStep, ...]] = []
         # For each open model call, the number of replies before it was sent.
         self._open_calls: list[int] = []
         lease.on_end(lambda: self._detach(lease))
@@ -102,20 +116,19 @@ class Run:
         if lease:
             lease.end()
 
-    def suspend(self, description: Mapping[str, Any]) -> None:
-        """Gives up its lease, because the task has a new one. It ends unless that is for the same work."""
+    def attach(self, lease: Lease, description: Mapping[str, Any]) -> bool:
+        """Continues under a new lease. If it returns False, the run has ended, and the lease is free for a new one."""
         if any(description[part] != self.description[part] for part in ("task", "input", "rejected")):
             self.end()
         self._latest.end(is_suspended=True)
-
-    def attach(self, lease: Lease) -> bool:
-        """Continues under a new lease. If it returns False, the run has ended, and the lease is free for a new one."""
         self._detach(self._latest)
         with self._lock:
             self._latest = lease
-            replies = min(self._open_calls, default=self._replies)
+            settled = self._replies[: min(self._open_calls, default=len(self._replies))]
+            replies = sum(not any(step.result for step in steps) for steps in settled)
             resume = {"resume": {"replies": replies, "requests": list(map(decode, self._answered))}}
-            steps = list(self._open)
+            # A step cannot be announced while an exclusive one is open that it is not within.
+            steps = sorted(self._open, key=lambda step: (step.depth, step.is_exclusive))
         try:
             if self.has_ended or not self._is_resumable or not _is_accepted(lease, resume):
                 self.end()
@@ -151,7 +164,7 @@ class Run:
                 if not self._prepare(lease, message, step):
                     continue
                 try:
-                    answer = lease.send(message, is_held=_is_held(message, step))
+                    answer = lease.send(message, self._room_for(message, step))
                 except LeaseLost:
                     answer = None
                 else:
@@ -168,10 +181,10 @@ class Run:
             def withdraw(answer: Any) -> None:
                 if run := answer and answer.get("run"):
                     done = {"id": run["id"], "ok": False, "text": "the step was cancelled before it started"}
-                    lease.send({"done": done}, is_held=False)
+                    lease.send({"done": done})
 
             try:
-                answer = await lease.asend(message, is_held=_is_held(message, step), if_cancelled=withdraw)
+                answer = await lease.asend(message, self._room_for(message, step), if_cancelled=withdraw)
                 if self._accept(lease, message, step, answer):
                     return answer
             except asyncio.CancelledError:
@@ -203,17 +216,18 @@ class Run:
         if not (lease := self._lease):
             return self.end()
         done = {"id": step.id, "ok": False, "unknown": True, "text": "the step was cancelled"}
-        lease.report(lambda: lease.send({"done": done}, is_held=False))
+        lease.report(lambda: lease.send({"done": done}))
 
     def call_model(self, route: str, body: bytes, headers: Mapping[str, str]) -> Generator[bytes, None, None]:
         """Yields the response of the model endpoint as it arrives."""
         headers = {**headers, "anthill-within": path()}
-        is_held = _is_held({}, None)
+        room = self._room_for({}, None)
+        steps = open_steps()
         has_begun = False
         with self._model_call():
             while True:
                 try:
-                    for part in self.attached().call_model(route, body, headers, is_held=is_held):
+                    for part in self.attached().call_model(route, body, headers, room):
                         # Without keep-alive comments, a call that has had no output can be sent again.
                         if has_begun := has_begun or not (part.startswith(b":") and part.count(b"\n") == 2):
                             yield part
@@ -223,7 +237,7 @@ class Run:
                         self.end()
                         raise
             with self._lock:
-                self._replies += 1
+                self._replies.append(steps)
 
     def finish(self, work: Any) -> None:
         self._check_finished(self.send({"finish": work}))
@@ -254,6 +268,11 @@ class Run:
             else:
                 return lease
 
+    def _room_for(self, message: Message, step: OpenStep | None) -> Room:
+        if "progress" in message or (step and step.is_exclusive):
+            return None
+        return next((each.room for each in reversed(open_steps()) if each.is_exclusive), self._room)
+
     def _detach(self, lease: Lease) -> None:
         with self._lock:
             if self._lease is not lease:
@@ -267,7 +286,7 @@ class Run:
 
     def _announce(self, lease: Lease, step: OpenStep) -> None:
         """Opens a step again under a new lease, without repeating its work."""
-        answer = lease.send({"step": {**decode(step.intent)["step"], "started": step.id}}, is_held=False)
+        answer = lease.send({"step": {**decode(step.intent)["step"], "started": step.id}})
         with self._lock:
             if run := answer.get("run"):
                 step.id = run["id"]
@@ -298,12 +317,15 @@ class Run:
             self._close(step)
             if run:
                 intent = step.intent if step else encode(message)
-                answer["run"] = OpenStep(intent, run["id"], run["args"], run["exclusive"])
+                depth = sum(each.is_exclusive for each in open_steps())
+                answer["run"] = OpenStep(intent, run["id"], run["args"], run["exclusive"], depth)
                 self._open.append(answer["run"])
             elif answer and "result" in answer:
                 self._answered.append(step.intent if step else encode(message))
+                if step:
+                    step.result = answer
             elif answer and "reply" in answer:
-                self._replies += 1
+                self._replies.append(open_steps())
             elif "propose" in message:
                 self._proposals.append(message)
             return True
@@ -321,7 +343,7 @@ class Run:
     @contextlib.contextmanager
     def _model_call(self) -> Iterator[None]:
         with self._lock:
-            self._open_calls.append(before := self._replies)
+            self._open_calls.append(before := len(self._replies))
         try:
             yield
         finally:
@@ -338,10 +360,6 @@ def _pending() -> Future[None]:
     future: Future[None] = Future()
     future.set_running_or_notify_cancel()
     return future
-
-
-def _is_held(message: Message, step: OpenStep | None) -> bool:
-    return "progress" not in message and not any(each and each.is_exclusive for each in (step, *open_steps()))
 
 
 def _is_accepted(lease: Lease, resume: Message) -> bool:

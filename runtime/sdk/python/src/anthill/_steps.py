@@ -67,6 +67,8 @@ class Step:
                 answer, cause = self.owner.send({"done": {"ok": True, "text": text}}, step), None
             except Exception as error:
                 answer, cause = self.owner.send({"done": self._failure(error)}, step), error
+            if _repeats_requests(step, answer):
+                self._restart()
             answer = answer or self.owner.send(self._intent())
         return Outcome.of(answer, cause)
 
@@ -83,8 +85,14 @@ class Step:
                 answer, cause = await self.owner.asend({"done": {"ok": True, "text": text}}, step), None
             except Exception as error:
                 answer, cause = await self.owner.asend({"done": self._failure(error)}, step), error
+            if _repeats_requests(step, answer):
+                await self.owner.in_thread(self._restart)
             answer = answer or await self.owner.asend(self._intent())
         return Outcome.of(answer, cause)
+
+    def _restart(self) -> None:
+        self.owner.fail(f"the step `{self.name}` has to run again, which replays the calls within it", again=True)
+        raise LeaseLost("the task starts again")
 
     def _intent(self) -> Message:
         effect = {"effect": "write", "idempotent": True} if self.effect == "idempotent" else {"effect": self.effect}
@@ -106,6 +114,11 @@ class Step:
             return {"ok": False, "text": str(error)}
         log.warning("step `%s` raised an exception, so its outcome is unknown", self.name, exc_info=error)
         return {"ok": False, "unknown": True, "text": describe(error)}
+
+
+def _repeats_requests(step: OpenStep, answer: Message | None) -> bool:
+    """Whether a step may run again after it has made requests, which only a replay would not repeat."""
+    return step.has_inner_requests and (answer is None or "run" in answer)
 
 
 def key_within(key: str | None) -> str | None:

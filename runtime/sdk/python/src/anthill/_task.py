@@ -44,7 +44,9 @@ class _BaseTask:
         return step_id()
 
     def wrap(self, agent: Agent, *, effects: Mapping[str, Effect] | None = None) -> Agent:
-        """Makes the model calls and tool calls of every agent that this task runs from now on steps. Returns `agent`.
+        """Makes the model calls and tool calls of every agent that this task runs from now on steps.
+
+        Returns a stand-in for `agent`, which belongs to this task also in a thread that the task has not started.
 
         `effects` maps tool names to `read`, `idempotent`, `write` or `ask`. A tool that it does not name is a write.
         """

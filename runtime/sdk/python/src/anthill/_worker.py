@@ -11,15 +11,19 @@ from concurrent.futures import Future, wait
 from typing import Any, Literal, TypedDict, TypeVar
 
 from ._errors import AnthillError, LeaseLost
+from ._frameworks.hooks import follow_threads
 from ._http import Transport, delay, is_transient
 from ._lease import Lease
 from ._role import Role
 from ._run import Run
 from ._steps import log, present
 from ._threads import spawn, start
+from ._wire import decode
 
 # How often a worker without a free slot asks for the tasks that it holds. The daemon reserves them for two seconds.
 _HELD_POLL_SECONDS = 0.5
+# The longest time between two checks of whether the job of a waiting handler has ended.
+_JOB_CHECK_SECONDS_MAX = 30
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -42,6 +46,7 @@ class Worker:
 
     A handler whose task waits for a person or for the daemon frees its slot, and waits in place for up to
     `wait_seconds`. Beyond that or `waiting_max` handlers, the oldest is stopped, and its task is later replayed.
+    A handler continues without waiting for a slot, because those that have one may be waiting for its locks.
     """
 
     def __init__(
@@ -69,8 +74,6 @@ class Worker:
         self._is_candidate = candidate
         self._roles: dict[str, Role] = {}
         self._leases: dict[str, Lease] = {}
-        # The leases whose handlers have a slot.
-        self._active: set[Lease] = set()
         self._runs: dict[str, Run] = {}
         self._waiting: dict[Future[None], Run] = {}
         self._changed = threading.Condition()
@@ -115,6 +118,7 @@ class Worker:
         """
         if not self._roles:
             raise ValueError("the worker has no roles; add one with `@worker.role(NAME)`")
+        follow_threads()
         loop: Future[asyncio.AbstractEventLoop] = Future()
         drained: Future[None] = Future()
         drained.set_running_or_notify_cancel()
@@ -190,7 +194,7 @@ class Worker:
             return None if self._stopping.is_set() else self._slots - len(self._leases)
 
     def _take(self, task: dict[str, Any], loop: asyncio.AbstractEventLoop) -> None:
-        lease = Lease(self._transport, task["token"])
+        lease = Lease(self._transport, task["token"], task["job_id"])
         begin = task.get("begin")
         with self._changed:
             self._leases[lease.token] = lease
@@ -207,14 +211,7 @@ class Worker:
             begin = begin or lease.begin()
             with self._changed:
                 run = self._runs.get(begin["task"]["id"])
-            if run:
-                run.suspend(begin)
-            with self._changed:
-                self._changed.wait_for(lambda: lease.has_ended or len(self._active) < self._slots)
-                if lease.has_ended:
-                    return
-                self._active.add(lease)
-            if not (run and run.attach(lease)):
+            if not (run and run.attach(lease, begin)):
                 self._start(role, lease, begin, loop)
         except (AnthillError, LeaseLost) as error:
             log.info("a leased task did not start: %s", error)
@@ -222,7 +219,7 @@ class Worker:
 
     def _start(self, role: Role, lease: Lease, begin: Any, loop: asyncio.AbstractEventLoop) -> None:
         task_id = begin["task"]["id"]
-        run = Run(lease, begin, lambda run, over: start(lambda: self._hold(run, over)))
+        run = Run(lease, begin, lambda run, over: start(lambda: self._hold(run, lease.job_id, over)))
 
         def forget() -> None:
             with self._changed:
@@ -231,28 +228,35 @@ class Worker:
 
         with self._changed:
             self._runs[task_id] = run
-            if not lease.has_ended:
-                self._active.add(lease)
         run.on_end(forget)
         role.start(run, loop)
 
-    def _hold(self, run: Run, over: Future[None]) -> None:
-        """Lets a run wait for its next lease, within the limits on time and number."""
+    def _hold(self, run: Run, job_id: str, over: Future[None]) -> None:
+        """Lets a run wait for its next lease, within the limits on time and number, and while its job is open."""
         with self._changed:
             self._waiting[over] = run
             surplus = len(self._waiting) - (0 if self._stopping.is_set() else self._waiting_max)
             evicted = [self._waiting.pop(key) for key in list(self._waiting)[: max(surplus, 0)]]
         for each in evicted:
             each.end()
-        if not wait([over], self._wait_seconds).done:
-            run.end()
+        left, pause = self._wait_seconds, 1.0
+        while not wait([over], min(pause, left)).done:
+            left, pause = left - pause, min(2 * pause, _JOB_CHECK_SECONDS_MAX)
+            if left <= 0 or self._has_ended(job_id):
+                run.end()
         with self._changed:
             self._waiting.pop(over, None)
+
+    def _has_ended(self, job_id: str) -> bool:
+        try:
+            with self._transport.open("GET", f"/jobs/{job_id}", None, {}, 10) as response:
+                return decode(response.read())["status"] in ("succeeded", "failed", "cancelled")
+        except AnthillError:
+            return False
 
     def _release(self, lease: Lease) -> None:
         with self._changed:
             del self._leases[lease.token]
-            self._active.discard(lease)
             self._changed.notify_all()
 
     def _persist(self, path: str, body: dict[str, Any]) -> Any:

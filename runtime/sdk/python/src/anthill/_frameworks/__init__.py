@@ -37,11 +37,10 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
     # An agent's tool may run an agent of another framework.
     adapters = {each: _adapter(each) for each in {extra, *(_MARKERS[name] for name in _MARKERS if name in sys.modules)}}
     with hooks.lock:
-        hooks.follow_threads()
         transport.intercept()
         run.tools = run.tools or Tools(run)
         run.tools.declare(effects)
-    return adapters[extra].wrap(agent)
+    return adapters[extra].wrap(agent, run)
 
 
 def _adapter(extra: str) -> Any:

@@ -12,7 +12,7 @@ class ContextChanges:
     """The changes of one call to the public fields of an object, or to the entries of a dictionary."""
 
     def __init__(self, context: object) -> None:
-        self._context = context
+        self.context = context
         self._before: dict[str, object] = {}
         self.has_begun = False
 
@@ -45,7 +45,7 @@ class ContextChanges:
         return lost
 
     def _apply(self, name: str, change: list[Any] | None) -> None:
-        context = self._context
+        context = self.context
         if change is None:
             raise ValueError(name)
         if not change:
@@ -63,7 +63,7 @@ class ContextChanges:
             setattr(context, name, new)
 
     def _fields(self) -> dict[str, Any]:
-        context = self._context
+        context = self.context
         if isinstance(context, Mapping):
             return {name: value for name, value in context.items() if isinstance(name, str)}
         names = [*getattr(context, "__dict__", ()), *getattr(context, "__slots__", ())]
@@ -73,7 +73,7 @@ class ContextChanges:
         from pydantic import TypeAdapter
 
         try:
-            adapter = TypeAdapter(get_type_hints(type(self._context))[name])
+            adapter = TypeAdapter(get_type_hints(type(self.context))[name])
         except Exception:
             return stored
         return adapter.validate_json(json.dumps(stored))

@@ -1,24 +1,93 @@
 """Hooks that act only within a task that has wrapped an agent, and the threads that such a task starts."""
 
+import contextlib
 import functools
 import inspect
 import threading
-from collections.abc import Callable
+import weakref
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any
+from typing import Any, TypeVar
 
 from .._errors import PermanentError
-from .._run import Scope, scope
+from .._run import Run, Scope, open_steps, scope
 from .tools import Tools
+
+T = TypeVar("T")
 
 lock = threading.RLock()
 
 
+# The runs of the stand-ins that `wrap` has returned, by their `id`.
+_owners: dict[int, Run] = {}
+
+
+def _run_of_caller() -> Run | None:
+    found = scope.get()
+    return found.run if found and not (found.is_loose and found.run.has_finished) else None
+
+
 def current() -> Tools | None:
     """Returns the tools of the task that the caller belongs to, if that has wrapped an agent."""
+    return run.tools if (run := _run_of_caller()) else None
+
+
+def own(stand_in: T, run: Run) -> T:
+    """Makes the calls of an object belong to a run, in whichever thread they are made."""
+    _owners[id(stand_in)] = run
+    weakref.finalize(stand_in, _owners.pop, id(stand_in), None)
+    return stand_in
+
+
+def owner_of(stand_in: object) -> Run | None:
+    return _owners.get(id(stand_in))
+
+
+@contextlib.contextmanager
+def entering(run: Run | None) -> Iterator[None]:
+    """Runs an agent for this run, or else for the caller's. It then stops with that run, even in a loose thread."""
     found = scope.get()
-    # A thread that a task has started may go on to serve others.
-    return found.run.tools if found and not found.run.has_finished else None
+    if not (run := run or _run_of_caller()) or (found and found.run is run and not found.is_loose):
+        yield
+        return
+    token = scope.set(Scope(run, found.steps if found and found.run is run else ()))
+    try:
+        yield
+    finally:
+        # A generator may be closed in another context.
+        with contextlib.suppress(ValueError):
+            scope.reset(token)
+
+
+def entry(owner: type, name: str, find: Callable[..., Run | None] = lambda self, *_, **__: owner_of(self)) -> None:
+    """Marks a method that runs an agent or a model. `find` gets its arguments, and returns their run, if any."""
+    method = getattr(owner, name)
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        with entering(find(*args, **kwargs)):
+            return method(*args, **kwargs)
+
+    async def acall(*args: Any, **kwargs: Any) -> Any:
+        with entering(find(*args, **kwargs)):
+            return await method(*args, **kwargs)
+
+    def stream(*args: Any, **kwargs: Any) -> Iterator[Any]:
+        with entering(find(*args, **kwargs)):
+            yield from method(*args, **kwargs)
+
+    async def astream(*args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+        with entering(find(*args, **kwargs)):
+            async with contextlib.aclosing(method(*args, **kwargs)) as parts:
+                async for part in parts:
+                    yield part
+
+    kinds = {
+        inspect.iscoroutinefunction: acall,
+        inspect.isgeneratorfunction: stream,
+        inspect.isasyncgenfunction: astream,
+    }
+    wrapper = next((each for is_kind, each in kinds.items() if is_kind(inspect.unwrap(method))), call)
+    setattr(owner, name, functools.wraps(method)(wrapper))
 
 
 def hook(owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
@@ -44,15 +113,24 @@ def hook(owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
 def follow_threads() -> None:
     """Makes work that a task gives to another thread belong to that task."""
 
-    @hook(ThreadPoolExecutor, "submit")
-    def submit(_: Tools, original: Any, pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
-        # A thread that the pool starts now serves other callers too.
-        return _within(None, original, pool, _within, scope.get(), function, *args, **kwargs)
+    submit: Any = ThreadPoolExecutor.submit
+    start: Any = threading.Thread.start
 
-    @hook(threading.Thread, "start")
-    def start(_: Tools, original: Any, thread: threading.Thread) -> None:
-        vars(thread)["run"] = functools.partial(_within, scope.get(), thread.run)
-        original(thread)
+    @functools.wraps(submit)
+    def submit_for_task(pool: Any, function: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if not _run_of_caller():
+            return submit(pool, function, *args, **kwargs)
+        # A thread that the pool starts now serves other callers too.
+        return _within(None, submit, pool, _within, scope.get(), function, *args, **kwargs)
+
+    @functools.wraps(start)
+    def start_for_task(thread: threading.Thread) -> None:
+        if run := _run_of_caller():
+            vars(thread)["run"] = functools.partial(_within, Scope(run, open_steps(), is_loose=True), thread.run)
+        start(thread)
+
+    ThreadPoolExecutor.submit = submit_for_task  # type: ignore[method-assign]
+    threading.Thread.start = start_for_task  # type: ignore[assignment,method-assign]
 
 
 def _within(inherited: Scope | None, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import copy
 import uuid
 from collections.abc import AsyncIterator, Iterator
 from contextvars import ContextVar
@@ -25,22 +26,33 @@ from pydantic import SecretStr
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError
+from .._run import Run
 from .._steps import Args, Outcome, Step
-from .hooks import hook
+from .hooks import entry, hook, own
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
 
 TOOL_CLASSES.append(BaseTool)
 
 _PACKED = "langgraph/msgpack"
+_OWNER = "__anthill_run"
 _INTERRUPT = "the tool interrupted its graph: "
 
 # The tool whose call a ToolNode has made a step.
 _node_tool: ContextVar[object] = ContextVar("anthill_node_tool", default=None)
 
 
-def wrap(part: Any) -> Any:
-    return _recorded(part) if isinstance(part, BaseChatModel) else part
+def wrap(part: Any, run: Run) -> Any:
+    if isinstance(part, Pregel):
+        # Its configuration passes to the copies that LangGraph makes. Keys with this prefix stay out of checkpoints.
+        return part.with_config(configurable={_OWNER: run})
+    if isinstance(part, BaseChatModel):
+        return own(copy.copy(_recorded(part)), run)
+    if isinstance(part, ToolNode):
+        node = copy.copy(part)
+        vars(node).update(func=node._func, afunc=node._afunc)
+        return own(node, run)
+    return part
 
 
 @hook(langsmith.utils, "tracing_is_enabled")
@@ -146,8 +158,10 @@ class _DirectCall:
     def __init__(self, tools: Tools, tool: BaseTool, tool_input: Any, call_id: str | None) -> None:
         self._input = tool_input
         self._call = {"name": tool.name, "id": call_id}
-        own = tool._filter_injected_args(tool_input) if isinstance(tool_input, dict) else {"input": tool_input}
-        self.step = tools.step(tool.name, call_id, to_jsonable_python(own, fallback=lambda value: type(value).__name__))
+        given = tool._filter_injected_args(tool_input) if isinstance(tool_input, dict) else {"input": tool_input}
+        self.step = tools.step(
+            tool.name, call_id, to_jsonable_python(given, fallback=lambda value: type(value).__name__)
+        )
 
     def input(self, args: Args) -> Any:
         if args == self.step.args:
@@ -242,19 +256,21 @@ def _message(outcome: Outcome, call: Args) -> Any:
 
 def _checkpoint_step(tools: Tools, graph: Pregel[Any], config: Any) -> Step | None:
     """Returns the step that records where a thread stood, when a run first uses that thread."""
-    own = ensure_config(config).get("configurable", {})
-    is_root = not own.get("checkpoint_id") and not own.get("checkpoint_ns") and "thread_id" in own
-    key = Pregel, own.get("thread_id")
+    given = ensure_config(config).get("configurable", {})
+    is_root = not given.get("checkpoint_id") and not given.get("checkpoint_ns") and "thread_id" in given
+    key = Pregel, given.get("thread_id")
     if not is_root or not isinstance(graph.checkpointer, BaseCheckpointSaver) or key in tools.state:
         return None
     tools.state[key] = True
-    return Step(tools.run, "checkpoint", {"thread": str(own["thread_id"])}, "read")
+    return Step(tools.run, "checkpoint", {"thread": str(given["thread_id"])}, "read")
 
 
-def _from_checkpoint(config: Any, recorded: str | None, latest: str | None) -> Any:
+def _from_checkpoint(tools: Tools, config: Any, recorded: str | None, latest: str | None) -> Any:
     """Returns the configuration that forks a thread where a replayed run first found it."""
-    if recorded == latest or latest is None:
+    if recorded == latest:
         return config
+    if latest is None:
+        tools.pause("after a restart, the checkpointer has lost the thread's earlier turns; use a persistent one")
     config = ensure_config(config)
     # A thread starts empty from a checkpoint that does not exist.
     return {**config, "configurable": {**config["configurable"], "checkpoint_id": recorded or str(uuid.UUID(int=0))}}
@@ -264,7 +280,7 @@ def _from_checkpoint(config: Any, recorded: str | None, latest: str | None) -> A
 def _stream(tools: Tools, original: Any, graph: Any, input: Any, config: Any = None, **options: Any) -> Iterator[Any]:
     if step := _checkpoint_step(tools, graph, config):
         latest = (graph.checkpointer.get(ensure_config(config)) or {}).get("id")
-        config = _from_checkpoint(config, step.run(lambda _: latest).value(), latest)
+        config = _from_checkpoint(tools, config, step.run(lambda _: latest).value(), latest)
     yield from original(graph, input, config, **options)
 
 
@@ -278,7 +294,15 @@ async def _astream(
         async def find(_: Args) -> Any:
             return latest
 
-        config = _from_checkpoint(config, (await step.arun(find)).value(), latest)
+        config = _from_checkpoint(tools, config, (await step.arun(find)).value(), latest)
     async with contextlib.aclosing(original(graph, input, config, **options)) as chunks:
         async for chunk in chunks:
             yield chunk
+
+
+for _name in "stream", "astream":
+    entry(Pregel, _name, lambda graph, *_, **__: (graph.config or {}).get("configurable", {}).get(_OWNER))
+for _name in "generate", "agenerate", "stream", "astream":
+    entry(BaseChatModel, _name)
+for _name in "_execute_tool_sync", "_execute_tool_async":
+    entry(ToolNode, _name)

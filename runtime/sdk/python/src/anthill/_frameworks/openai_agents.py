@@ -16,9 +16,10 @@ from openai import AsyncOpenAI
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError, StepFailed
+from .._run import Run
 from .._steps import Args
 from . import sessions
-from .hooks import hook
+from .hooks import entry, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
 
@@ -29,10 +30,10 @@ _LOCAL_TOOLS = ("ApplyPatchTool", "ComputerTool", "CustomTool", "LocalShellTool"
 _RICH_OUTPUTS = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutputFileContent)
 
 
-def wrap(agent: object) -> object:
+def wrap(agent: object, run: Run) -> object:
     if not isinstance(agent, agents.Agent):
         raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass an `Agent`")
-    return agent
+    return own(copy.copy(agent), run)
 
 
 @hook(DefaultTraceProvider, "create_trace")
@@ -69,6 +70,7 @@ for _module in turn_preparation, run_loop:
     hook(_module, "get_model_selection")(_select_model)
 for _name in "run", "run_streamed":
     hook(AgentRunner, _name)(_run)
+    entry(AgentRunner, _name, lambda runner, starting_agent, *_, **__: owner_of(starting_agent))
 
 
 @hook(agents.AgentBase, "get_all_tools")

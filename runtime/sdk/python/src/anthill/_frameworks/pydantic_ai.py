@@ -8,7 +8,8 @@ that have no `id` or that are added to a run.
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -16,7 +17,7 @@ from openai import AsyncOpenAI
 from pydantic import TypeAdapter, ValidationError
 from pydantic_ai import Agent, RunContext, Tool
 from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
-from pydantic_ai.agent import AbstractAgent
+from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.durable_exec import (
     JSON_CODEC,
@@ -37,8 +38,9 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError
+from .._run import Run
 from .._steps import Args, Outcome, Step
-from .hooks import hook
+from .hooks import entering, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
 
@@ -60,18 +62,30 @@ _SIDE_EFFECTS = TypeAdapter(UnitSideEffects)
 _TOOL_RETURN: TypeAdapter[ToolReturn[Any]] = TypeAdapter(ToolReturn)
 
 
-def wrap(agent: object) -> object:
+def wrap(agent: object, run: Run) -> object:
     if not isinstance(agent, AbstractAgent):
         raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass the `Agent`")
-    return agent
+    return own(_StandIn(agent), run)
+
+
+class _StandIn(WrapperAgent[Any, Any]):
+    @asynccontextmanager
+    async def iter(self, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+        with entering(owner_of(self)):
+            async with self.wrapped.iter(*args, **kwargs) as run:
+                yield run
 
 
 @hook(Agent, "iter")
-def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any, **kwargs: Any) -> Any:
+@asynccontextmanager
+async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
     model = _recorded(tools, kwargs.get("model") or agent.model)
     durability = _Durability(agent.name or "agent", tools, model)
     capabilities = [_RecordTools(durability), durability, *(kwargs.get("capabilities") or ())]
-    return original(agent, *args, **{**kwargs, "model": model, "infer_name": False, "capabilities": capabilities})
+    kwargs.update(model=model, infer_name=False, capabilities=capabilities)
+    with entering(tools.run):
+        async with original(agent, *args, **kwargs) as run:
+            yield run
 
 
 def _recorded(tools: Tools, model: Model | str | None) -> Model:

@@ -12,6 +12,8 @@ from .hooks import hook, lock
 from .tools import Tools
 
 _ALL = 2**31 - 1
+# Of a longer history only the length is recorded, and a replay reads its items from the store.
+_RECORDED_BYTES_MAX = 1024 * 1024
 
 # Whether a store's own method is running. It may call others of its own, or those of a store that it wraps.
 _is_in_store = ContextVar("anthill_in_store", default=False)
@@ -19,7 +21,7 @@ _is_in_store = ContextVar("anthill_in_store", default=False)
 
 @dataclass
 class _Replay:
-    #: The items as the run has seen and changed them.
+    #: The items as the run has seen and changed them, with None for each that the store has lost.
     items: list[Any]
     #: The position in the store from which the first run's further items are expected.
     cursor: int
@@ -36,6 +38,8 @@ def _follow(store: type) -> None:
     async def get_items(tools: Tools, original: Any, session: Any, limit: int | None = None, **more: Any) -> Any:
         if not (replay := await _replay_of(tools, session)):
             return await _stored(original(session, limit, **more))
+        if None in replay.items:
+            tools.pause("after a restart, the session has lost its earlier items; use a persistent store")
         limit = getattr(getattr(session, "session_settings", None), "limit", None) if limit is None else limit
         return json.loads(json.dumps(replay.items[0 if limit is None else max(len(replay.items) - limit, 0) :]))
 
@@ -80,20 +84,23 @@ def _step(tools: Tools, session: Any, action: str) -> Step:
 
 
 async def _replay_of(tools: Tools, session: Any) -> _Replay | None:
-    """Records the length of a session when a run first uses it. Returns None unless that was replayed."""
+    """Records a session when a run first uses it. Returns None unless that was replayed."""
     if _is_in_store.get():
         return None
     key = type(session), session.session_id
     if key not in tools.state:
         is_live = False
 
-        async def count(_: Args) -> int:
+        async def read(_: Args) -> Any:
             nonlocal is_live
             is_live = True
-            return len(await _stored(session.get_items(_ALL)))
+            items = await _stored(session.get_items(_ALL))
+            return items if len(json.dumps(items)) <= _RECORDED_BYTES_MAX else len(items)
 
-        length = (await _step(tools, session, "count").arun(count)).value()
-        replay = None if is_live else _Replay((await _stored(session.get_items(_ALL)))[:length], length)
+        items = (await _step(tools, session, "read").arun(read)).value()
+        if not is_live and isinstance(items, int):
+            items = [*await _stored(session.get_items(_ALL)), *[None] * items][:items]
+        replay = None if is_live else _Replay(items, len(items))
         tools.state.setdefault(key, replay)
     found: _Replay | None = tools.state[key]
     return found

@@ -4,9 +4,10 @@ import functools
 import gc
 import json
 import re
+import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
-from typing import Any, get_args
+from typing import Any, NoReturn, get_args
 
 from .._errors import LeaseLost, NoEffect, PermanentError
 from .._run import Run
@@ -73,6 +74,11 @@ class Tools:
 
         return self._restored(step, changes, await step.arun(run))
 
+    def pause(self, why: str) -> NoReturn:
+        """Pauses the job, because its replay cannot restore something."""
+        self.run.fail(f"{why}, and submit the job again", pause=True)
+        raise LeaseLost(why)
+
     def _begin(self, step: Step, changes: ContextChanges) -> None:
         if self._lost and step.effect != "read":
             raise _ContextLost(f"after a restart, {', '.join(self._lost)} could not be restored")
@@ -80,14 +86,17 @@ class Tools:
 
     def _restored(self, step: Step, changes: ContextChanges, outcome: Outcome) -> Outcome:
         if isinstance(outcome.cause, _ContextLost):
-            remedy = "keep JSON values or annotated fields in the context, and submit the job again"
-            self.run.fail(f"`{step.name}` did not run: {outcome.cause}; {remedy}", pause=True)
-            raise LeaseLost(str(outcome.cause))
+            self.pause(f"`{step.name}` did not run: {outcome.cause}; keep JSON values or annotated fields there")
         if not outcome.ok or not outcome.text.startswith(f'{{"{_CONTEXT}":'):
             return outcome
         record = outcome.value()
+        # The context stays referenced, so that its `id` is not reused.
+        _, times = self.state.setdefault((_CONTEXT, id(changes.context)), (changes.context, {}))
+        # Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
+        newer = {name: change for name, change in record[_CONTEXT].items() if times.get(name, 0) <= record["at"]}
+        times.update(dict.fromkeys(newer, record["at"]))
         if not changes.has_begun:
-            lost = changes.restore(record[_CONTEXT])
+            lost = changes.restore(newer)
             self._lost += [f"`{name}`, which `{step.name}` has set in the run context," for name in lost]
         return replace(outcome, text=json.dumps(record["value"]))
 
@@ -105,7 +114,7 @@ class _ContextLost(NoEffect):
 
 def _with_changes(value: Any, changes: ContextChanges) -> Any:
     if (changed := changes.end()) or (isinstance(value, dict) and _CONTEXT in value):
-        return {_CONTEXT: changed, "value": value}
+        return {_CONTEXT: changed, "at": time.time_ns(), "value": value}
     return value
 
 
