@@ -243,9 +243,8 @@ impl ProgramLoop {
             .collect()
     }
 
-    /// Counts the calls with these digests, all within them, and the first `replies` outside them as replayed,
-    /// and returns their answers. If the record lacks
-    /// any of them, it changes nothing and returns `None`.
+    /// Counts the calls with these digests, all within them, and the first `replies` outside them as replayed, and returns their
+    /// answers. If the record lacks any of them, it changes nothing and returns `None`.
     pub fn resume(&mut self, replies: usize, calls: &[Digest]) -> Option<Vec<Answer>> {
         let mut counts = BTreeMap::<Digest, usize>::new();
         let mut seen = Vec::new();

@@ -59,26 +59,4 @@ pub(super) async fn find_similar(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_reading_of_the_clock_may_differ() {
-        // 2026-12-30T23:02:00Z
-        let now = Timestamp(1_798_671_720_000);
-        for (request, expected) in [
-            ("At 2026-12-30T23:01:59.5 do 7", true),
-            ("At 2026-12-31 04:44 do 7", true),
-            ("At 2026-12-31 do 7", true),
-            ("At 2026-12-30T23:10:00 do 7", false),
-            ("At 2026-12-29 do 7", false),
-            ("At 2026-12-30T23:01:59 do 8", false),
-        ] {
-            assert_eq!(
-                is_similar("At 2026-12-01T10:00:00 do 7", request, now),
-                expected,
-                "{request}"
-            );
-        }
-    }
-}
+mod tests;

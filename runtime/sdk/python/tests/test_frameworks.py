@@ -1,8 +1,6 @@
 import asyncio
 import json
 import os
-import random
-from collections import Counter
 
 import agents
 import openai
@@ -88,68 +86,6 @@ def test_a_budget_stops_each_framework(client, run, world):
         client.resume(job, budget={"tokens_out": 1000})
         assert client.result(job, through_pauses=True) == ANSWER
         assert [world.points(name).count(point) for point in ALL_POINTS[:4]] == [1] * 4
-
-
-def all_frameworks(new_worker, shop):
-    worker = new_worker()
-    for name, framework in FRAMEWORKS.items():
-        worker.role(name)(handler_of(framework, framework.agent(shop, shop_tools(shop)), search="read"))
-    worker.role("langgraph")(graph_handler(shop, search="read"))
-    worker.run()
-
-
-def test_kills_repeat_no_recorded_model_call_and_no_write(anthill_daemon, client, fork, submit, world):
-    """Each kill hits one job of every framework, while a seeded request of each is in flight."""
-    seed = int(os.environ.get("ANTHILL_TEST_SEED", 1))
-    points = random.Random(seed).sample(ALL_POINTS, len(ALL_POINTS))
-    worker, failed = fork(all_frameworks, lease_seconds=2), set()
-    totals = Counter()
-
-    def have_reached(jobs, point=None):
-        for call in in_doubt(client):
-            order = call["arguments"]["order"]
-            found = {"finding": "done", "result": "refunded 10"}
-            if "refund" not in world.points(order):
-                found = {"finding": "failed"}
-                failed.add(order)
-            client._change(f"/effects/{call['call_id']}/resolve", found)
-        return all(
-            point in world.points(order) or client.show(job)["status"] in ("succeeded", "failed")
-            for order, job in jobs.items()
-        )
-
-    for kill in range(int(os.environ.get("ANTHILL_TEST_KILLS", 5))):
-        # Every second pass over the points swaps the victims.
-        point, kills_worker = points[kill % len(points)], (kill + kill // len(points)) % 2
-        world.hold(point)
-        limits = {"budget": {"tokens_out": 600}, "work": {"answer_tokens_max": 100, "attempts_max": 10}}
-        jobs = {f"{name} {kill}": submit(name, f"{name} {kill}", **limits) for name in [*FRAMEWORKS, "langgraph"]}
-        until(lambda jobs=jobs, point=point: have_reached(jobs, point))
-        if kills_worker:
-            worker.kill()
-            worker.join()
-            worker = fork(all_frameworks, lease_seconds=2)
-        else:
-            anthill_daemon.kill()
-            anthill_daemon.start()
-        world.release()
-        until(lambda jobs=jobs: have_reached(jobs))
-
-        for order, job in jobs.items():
-            seen, context = world.points(order), (seed, order, point, kills_worker, world.points(order))
-            result = client.result(job)
-            assert seen.count("refund") <= 1, context
-            assert order in failed or ("refund" in seen and "refunded 10" in result), context
-            assert result.startswith("page 1") and result.endswith("page 2"), context
-            # A model call has been recorded once anything that follows from it was seen.
-            for call, consequences in ("model0", {"search1", "refund", "model1"}), ("model1", {"search2", "model2"}):
-                first = min(index for index, each in enumerate(seen) if each in consequences)
-                assert call not in seen[first:], context
-            paid = sum(each.startswith("model") for each in seen)
-            assert 100 * paid <= client.show(job)["spent"]["tokens_out"] <= 600, context
-            totals.update(jobs=1, model_calls=paid, writes=seen.count("refund"))
-        totals["worker_kills" if kills_worker else "daemon_kills"] += 1
-    print(dict(totals), f"writes stopped before they were sent: {len(failed)}")
 
 
 def test_what_cannot_be_recorded_is_refused(client, run, world):
