@@ -1,3 +1,5 @@
+//! Which moments may differ between two runs.
+
 use super::*;
 
 #[test]
