@@ -1,6 +1,6 @@
 import { ToolLoopAgent, type LanguageModel, type ToolSet } from "ai";
-import { checkTools, during, interceptRequests, recordedModel } from "./ai/models.js";
-import { Tools, type Effects } from "./ai/tools.js";
+import { calls, checkTools, during, interceptRequests, recordedModel } from "./ai/models.js";
+import { identityOf, Tools, type Effects } from "./ai/tools.js";
 import { messageOf, PermanentError } from "./errors.js";
 import { checks } from "./model.js";
 import { scope } from "./run.js";
@@ -11,6 +11,7 @@ export interface WrapOptions {
   effects?: Effects;
 }
 
+type ToolCall = { toolName: string; toolCallId: string; input: unknown };
 type Approval = string | { type: string } | undefined;
 type Approver = (...args: never[]) => Approval | PromiseLike<Approval>;
 
@@ -46,7 +47,7 @@ export function wrap<T extends object>(task: Task, target: T, { effects = {} }: 
 /** Runs `fn` as if outside the task: its model calls and tools are not recorded, and pass neither budget nor policy. */
 export function unrecorded<T>(fn: () => T): T {
   const current = scope.getStore();
-  return current ? scope.run({ ...current, isUnrecorded: true }, fn) : fn();
+  return current ? scope.run({ ...current, isUnrecorded: true }, () => calls.run(undefined, fn)) : fn();
 }
 
 /** Returns a telemetry integration that records the tools of the calls that it sees. */
@@ -58,6 +59,11 @@ function integration(current: () => Tools | undefined): object {
       } catch (error) {
         current()?.reject(messageOf(error));
       }
+    },
+    // Only the `toolApproval` of an unwrapped call can stop it like this, and nobody would be asked.
+    onStepEnd({ content }: { content: { type: string; isAutomatic?: boolean; toolCall?: { toolName: string; providerExecuted?: boolean } }[] }) {
+      const call = content.find(({ type, isAutomatic, toolCall }) => type === "tool-approval-request" && !isAutomatic && !toolCall?.providerExecuted)?.toolCall;
+      if (call && current()?.has(call.toolName)) current()?.reject(`anthill cannot ask for \`${call.toolName}\`; pass \`toolApproval\` through \`wrap\``);
     },
     executeLanguageModelCall<T>({ execute, recordInputs }: { execute: () => PromiseLike<T>; recordInputs?: boolean }) {
       const owner = current();
@@ -116,16 +122,16 @@ function copySettings(tools: Tools, settings: Settings, effects?: Effects): Sett
 
 /** Returns a `toolApproval` that leaves to anthill the calls for which the agent's own wants a person. */
 function copyApproval(tools: Tools, { toolApproval, tools: set }: Settings): Settings["toolApproval"] {
-  const decide = (approval: Approval, toolName: string, toolCallId: string) => {
+  const decide = (approval: Approval, { toolName, toolCallId, input }: ToolCall) => {
     if ((typeof approval === "object" ? approval?.type : approval) !== "user-approval" || !set?.[toolName]?.execute) return approval;
-    tools.asks.add(tools.run.key(toolCallId));
+    tools.asks.add(identityOf(toolName, toolCallId, input));
     return undefined;
   };
   if (typeof toolApproval === "function") {
-    return async (call: { toolCall: { toolName: string; toolCallId: string } }) => decide(await toolApproval(call as never), call.toolCall.toolName, call.toolCall.toolCallId);
+    return async (call: { toolCall: ToolCall }) => decide(await toolApproval(call as never), call.toolCall);
   }
   return toolApproval && Object.fromEntries(Object.entries(toolApproval).map(([name, rule]) => [
     name,
-    async (input: never, call: { toolCallId: string }) => decide(typeof rule === "function" ? await rule(input, call as never) : rule, name, call.toolCallId),
+    async (input: never, call: { toolCallId: string }) => decide(typeof rule === "function" ? await rule(input, call as never) : rule, { toolName: name, toolCallId: call.toolCallId, input }),
   ]));
 }

@@ -19,6 +19,7 @@ export interface RequestOptions {
   idleMs?: number;
 }
 
+export const USER_AGENT = "anthill-sdk";
 const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 /** HTTP requests to one daemon with one key. Redirects are errors. */
@@ -26,7 +27,7 @@ export class Connection {
   readonly server: string;
   readonly #base: URL;
   readonly #socketPath: string | undefined;
-  readonly #headers: Record<string, string> = { "content-type": "application/json" };
+  readonly #headers: Record<string, string> = { "content-type": "application/json", "user-agent": USER_AGENT };
   readonly #transport: typeof http | typeof https;
   readonly #agent: http.Agent | undefined;
 

@@ -42,6 +42,8 @@ export class Run {
   readonly signal: AbortSignal = this.#ended.signal;
   /** The reason why no further call may start. */
   closed: Error | undefined;
+  /** The parts of a context that a replay could not restore. No write runs without them. */
+  readonly unrestored: string[] = [];
   readonly #calls = new Set<Promise<unknown>>();
   // The daemon takes 64 messages of a task at once. Those that wait behind a write must leave room for those within it, and for its `done`.
   readonly #requests = new Gate(32);

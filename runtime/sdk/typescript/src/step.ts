@@ -11,7 +11,9 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
     run.signal.throwIfAborted();
     const open = answer.run;
     let outcome: Result;
+    const refusal = run.unrestored.length > 0 && intent.step.effect !== "read" && `after a restart, ${run.unrestored.join(", ")} could not be restored`;
     try {
+      if (refusal) throw new NoEffectError(refusal);
       const value = await scope.run({ run, steps: [...run.steps, open] }, fn, open.args as A, open.id);
       outcome = { ok: true, text: JSON.stringify(value) ?? "null" };
     } catch (error) {
@@ -23,6 +25,7 @@ export async function runStep<A>(run: Run, step: object, fn: (args: A, id: strin
       // The step must be closed even if its value is rejected, for example as too large.
       return run.done(open, { ok: false, unknown: true, text: `the step's result could not be recorded: ${error.detail}` });
     });
+    if (refusal) await run.fail(`\`${intent.step.name}\` did not run: ${refusal}; keep JSON values in the context, and submit the job again`, { pause: true });
     if (open.hasInnerRequests && !recorded?.result) {
       await run.fail(`the step \`${intent.step.name}\` has to run again, which replays the calls within it`, { again: true });
       throw run.signal.reason;

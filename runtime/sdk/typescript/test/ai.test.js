@@ -6,6 +6,7 @@ import { after, before, describe, it } from "node:test";
 import { inspect } from "node:util";
 import { createAnthropic } from "@ai-sdk/anthropic";
 import { createOpenAI } from "@ai-sdk/openai";
+import * as ai from "ai";
 import { generateImage, generateText, streamText, ToolLoopAgent, wrapLanguageModel } from "ai";
 import { stepId } from "anthill-sdk";
 import { unrecorded, wrap } from "anthill-sdk/ai";
@@ -15,6 +16,8 @@ import { all, until, World } from "./support/world.js";
 
 const major = parseInt(createRequire(import.meta.url)("ai/package.json").version);
 const plainFetch = fetch;
+const viaGlobal = (url, init) => fetch(url, init);
+const viaHttp = (url, { method, headers, body }) => new Promise((resolve, reject) => http.request(url, { method, headers }, resolve).on("error", reject).end(body));
 for (const name of ["OPENAI_API_KEY", "ANTHROPIC_API_KEY"]) delete process.env[name];
 
 const config = ({ mock }) => `
@@ -128,6 +131,42 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     assert.deepEqual(world.mock.log("foreign").map(({ body }) => body.model), Array(5).fill("model"));
   });
 
+  it("records a model that has its own HTTP client", async (t) => {
+    class Model {
+      specificationVersion = "v3";
+      provider = "community.chat";
+      modelId = "m";
+      supportedUrls = {};
+      constructor(send, path) {
+        this.doGenerate = async () => {
+          const body = JSON.stringify({ model: "m", messages: [{ role: "user", content: "client" }] });
+          await send(world.mock.url + path, { method: "POST", headers: { "content-type": "application/json" }, body });
+          return { content: [], finishReason: { unified: "stop" }, usage: { inputTokens: {}, outputTokens: {} }, warnings: [] };
+        };
+      }
+    }
+    const models = [...[viaGlobal, plainFetch, viaHttp].map((send) => new Model(send, "/api/run")), { ...new Model(viaGlobal, "/v1/chat/completions") }];
+    await world.serve(t, "client", async (task, prompt) => {
+      for (const model of models) await generateText({ ...wrap(task, { model }), prompt });
+      return "done";
+    });
+    await resultOf(await world.submit("client"), "client");
+    assert.deepEqual(world.mock.log("client").map(({ body }) => body.model), Array(4).fill("model"));
+  });
+
+  it("lets a model's middleware take steps and make unrecorded calls", async (t) => {
+    await world.serve(t, "guarded", async (task, prompt) => {
+      const transformParams = async ({ params }) => {
+        await task.progress("guarding");
+        await unrecorded(() => generateText({ model: createOpenAI(provider()).chat("guard"), prompt: "guard" }));
+        return params;
+      };
+      return (await generateText({ ...wrap(task, { model: wrapLanguageModel({ model: settingsFor(world.mock.url).model, middleware: { transformParams } }) }), prompt })).text;
+    });
+    assert.equal(await resultOf(await world.submit("guarded"), "guarded"), "reply to guarded\n");
+    assert.equal(world.mock.log("guard")[0].body.model, "guard");
+  });
+
   it("lets the agent catch a provider's error", async (t) => {
     await world.serve(t, "catches", async (task, prompt) => {
       const settings = wrap(task, { model: createOpenAI(provider()).chat("m") });
@@ -162,6 +201,72 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     });
   }
 
+  /** Ways to require an approval for a tool that is already recorded. Each returns the settings of the call. */
+  const laterApprovals = {
+    effects(task, settings) {
+      const inner = wrap(task, settings);
+      wrap(task, {}, { effects: { search: "read", refund: "ask" } });
+      return inner;
+    },
+    wrapped: (task, settings) => wrap(task, { ...settings, tools: { refund: { ...wrap(task, settings).tools.refund, needsApproval: true } } }),
+    async adopted(task, settings) {
+      wrap(task, {});
+      await generateText({ ...settings, prompt: "adopts" });
+      return { ...settings, tools: { refund: { ...settings.tools.refund, needsApproval: true } } };
+    },
+    async renamed(task, settings) {
+      wrap(task, {});
+      await generateText({ ...settings, prompt: "adopts" });
+      wrap(task, {}, { effects: { repay: "ask" } });
+      return { ...settings, tools: { repay: { ...settings.tools.refund } } };
+    },
+  };
+  for (const [form, settingsOf] of Object.entries(laterApprovals)) {
+    it(`asks for a tool whose approval is added after it was recorded: ${form}`, async (t) => {
+      const role = `later-${form}`;
+      await world.serve(t, role, async (task, prompt) => (await generateText({ ...(await settingsOf(task, settingsFor(world.mock.url))), prompt })).text);
+      const job = await world.submit(role);
+      assert.deepEqual([(await world.client.jobs.wait(job)).reason, world.mock.log(role, "refund")], ["awaiting_approval", []]);
+      await world.approve(job);
+      assert.match(await world.result(job), /refund 0\n$/);
+    });
+  }
+
+  /** Returns settings whose model calls its tools with the same ID, as some providers do, and with this input. */
+  function callingWith(input) {
+    const settings = settingsFor(world.mock.url);
+    const change = (part) => (part.type === "tool-call" ? { ...part, toolCallId: "call_0", input: JSON.stringify(input) } : part);
+    const wrapGenerate = ({ doGenerate }) => doGenerate().then((result) => ({ ...result, content: result.content.map(change) }));
+    return { ...settings, model: wrapLanguageModel({ model: settings.model, middleware: { specificationVersion: "v3", wrapGenerate } }) };
+  }
+
+  it("asks for the right one of two calls with the same ID", { skip: major < 7 }, async (t) => {
+    const job = await start(t, "same-id", {}, (settings) => Object.assign(settings, callingWith({ order: 0 }), { toolApproval: { refund: "user-approval" } }));
+    assert.deepEqual([(await world.approval(job)).tool, world.mock.log("same-id", "refund")], ["refund", []]);
+  });
+
+  it("runs a tool whose input is not an object", async (t) => {
+    const tools = { sql: { inputSchema: z.string(), execute: (text) => `ran ${text}` } };
+    const job = await start(t, "text", { sql: "ask" }, (settings) => Object.assign(settings, callingWith("drop"), { tools }));
+    assert.equal((await world.client.jobs.wait(job)).status, "paused");
+    await world.approve(job, { args: { input: "select" } });
+    assert.match(await resultOf(job, "text"), /"ran select"/);
+  });
+
+  it("keeps the parsed values of the arguments that an approver has not edited", async (t) => {
+    const tools = { book: { inputSchema: z.object({ seats: z.number(), day: z.string().transform((day) => new Date(day)) }), execute: ({ seats, day }) => `${seats} in ${day.getUTCFullYear?.()}` } };
+    const job = await start(t, "parsed", { book: "ask" }, (settings) => Object.assign(settings, callingWith({ seats: 9, day: "2030-01-01" }), { tools }));
+    await world.approve(job, { args: { ...(await world.approval(job)).arguments, seats: 2 } });
+    assert.match(await resultOf(job, "parsed"), /"2 in 2030"/);
+  });
+
+  it("lets an agent search for its tools", { skip: major < 7 }, async (t) => {
+    const job = await start(t, "finds", { find: "read" }, (settings) => {
+      Object.assign(settings, callingWith({ query: "refund" }), { tools: { find: ai.toolSearch(), refund: { ...settings.tools.refund, deferLoading: true } } });
+    });
+    assert.match(await resultOf(job, "finds"), /"name":"refund"/);
+  });
+
   it("gives an idempotent tool its key", async (t) => {
     const keys = [];
     const job = await start(t, "keyed", { refund: "idempotent" }, ({ tools }) => (tools.refund.execute = () => (keys.push(stepId()) === 1 ? Promise.reject(new Error("timeout")) : "paid")));
@@ -170,22 +275,24 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     assert.deepEqual(keys, [keys[0], keys[0]]);
   });
 
-  for (const [role, customer] of [["restored", { id: 7 }], ["unrestored", new Set([7])]]) {
+  for (const [role, customer] of [["restored", { id: 7 }], ["unrestored", new Set([7])], ["unrestored-step", new Set([7])]]) {
     it(`runs a write after a restart only with the context that an earlier tool has set: ${role}`, async (t) => {
       const seen = [];
       const contextOf = (options) => options.experimental_context ?? options.context;
       const tools = { login: toolOf((_, options) => void (contextOf(options).customer = customer)), refund: toolOf((_, options) => seen.push(contextOf(options).customer)) };
       const prepareStep = ({ stepNumber }) => ({ activeTools: [stepNumber === 0 ? "login" : "refund"] });
-      world.mock.turns.set(role, 2);
+      const isStep = role === "unrestored-step";
+      world.mock.turns.set(role, isStep ? 1 : 2);
       await world.serve(t, role, async (task, prompt) => {
         const context = { client: { close() {} } };
         const settings = { ...settingsFor(world.mock.url), tools, prepareStep, experimental_context: context, toolsContext: { login: context, refund: context } };
-        return (await generateText({ ...wrap(task, settings, { effects: { login: "read", refund: "ask" } }), prompt })).text;
+        const { text } = await generateText({ ...wrap(task, settings, { effects: { login: "read", refund: "ask" } }), prompt });
+        return isStep ? task.step("refund", () => String(seen.push(context.customer)), { effect: "ask" }) : text;
       }, { waitingMax: 0 });
       const job = await world.submit(role);
       await world.approve(job);
       if (role === "restored") await resultOf(job, role);
-      else await until(async () => /`customer`, which `login` has set/.test(JSON.stringify(await world.client.jobs.why(job))));
+      else await until(async () => seen.length > 0 || /`customer`, which `login` has set/.test(JSON.stringify(await world.client.jobs.why(job))));
       assert.deepEqual(seen, role === "restored" ? [customer] : []);
     });
   }
@@ -318,15 +425,18 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
   });
 
   /** Calls that cannot be recorded, and the errors of their tasks. */
-  const viaHttp = (url, { method, headers, body }) => new Promise((resolve, reject) => http.request(url, { method, headers }, resolve).on("error", reject).end(body));
   const chat = (fetch) => createOpenAI({ ...provider(), fetch }).chat("m");
   const unrecordable = {
     image: [({ prompt }) => generateImage({ model: createOpenAI(provider()).image("m"), prompt }), /cannot record the request to .*images.*`unrecorded`/],
     undici: [(settings) => generateText({ ...settings, model: chat(plainFetch) }), /sends with its own `fetch`.*`wrap`/],
     http: [(settings) => generateText({ ...settings, model: chat(viaHttp) }), /sends with its own `fetch`/],
+    middleware: [(settings, task) => generateText(wrap(task, { ...settings, model: wrapLanguageModel({ model: chat(plainFetch), middleware: [{}] }) })), /middleware.*own `fetch`/],
     frozen: [(settings) => generateText({ ...settings, tools: { refund: Object.freeze(settings.tools.refund) } }), /`refund` is frozen/],
     misspelt: [(settings, task) => generateText(wrap(task, settings, { effects: { refnd: "ask" } })), /`refnd`, which is not a tool.*also list: search, refund/],
+    subagent: [({ model, tools, prompt }, task) => (wrap(task, {}, { effects: { pay: "ask" } }), new ToolLoopAgent({ model, tools }).generate({ prompt })), /`pay`, which is not a tool/],
+    hosted: [(settings, task) => generateText(wrap(task, { ...settings, tools: { pay: { inputSchema: z.object({}) } } }, { effects: { pay: "ask" } })), /cannot ask for `pay`/],
     ...(major > 6 && {
+      caller: [(settings, task) => generateText(wrap(task, { ...settings, tools: { code: ai.experimental_toolCaller(toolOf(() => "ran"), { type: "local" }) } })), /the calls of tool `code`/],
       disabled: [(settings) => generateText({ ...settings, telemetry: { isEnabled: false } }), /the tools of a call whose `telemetry`/],
       overridden: [({ tools, prompt }, task) => generateText({ ...wrap(task, {}), tools, prompt, telemetry: { integrations: [] } }), /the tools of a call whose `telemetry`/],
       hidden: [(settings) => generateText({ ...settings, telemetry: { recordInputs: false } }), /the tools of a call whose `telemetry`/],
@@ -342,6 +452,15 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
       assert.deepEqual(world.mock.log(role), []);
     });
   }
+
+  it("fails a task whose unwrapped call has stopped for a person", { skip: major < 7 }, async (t) => {
+    await world.serve(t, "unasked", async (task, prompt) => {
+      wrap(task, {});
+      return (await generateText({ ...settingsFor(world.mock.url), prompt, toolApproval: { refund: "user-approval" } })).text;
+    });
+    await assert.rejects(world.result(await world.submit("unasked")), /cannot ask for `refund`.*`wrap`/);
+    assert.deepEqual(counts("unasked"), [1, 1, 0]);
+  });
 
   it("rejects invalid arguments, and leaves a call in `unrecorded` alone", async (t) => {
     await world.serve(t, "outside", async (task, prompt) => {

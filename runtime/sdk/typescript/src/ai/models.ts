@@ -5,6 +5,7 @@ import { subscribe } from "node:diagnostics_channel";
 import type { ClientRequest } from "node:http";
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import * as ai from "ai";
+import { USER_AGENT } from "../connection.js";
 import { PermanentError } from "../errors.js";
 import { callModel, modelRequest, type ModelRequest } from "../model.js";
 import { Tools } from "./tools.js";
@@ -19,11 +20,13 @@ interface Call {
   isReported?: boolean;
   /** Whether a request that cannot be recorded is followed by another attempt, instead of failing the task. */
   hasFallback?: boolean;
+  /** Whether its model is an object literal, as one with middleware is. */
+  mayHaveMiddleware?: boolean;
   outcome?: "sent" | "rejected";
   isOver?: boolean;
 }
 
-const calls = new AsyncLocalStorage<Call>();
+export const calls = new AsyncLocalStorage<Call | undefined>();
 /** The user agent of the AI SDK's providers. Its other requests, such as those to MCP servers, lack it. */
 const PROVIDER = /\bai-sdk[/-]provider-utils\//;
 /** AI SDK 6 reports every call to global integrations, but a call of AI SDK 7 can opt out. */
@@ -65,13 +68,22 @@ async function record(tools: Tools, url: unknown, init?: RequestInit): Promise<R
 /** Rejects a request of the AI SDK whose tools would run unrecorded. */
 export function checkTools(tools: Tools, { fields, init }: ModelRequest): void {
   // Anthropic's provider offers a tool named `json` for structured output.
-  if (CAN_HIDE_TOOLS && !currentCall()?.isReported && isFromProvider(init) && fields.tools?.some(({ name }) => name !== "json")) {
+  if (CAN_HIDE_TOOLS && !currentCall()?.isReported && PROVIDER.test(headersOf(init)) && fields.tools?.some(({ name }) => name !== "json")) {
     throw tools.reject(`anthill cannot record the tools of a call whose \`telemetry\` is disabled, hides its inputs or has its own integrations; ${REMEDY}`);
   }
 }
 
-function isFromProvider({ headers }: RequestInit): boolean {
-  return PROVIDER.test(new Headers(headers).get("user-agent") ?? "");
+function headersOf({ headers }: RequestInit): string {
+  return String([...new Headers(headers)]);
+}
+
+/** Returns whether a POST is a model's request. A model with its own HTTP client is recognized only while its recorded call has sent nothing. */
+function isFromModel(url: unknown, headers: string): boolean {
+  const call = currentCall();
+  if (PROVIDER.test(headers)) return true;
+  if (!call?.hasFallback || call.outcome === "sent" || headers.includes(USER_AGENT)) return false;
+  // Middleware may call other services, such as a cache, and a model may post a form for a token.
+  return call.mayHaveMiddleware ? /\/(chat\/completions|responses|v1\/messages)(\?|$)/.test(String(url)) : /content-type\W+application\/json/i.test(headers);
 }
 
 /** Redirects the requests of the AI SDK's providers, in tasks that have called `wrap`. */
@@ -79,22 +91,25 @@ export function interceptRequests(): void {
   const original = globalThis.fetch;
   globalThis.fetch = function fetch(url, init) {
     const tools = init?.method === "POST" && owner();
-    return tools && isFromProvider(init) ? record(tools, url, init) : original(url, init);
+    return tools && isFromModel(url, headersOf(init)) ? record(tools, url, init) : original(url, init);
   };
 
   // A provider with a `fetch` of its own may get past that one. Its request is stopped in the HTTP client.
-  const stray = (method: string, headers: unknown) => {
+  const stray = ({ method, path }: { method: string; path: string }, headers: unknown) => {
     const tools = method === "POST" && owner();
-    return tools && PROVIDER.test(String(headers)) && reject(tools, "anthill cannot record a request that a provider sends with its own `fetch`");
+    if (!tools || !isFromModel(path, String(headers))) return undefined;
+    // Another attempt would skip the middleware, which may be a guard.
+    if (currentCall()?.mayHaveMiddleware) return tools.reject("anthill cannot record a request that a model with middleware sends with its own `fetch` or client; use the global `fetch`");
+    return reject(tools, "anthill cannot record a request that a provider sends with its own `fetch`");
   };
   subscribe("undici:request:create", (message) => {
-    const { request } = message as { request: { method: string; headers: unknown; body: unknown } };
-    const error = stray(request.method, request.headers);
+    const { request } = message as { request: { method: string; path: string; headers: unknown; body: unknown } };
+    const error = stray(request, request.headers);
     if (error) request.body = { [Symbol.asyncIterator]: () => ({ next: () => Promise.reject(error) }) };
   });
   subscribe("http.client.request.start", (message) => {
     const { request } = message as { request: ClientRequest };
-    const error = stray(request.method, request.getHeader("user-agent"));
+    const error = stray(request, Object.entries(request.getHeaders()));
     if (error) request.destroy(error);
   });
 
@@ -113,7 +128,7 @@ export function recordedModel(tools: Tools, given: ai.LanguageModel = "task"): M
   const isServed = typeof own !== "string" && own.specificationVersion !== "v2" && /\.(chat|responses|messages)$/.test(own.provider);
 
   async function attempt<T>(options: CallOptions, native: () => PromiseLike<T>, translated: () => PromiseLike<T>): Promise<T> {
-    const call: Call = { owner: tools, isReported: currentCall()?.isReported, hasFallback: true };
+    const call: Call = { owner: tools, isReported: currentCall()?.isReported, hasFallback: true, mayHaveMiddleware: own.constructor === Object };
     try {
       if (isServed) return await during(call, native);
     } catch (error) {

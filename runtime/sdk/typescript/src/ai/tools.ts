@@ -9,6 +9,7 @@ import { Task } from "../task.js";
 import { restore, watch, type Changes } from "./context.js";
 
 export type Effects = Record<string, Effect>;
+type Args = Record<string, unknown>;
 
 /** From the least careful to the most. */
 const EFFECTS = ["read", "idempotent", "write", "ask"];
@@ -25,8 +26,8 @@ interface CallOptions {
 }
 
 const byRun = new WeakMap<Run, Tools>();
-/** By the `execute` of a recorded tool: its owner, the members that it has replaced, and whether `wrap` has made it. */
-const recorded = new WeakMap<object, { owner: Tools; members: Partial<Tool>; isWrapped: boolean }>();
+/** By the `execute` of a recorded tool: its owner, its name, the tool, the members that it has replaced, and whether `wrap` has made it. */
+const recorded = new WeakMap<object, { owner: Tools; name: string; tool: Tool; members: Partial<Tool>; isWrapped: boolean }>();
 const redirected = new WeakSet<Tool>();
 
 /** The tools of all agents that one task runs. */
@@ -36,10 +37,9 @@ export class Tools {
   /** The tools of the agents that the handler has wrapped. */
   readonly #wrappedNames = new Set<string>();
   readonly #adopted = new WeakMap<Tool, { name: string; copy: Tool }>();
-  /** The keys of the calls for which an agent's `toolApproval` wants a person. */
-  readonly asks = new Set<string | undefined>();
-  /** The parts of a context that a replay could not restore. */
-  readonly #lost: string[] = [];
+  readonly #recordedNames = new Set<string>();
+  /** The identities of the calls for which an agent's `toolApproval` wants a person. */
+  readonly asks = new Set<string>();
   /** By context: when the value of each field was recorded. */
   readonly #times = new WeakMap<object, Map<string, number>>();
   /** The latest of these times, in microseconds. */
@@ -68,7 +68,8 @@ export class Tools {
   /** Returns a copy of an object whose functions run in this task. */
   bind<T extends object>(object: T): T {
     const apply = (fn: () => unknown, self: unknown, args: unknown[]) => this.enter(() => Reflect.apply(fn, self, args));
-    return Object.fromEntries(Object.entries(object).map(([name, value]) => [name, typeof value === "function" ? new Proxy(value, { apply }) : value])) as T;
+    const functions = Object.entries(object).filter(([, value]) => typeof value === "function");
+    return { ...object, ...Object.fromEntries(functions.map(([name, fn]) => [name, new Proxy(fn, { apply })])) };
   }
 
   /** Fails the task, even if the AI SDK swallows the error that this returns. */
@@ -84,6 +85,11 @@ export class Tools {
     }
   }
 
+  /** Returns whether the calls of a tool with this name are steps. */
+  has(name: string): boolean {
+    return this.#recordedNames.has(name);
+  }
+
   /** Notes the tools that a wrapped agent has, although a call may leave some out. */
   note(tools: ToolSet = {}): void {
     for (const name of Object.keys(tools)) this.#wrappedNames.add(name);
@@ -93,8 +99,8 @@ export class Tools {
   copy(tools: ToolSet, own?: Effects): ToolSet {
     if (own) this.note(tools);
     this.#checkNames(tools);
-    const effectOf = (name: string) => (!own || this.#effects.get(name) === "ask" ? this.#effects.get(name) : Object.hasOwn(own, name) ? own[name] : undefined);
-    return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#isRecorded(tool) ? tool : this.#record(name, tool, Boolean(own), effectOf(name))]));
+    const effectOf = (name: string) => (!own ? this.#effects.get(name) : Object.hasOwn(own, name) ? own[name] : undefined);
+    return Object.fromEntries(Object.entries(tools).map(([name, tool]) => [name, !own && this.#isRecorded(name, tool) ? tool : this.#record(name, tool, Boolean(own), effectOf(name))]));
   }
 
   /**
@@ -123,35 +129,48 @@ export class Tools {
     }
   }
 
-  /** A tool that another task has wrapped stays with that task. */
-  #isRecorded({ execute }: Tool): boolean {
+  /** A tool that another task has wrapped stays with that task. One that has since gained an approval must be recorded again. */
+  #isRecorded(name: string, { execute, needsApproval }: Tool): boolean {
     const record = execute && recorded.get(execute);
-    return record !== undefined && (record.owner === this || record.isWrapped);
+    if (!record || needsApproval || (record.name !== name && this.#effects.get(name) === "ask")) return false;
+    return record.owner === this || record.isWrapped;
   }
 
   /** Rejects what may be a misspelt name, which would leave its tool without the approval that was meant for it. */
   #checkNames(tools: ToolSet): void {
     const [unknown] = [...this.#effects].find(([name, effect]) => effect === "ask" && !this.#wrappedNames.has(name) && !Object.hasOwn(tools, name)) ?? [];
-    const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#isRecorded(tool)).map(([name]) => name);
+    const unlisted = Object.entries(tools).filter(([name, tool]) => tool.execute && !this.#effects.has(name) && !this.#isRecorded(name, tool)).map(([name]) => name);
     if (unknown && unlisted.length > 0) {
-      throw new PermanentError(`\`effects\` names \`${unknown}\`, which is not a tool of this agent; correct it, or if a subagent has it, also list: ${unlisted.join(", ")}`);
+      throw this.reject(`\`effects\` names \`${unknown}\`, which is not a tool of this agent; correct it, or if a subagent has it, also list: ${unlisted.join(", ")}`);
     }
   }
 
   #record(name: string, given: Tool, isWrapped: boolean, effect: Effect = "write"): Tool {
     // The provider runs such a tool, or the AI SDK returns its call to the handler.
-    if (!given.execute) return given;
-    const members = recorded.get(given.execute)?.members ?? Object.fromEntries(MEMBERS.map((member) => [member, given[member]]));
-    const { execute, needsApproval, toModelOutput } = members as Tool;
+    if (!given.execute) {
+      if (this.#effects.get(name) === "ask") throw this.reject(`anthill cannot ask for \`${name}\`, which has no \`execute\`; give it one, or remove it from \`effects\``);
+      return given;
+    }
+    // The AI SDK replaces such a tool in each step.
+    if ((given as { experimental_toolCaller?: { type: string } }).experimental_toolCaller?.type === "local") {
+      throw this.reject(`anthill cannot record the calls of tool \`${name}\`, which calls other tools; give those to the model directly`);
+    }
+    this.#recordedNames.add(name);
+    const earlier = recorded.get(given.execute);
+    const members: Partial<Tool> = Object.fromEntries(MEMBERS.map((member) => [member, earlier && given[member] === earlier.tool[member] ? earlier.members[member] : given[member]]));
+    const { execute, needsApproval, toModelOutput } = members;
     const notes = new Map<string, string>();
 
-    const invoke = async (input: unknown, args: object, options: CallOptions) => {
+    const invoke = async (input: unknown, args: Args, options: CallOptions) => {
       if (options.abortSignal?.aborted) throw new NoEffectError("the call was aborted before it started");
-      // The input may hold values that JSON does not preserve, so it is replaced only if an approver has edited it.
-      if (!isDeepStrictEqual(args, JSON.parse(JSON.stringify(input)))) {
-        const checked = await asSchema(given.inputSchema).validate?.(args);
+      // The input may hold values that JSON does not preserve, so only the fields that an approver has edited are replaced.
+      const fields = argsOf(input);
+      const sent = JSON.parse(JSON.stringify(fields));
+      if (!isDeepStrictEqual(args, sent)) {
+        const checked = await asSchema(given.inputSchema).validate?.(fields === input ? args : args.input);
         if (checked?.success === false) throw new NoEffectError(`the approved arguments are invalid: ${checked.error.message}`);
-        input = args;
+        const edited = Object.fromEntries(Object.entries(args).map(([field, value]) => [field, isDeepStrictEqual(value, sent[field]) ? fields[field] : value]));
+        input = fields === input ? edited : edited.input;
       }
       const abortSignal = options.abortSignal ? AbortSignal.any([this.task.signal, options.abortSignal]) : this.task.signal;
       const output = await execute!.call(given, input, { ...options, abortSignal } as never);
@@ -167,9 +186,10 @@ export class Tools {
       // The AI SDK reports what this throws, such as a denial, to the model as the tool's result.
       execute: async (input: object, options: CallOptions) => {
         const key = options.toolCallId;
-        const asks = this.asks.delete(this.run.key(key)) || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
+        const isListed = this.#effects.get(name) === "ask" || (this.asks.size > 0 && this.asks.has(identityOf(name, key, input)));
+        const asks = isListed || (typeof needsApproval === "function" ? await needsApproval(input, options as never) : needsApproval);
         notes.delete(key);
-        const step = { key, args: input, effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
+        const step = { key, args: argsOf(input), effect: asks ? "ask" : effect, onNote: (note: string) => notes.set(key, note) } as const;
         return this.run.abortable(options.abortSignal, this.#step(name, step, options.experimental_context ?? options.context, (args) => invoke(input, args, options)));
       },
       toModelOutput: async (call) => {
@@ -180,28 +200,21 @@ export class Tools {
         return note ? { type: "json", value: { result: "value" in output ? output.value : null, note } } : output;
       },
     } as Tool);
-    recorded.set(tool.execute!, { owner: this, members, isWrapped });
+    recorded.set(tool.execute!, { owner: this, name, tool, members, isWrapped });
     return tool;
   }
 
   /** Runs a tool's step, and records what it changes in its context. */
-  async #step(name: string, step: { args: object; effect: Effect }, context: unknown, invoke: (args: object) => Promise<unknown>): Promise<unknown> {
+  async #step(name: string, step: { args: Args; effect: Effect }, context: unknown, invoke: (args: Args) => Promise<unknown>): Promise<unknown> {
     let hasRun = false;
-    let refusal: Error | undefined;
     const outcome = await this.task.step(name.replace(/[^\w-]/g, "_").slice(0, 64), async (args) => {
       hasRun = true;
-      if (this.#lost.length > 0 && step.effect !== "read") throw (refusal = new NoEffectError(`after a restart, ${this.#lost.join(", ")} could not be restored`));
       const changesSince = watch(context);
       const value = await invoke(args);
       const changes = changesSince();
       this.#time = Math.max(this.#time + 1, 1000 * Date.now());
       return Object.keys(changes).length > 0 || isEnvelope(value) ? { [CONTEXT]: changes, at: this.#time, value } : value;
-    }, step).catch(async (error) => {
-      if (!refusal) throw error;
-      const message = `\`${name}\` did not run: ${refusal.message}; keep JSON values in the context, and submit the job again`;
-      await this.run.fail(message, { pause: true });
-      throw error;
-    });
+    }, step);
     if (!isEnvelope(outcome)) return outcome;
     // Parallel tools are replayed in any order, and an earlier value of a field must not replace a later one.
     const times = this.#times.get(Object(context)) ?? new Map<string, number>();
@@ -209,9 +222,19 @@ export class Tools {
     const newer = Object.entries(outcome[CONTEXT]).filter(([field]) => (times.get(field) ?? 0) <= outcome.at);
     for (const [field] of newer) times.set(field, outcome.at);
     this.#time = Math.max(this.#time, outcome.at);
-    if (!hasRun) this.#lost.push(...restore(context, Object.fromEntries(newer)).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
+    if (!hasRun) this.run.unrestored.push(...restore(context, Object.fromEntries(newer)).map((field) => `\`${field}\`, which \`${name}\` has set in its context,`));
     return outcome.value ?? null;
   }
+}
+
+/** Some providers use one ID for several calls. */
+export function identityOf(name: string, toolCallId: string, input: unknown): string {
+  return JSON.stringify([name, toolCallId, input]);
+}
+
+/** A step's arguments are an object, but a tool's input may also be a text or a list. */
+function argsOf(input: unknown): Args {
+  return typeof input === "object" && input !== null && !Array.isArray(input) ? (input as Args) : { input };
 }
 
 function isEnvelope(value: unknown): value is { [CONTEXT]: Changes; at: number; value?: unknown } {
