@@ -8,7 +8,7 @@ const kills = Number(process.env.ANTHILL_TEST_KILLS ?? 5);
 const seed = Number(process.env.ANTHILL_TEST_SEED ?? 1);
 const script = fileURLToPath(new URL("support/agent-worker.js", import.meta.url));
 
-it(`an agent repeats no recorded call and no write, and keeps its budget, in ${kills} kills (seed ${seed})`, async (t) => {
+it(`nested agents repeat no recorded call and no write, and keep their approvals and budget, in ${kills} kills (seed ${seed})`, async (t) => {
   let state = seed;
   const random = (limit) => (state = (state * 48271) % 2147483647) % limit;
   const world = new World();
@@ -22,10 +22,18 @@ it(`an agent repeats no recorded call and no write, and keeps its budget, in ${k
   const work = { steps_per_task_max: 1000, answer_tokens_max: 20, attempts_max: 10 };
   const job = await world.submit("crash", { budget: { tokens_out: budget }, work });
 
-  // The test acts as the person who looks a write in doubt up in the shop.
+  // The test acts as the person who approves each write, and looks one in doubt up in the shop.
+  const approvals = new Map();
   const missed = new Set();
   let doubts = 0;
   async function hasStopped() {
+    for (const { approval: { approval_id }, arguments: { order } } of (await (await world.api("/approvals")).json()).rows) {
+      if (!approvals.has(order)) {
+        approvals.set(order, mock.log("crash").length);
+        await mock.hooks.get("crash")?.();
+      }
+      await world.api(`/approvals/${approval_id}/approve`, {});
+    }
     for (const { call_id, arguments: { order } } of await world.inDoubt(job)) {
       const isDone = mock.log("crash", "refund").some((entry) => entry.order === order);
       doubts++;
@@ -36,7 +44,7 @@ it(`an agent repeats no recorded call and no write, and keeps its budget, in ${k
     return status === "paused" ? reason === "budget_exhausted:tokens_out" && !is_led : status !== "running";
   }
 
-  // Each kill comes a few milliseconds after a random request to the mock. Later requests wait for it, which keeps the run short.
+  // Each kill comes a few milliseconds after a random request to the mock or to the person. Later requests wait for it, which keeps the run short.
   for (let n = 0; n < kills; n++) {
     const isWorker = n % 2 === 1;
     const delay = random(12);
@@ -59,17 +67,19 @@ it(`an agent repeats no recorded call and no write, and keeps its budget, in ${k
   mock.turns.set("crash", 0);
   await world.client.jobs.resume(job, { budget: { tokens_out: 2 * budget } });
   await until(hasStopped);
-  assert.match(await world.client.jobs.result(job), /^search \d+ \| /);
+  assert.match(await world.client.jobs.result(job), /^delegated \d+\n$/);
 
-  // A reply is known to be recorded once one of its tools has run, or the next turn was requested.
+  // A reply is known to be recorded once one of its tools has run, or the next turn was requested. An outer turn comes just before its inner ones.
   let recorded = -1;
-  for (const { kind, order } of mock.log("crash")) {
-    if (kind === "model") assert.ok(order > recorded, `turn ${order} was paid again`);
-    recorded = Math.max(recorded, kind === "model" ? order - 1 : order);
+  for (const [index, { kind, order, body }] of mock.log("crash").entries()) {
+    const turn = body?.tools.length === 1 ? 2 * order - 0.5 : order;
+    if (kind === "model") assert.ok(turn > recorded, `turn ${turn} was paid again`);
+    if (kind === "refund") assert.ok(approvals.get(order) <= index, `refund ${order} was not approved`);
+    recorded = Math.max(recorded, kind === "model" ? turn - 0.5 : turn);
   }
   const refunds = mock.log("crash", "refund").map(({ order }) => order);
   assert.deepEqual(refunds, [...new Set(refunds)]);
-  assert.equal(new Set([...refunds, ...missed]).size, recorded + 1);
-  t.diagnostic(`${recorded + 2} turns, ${mock.log("crash", "model").length} paid calls, ${refunds.length} writes, ${doubts} in doubt of which ${missed.size} not made`);
+  assert.equal(new Set([...refunds, ...missed]).size, mock.log("crash", "search").at(-1).order + 1);
+  t.diagnostic(`${approvals.size} approvals, ${mock.log("crash", "model").length} paid calls, ${refunds.length} writes, ${doubts} in doubt of which ${missed.size} not made`);
   t.diagnostic(`at the pause: ${billed} output tokens billed and ${spent.tokens_out} booked of ${budget}`);
 });
