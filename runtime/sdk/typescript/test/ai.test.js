@@ -260,7 +260,7 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     assert.match(await resultOf(job, "parsed"), /"2 in 2030"/);
   });
 
-  it("lets an agent search for its tools", { skip: major < 7 }, async (t) => {
+  it("lets an agent search for its tools", { skip: !ai.toolSearch }, async (t) => {
     const job = await start(t, "finds", { find: "read" }, (settings) => {
       Object.assign(settings, callingWith({ query: "refund" }), { tools: { find: ai.toolSearch(), refund: { ...settings.tools.refund, deferLoading: true } } });
     });
@@ -435,8 +435,10 @@ describe(`wrap with AI SDK ${major}`, { concurrency: 4 }, () => {
     misspelt: [(settings, task) => generateText(wrap(task, settings, { effects: { refnd: "ask" } })), /`refnd`, which is not a tool.*also list: search, refund/],
     subagent: [({ model, tools, prompt }, task) => (wrap(task, {}, { effects: { pay: "ask" } }), new ToolLoopAgent({ model, tools }).generate({ prompt })), /`pay`, which is not a tool/],
     hosted: [(settings, task) => generateText(wrap(task, { ...settings, tools: { pay: { inputSchema: z.object({}) } } }, { effects: { pay: "ask" } })), /cannot ask for `pay`/],
-    ...(major > 6 && {
+    ...(ai.experimental_toolCaller && {
       caller: [(settings, task) => generateText(wrap(task, { ...settings, tools: { code: ai.experimental_toolCaller(toolOf(() => "ran"), { type: "local" }) } })), /the calls of tool `code`/],
+    }),
+    ...(major > 6 && {
       disabled: [(settings) => generateText({ ...settings, telemetry: { isEnabled: false } }), /the tools of a call whose `telemetry`/],
       overridden: [({ tools, prompt }, task) => generateText({ ...wrap(task, {}), tools, prompt, telemetry: { integrations: [] } }), /the tools of a call whose `telemetry`/],
       hidden: [(settings) => generateText({ ...settings, telemetry: { recordInputs: false } }), /the tools of a call whose `telemetry`/],
