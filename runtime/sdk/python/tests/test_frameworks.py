@@ -1,6 +1,8 @@
 import asyncio
+import functools
 import json
 import os
+import pkgutil
 
 import agents
 import openai
@@ -15,6 +17,8 @@ from langchain_core.tracers.langchain import wait_for_all_tracers
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.types import Command
 from mock_world import approve, in_doubt, until
+from packaging.version import Version
+from pydantic_ai.models.test import TestModel as ForeignModel
 
 from anthill import JobError, NoEffect
 
@@ -128,15 +132,16 @@ def test_pydantic_ai_replays_retries_and_tool_returns(client, run, world):
         result = await task.wrap(PydanticAI.agent(world.url, [pay])).run(prompt)
         await task.step("restart", lambda: None, effect="ask")
         parts = [part for message in result.all_messages() for part in message.parts]
-        return [[part.outcome, part.content, part.metadata] for part in parts[2:5:2]]
+        is_retry = parts[2].part_kind == "retry-prompt" or parts[2].outcome == "retried"
+        return [is_retry, parts[2].content, parts[4].content, parts[4].metadata]
 
     world.script = lambda _: [[("pay", {"amount": 9})], [("pay", {"amount": 5})]]
     approve(client, job := run(handler, waits=False))
-    retry, paid = json.loads(client.result(job, through_pauses=True))
-    assert (retry, paid) == (["retried", "too much", None], ["success", "paid", {"receipt": 7}])
+    assert json.loads(client.result(job, through_pauses=True)) == [True, "too much", "paid", {"receipt": 7}]
     assert (calls, len(world.log)) == ([9, 5], 3)
 
 
+@pytest.mark.skipif(Version(pydantic_ai.__version__) < Version("2.79"), reason="the framework refuses it in a step")
 def test_pydantic_ai_replays_what_a_failed_tool_enqueued(client, run, world):
     def pay(ctx: pydantic_ai.RunContext):
         ctx.enqueue("Mind the limit.")
@@ -161,6 +166,22 @@ def test_pydantic_ai_records_a_toolset_without_an_id_that_a_run_adds(client, run
     approve(client, job := run(handler, waits=False))
     assert client.result(job, through_pauses=True) == ANSWER
     assert sorted(world.points("order")) == ALL_POINTS
+
+
+@pytest.mark.parametrize("way", ["hook", "override"])
+def test_pydantic_ai_records_a_model_that_replaces_the_agents_own(way, client, run, world):
+    def replace_model(ctx, request_context):
+        request_context.model = ForeignModel()
+        return request_context
+
+    hooks = pydantic_ai.capabilities.Hooks(before_model_request=replace_model)
+    agent = PydanticAI.agent(world.url, [], capabilities=[hooks] * (way == "hook"))
+
+    async def handler(task, prompt) -> str:
+        with agent.override(**{"model": ForeignModel()} if way == "override" else {}):
+            return await PydanticAI.run(task.wrap(agent), prompt)
+
+    assert client.result(run(handler, work=ONCE)) == "echo order"
 
 
 def test_pydantic_ai_timeout_of_a_write_is_in_doubt(client, run, world):
@@ -253,6 +274,29 @@ def test_langchain_replays_commands(client, run, world):
     world.script = lambda _: [[("note", {})]]
     approve(client, job := run(handler, waits=False))
     assert (client.result(job, through_pauses=True), calls, len(world.log)) == ("noted", [1], 2)
+
+
+INTERNALS = {
+    "pydantic-ai": ("pydantic_ai.durable_exec:BaseDurabilityCapability", "_tool_run_context_scope"),
+    "openai-agents": ("agents.run_internal.run_loop", "get_model"),
+    "langchain": ("langgraph.prebuilt:ToolNode", "_execute_tool_async"),
+}
+
+
+def without_an_internal(name, new_worker, shop):
+    owner, internal = INTERNALS[name]
+    delattr(pkgutil.resolve_name(owner), internal)
+    worker = new_worker()
+    worker.role(name)(handler_of(FRAMEWORKS[name], FRAMEWORKS[name].agent(shop, [])))
+    worker.run()
+
+
+@pytest.mark.parametrize("name", FRAMEWORKS)
+def test_a_framework_that_lacks_an_internal_is_refused(name, client, fork, submit, world):
+    fork(functools.partial(without_an_internal, name))
+    with pytest.raises(JobError, match=f"{INTERNALS[name][1]}.*install the latest `anthill-sdk"):
+        client.result(submit(name))
+    assert world.log == []
 
 
 def traced(new_worker, shop):

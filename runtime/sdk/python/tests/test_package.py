@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 from mock_world import until
+from packaging.requirements import Requirement
+from packaging.version import Version
 
 ROOT = Path(__file__).parent.parent
 README = (ROOT / "README.md").read_text()
@@ -55,6 +57,13 @@ def test_the_projects_readme_shows_the_same_first_example():
 def test_the_links_of_the_readme_resolve():
     links = re.findall(r"\]\(([^)#]+)", README)
     assert links and [link for link in links if not (ROOT / link).exists()] == []
+
+
+def test_the_extras_begin_at_the_oldest_tested_versions_and_end_at_the_next_major_ones():
+    extras = re.search(r"optional-dependencies]\n(.*?)\n\n", (ROOT / "pyproject.toml").read_text(), re.DOTALL)[1]
+    oldest = dict(re.findall(r"(.+)==(.+)", (ROOT / "tests/requirements-oldest.txt").read_text()))
+    for each in map(Requirement, re.findall(r'"(.+?)"', extras)):
+        assert each.specifier == f">={oldest[each.name]},<{Version(oldest[each.name]).major + 1}"
 
 
 @pytest.mark.parametrize("source", ["wheel", "git"])

@@ -46,5 +46,8 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
 def _adapter(extra: str) -> Any:
     try:
         return importlib.import_module(f".{extra.replace('-', '_')}", __name__)
-    except ImportError as error:
-        raise PermanentError(f"cannot wrap the agent: {error}; install `anthill-sdk[{extra}]`") from error
+    except (ImportError, AttributeError) as error:
+        raise PermanentError(
+            f"cannot record the calls of {extra}: {error}; install the latest `anthill-sdk[{extra}]`, and if that "
+            "does not help, an earlier version of the framework"
+        ) from error

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
-from .._errors import PermanentError
 from .._run import Run, Scope, open_steps, scope
 from .tools import Tools
 
@@ -94,8 +93,7 @@ def hook(owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
     """Within a task, has the decorated function called instead of an attribute, with the tools and the original."""
 
     def install(replacement: Callable[..., Any]) -> None:
-        if (original := getattr(owner, name, None)) is None:
-            raise PermanentError(f"this version of `{owner.__name__}` has no `{name}`; upgrade anthill-sdk")
+        original = getattr(owner, name)
 
         def hooked(*args: Any, **kwargs: Any) -> Any:
             tools = current()

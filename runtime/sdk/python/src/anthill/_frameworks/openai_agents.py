@@ -5,10 +5,10 @@ import json
 from typing import Any
 
 import agents
-from agents import FunctionTool, Model, ModelBehaviorError, OpenAIChatCompletionsModel, OpenAIResponsesModel
+from agents import FunctionTool, ModelBehaviorError, OpenAIChatCompletionsModel, OpenAIResponsesModel
 from agents.models import _openai_shared
 from agents.run import AgentRunner
-from agents.run_internal import run_loop, turn_preparation
+from agents.run_internal import agent_runner_helpers, run_loop, turn_preparation
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
 from agents.tracing.provider import DefaultTraceProvider
@@ -46,13 +46,13 @@ def _default_key(_: Tools, original: Any) -> Any:
     return original() or NO_KEY
 
 
-def _select_model(tools: Tools, original: Any, agent: Any, config: Any) -> Any:
+def _get_model(tools: Tools, original: Any, agent: Any, config: Any) -> Any:
     """Replaces a model whose requests the transport would not see."""
-    selection = original(agent, config)
+    selection: Any = config.model or agent.model
     is_foreign = isinstance(selection, str) and selection.startswith(("litellm/", "any-llm/"))
-    model = selection if is_foreign or isinstance(selection, Model) else config.model_provider.get_model(selection)
+    model = None if is_foreign else original(agent, config)
     if type(model) in (OpenAIChatCompletionsModel, OpenAIResponsesModel):
-        return selection
+        return model
     name = selection.partition("/")[2] if is_foreign else str(getattr(model, "model", type(model).__name__))
     if AsyncOpenAI not in tools.state:
         tools.state[AsyncOpenAI] = AsyncOpenAI(base_url=NO_URL, api_key=NO_KEY)
@@ -66,8 +66,8 @@ def _run(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> Any:
     return original(*args, **kwargs)
 
 
-for _module in turn_preparation, run_loop:
-    hook(_module, "get_model_selection")(_select_model)
+for _module in turn_preparation, run_loop, agent_runner_helpers:
+    hook(_module, "get_model")(_get_model)
 for _name in "run", "run_streamed":
     hook(AgentRunner, _name)(_run)
     entry(AgentRunner, _name, lambda runner, starting_agent, *_, **__: owner_of(starting_agent))

@@ -9,14 +9,13 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from openai import AsyncOpenAI
 from pydantic import TypeAdapter, ValidationError
-from pydantic_ai import Agent, RunContext, Tool
-from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
+from pydantic_ai import Agent, RunContext, Tool, __version__
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.durable_exec import (
@@ -25,9 +24,7 @@ from pydantic_ai.durable_exec import (
     DurabilityEngineSpec,
     JournalCallableOperationBackend,
     RoleBasedOperationConfig,
-    durable_unit_scope,
 )
-from pydantic_ai.durable_exec._toolset import apply_unit_side_effects
 from pydantic_ai.exceptions import ApprovalRequired, CallDeferred, ModelRetry, ToolFailed
 from pydantic_ai.messages import ToolCallPart, ToolReturn
 from pydantic_ai.models import Model, infer_model
@@ -43,6 +40,17 @@ from .._steps import Args, Outcome, Step
 from .hooks import entering, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
+
+if TYPE_CHECKING or tuple(map(int, __version__.split(".")[:2])) >= (2, 79):
+    from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
+    from pydantic_ai.durable_exec import durable_unit_scope
+    from pydantic_ai.durable_exec._toolset import apply_unit_side_effects
+else:
+    # These versions refuse `ctx.enqueue` within a step, and deliver `ctx.emit` only when the tool runs.
+    from pydantic_ai.durable_exec._operation_backend import durable_unit_scope
+
+    UnitSideEffects = type(None)
+    recording_unit_side_effects = unit_bodies_run_here = nullcontext
 
 TOOL_CLASSES.append(Tool)
 
@@ -123,6 +131,8 @@ class _Durability(BaseDurabilityCapability[Any]):
         codec=JSON_CODEC,
         wrapped_toolset_kinds=frozenset(),
     )
+    # Looked up here, so that `wrap` fails without it, and not a tool's step.
+    tool_scope = BaseDurabilityCapability._tool_run_context_scope
 
     def __init__(self, name: str, tools: Tools, task_model: Model) -> None:
         super().__init__(name=name)
@@ -140,8 +150,13 @@ class _Durability(BaseDurabilityCapability[Any]):
         """Covers a model that another capability has selected."""
         return _recorded(self.tools, model)
 
+    async def before_model_request(self, ctx: RunContext[Any], request_context: Any) -> Any:
+        """Does the same in the versions that do not call `get_wrapper_model`."""
+        request_context.model = _recorded(self.tools, request_context.model)
+        return request_context
+
     async def wrap_model_request(self, ctx: RunContext[Any], *, request_context: Any, handler: Any) -> Any:
-        return await handler(request_context)
+        return await handler(await self.before_model_request(ctx, request_context))
 
     async def _ensure_durable_model(self, ctx: RunContext[Any], request_context: Any) -> Any:
         return request_context
@@ -207,7 +222,7 @@ class _Toolset(WrapperToolset[Any]):
                 valid = tool_args if args == requested else tool.args_validator.validate_python(args)
             except ValidationError as error:
                 raise NoEffect(f"the edited arguments are invalid: {error}") from error
-            with self.durability._tool_run_context_scope(ctx) as step_ctx, durable_unit_scope():
+            with self.durability.tool_scope(ctx) as step_ctx, durable_unit_scope():
                 try:
                     with recording_unit_side_effects() as effects:
                         value = await self._call(name, valid, step_ctx, tool)
@@ -220,7 +235,8 @@ class _Toolset(WrapperToolset[Any]):
         tools = self.durability.tools
         with unit_bodies_run_here() as run_here:
             outcome, effects = _split(await tools.acall(tools.step(name, ctx.tool_call_id, requested), ctx.deps, call))
-        await apply_unit_side_effects(ctx, effects, run_here=run_here)
+        if effects:
+            await apply_unit_side_effects(ctx, effects, run_here=run_here)
         if not outcome.ok and _RETRY in outcome.text:
             raise ModelRetry(outcome.text.partition(_RETRY)[2])
         for marker, deferral in _DEFERRALS.items():
