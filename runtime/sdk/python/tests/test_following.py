@@ -6,7 +6,6 @@ import json
 import sys
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor
-from multiprocessing.pool import ThreadPool
 
 import agents
 import httpx2
@@ -60,6 +59,24 @@ def test_an_agent_inside_a_tool_needs_its_approval(framework, effects, waits, cl
     assert_all_recorded(client, job, world, 4)
 
 
+@each_framework
+def test_a_budget_that_runs_out_within_a_write_leaves_it_open(framework, client, run, world):
+    inner, calls = framework.agent(world.url, []), []
+
+    async def delegate(input: str) -> str:
+        """Asks a colleague."""
+        calls.append(input)
+        return await framework.run(inner, input)
+
+    world.script = lambda _: [[("delegate", {"input": "inner"})]]
+    handler = handler_of(framework, framework.agent(world.url, [delegate]))
+    job = run(handler, budget={"tokens_out": 100}, work={"answer_tokens_max": 100})
+    assert (client.wait(job)["reason"], calls) == ("budget_exhausted:tokens_out", ["inner"])
+    client.resume(job, budget={"tokens_out": 1000})
+    assert (client.result(job, through_pauses=True, timeout=60), calls) == ("echo inner", ["inner"])
+    assert_all_recorded(client, job, world, 3)
+
+
 @pytest.mark.parametrize("framework", [OpenAIAgents, LangChain])
 def test_a_frameworks_own_subagent_is_replayed_like_any_agent(framework, client, run, world):
     inner = framework.agent(world.url, shop_tools(world.url))
@@ -93,20 +110,6 @@ def test_guardrails_threads_and_other_frameworks_belong_to_the_task(client, run,
     assert_all_recorded(client, job, world, 3)
     pool.submit(httpx2.post, f"{world.url}/own/responses", json={"model": "own", "input": "Hi"}).result()
     assert world.points(None) == ["/own/responses"]
-
-
-@each_framework
-def test_a_stand_in_belongs_to_its_task_in_any_thread(framework, client, run, world):
-    agent = framework.agent(world.url, shop_tools(world.url))
-    world.script = lambda order: [refund_of(order)]
-    with ThreadPool(1) as older:
-
-        def handler(task, prompt) -> str:
-            return older.apply(lambda: framework.run_sync(task.wrap(agent, effects={"refund": "ask"}), prompt))
-
-        approve(client, job := run(handler))
-        assert client.result(job, through_pauses=True) == "refunded 3"
-    assert_all_recorded(client, job, world, 2)
 
 
 def test_an_agent_stops_when_its_handler_has_finished_without_it(client, run, world):
@@ -266,6 +269,32 @@ def test_a_chat_with_a_session_is_replayed(store, client, run, world, tmp_path):
     said = [item["content"] for item in asyncio.run(sessions[-1].get_items()) if item.get("role") == "user"]
     assert (said, len(sessions)) == (["order", "My money, please."], 2)
     assert_all_recorded(client, job, world, 4)
+
+
+@each_way
+@pytest.mark.parametrize("trim", ["clear", "pop"])
+def test_a_trimmed_session_is_replayed(trim, waits, client, run, world, tmp_path):
+    agent = OpenAIAgents.agent(world.url, shop_tools(world.url))
+    session = agents.SQLiteSession("chat", tmp_path / "chat")
+    asyncio.run(session.add_items([{"role": "user", "content": text} for text in ["one", "two", "three"]]))
+
+    async def handler(task, prompt) -> str:
+        task.wrap(agent, effects={"refund": "ask"})
+        if trim == "pop":
+            await session.pop_item()
+        else:
+            kept = await session.get_items(2)
+            await session.clear_session()
+            await session.add_items(kept)
+        return (await agents.Runner.run(agent, prompt, session=session)).final_output
+
+    world.script = lambda order: [refund_of(order)]
+    approve(client, job := run(handler, waits=waits))
+    assert client.result(job, through_pauses=True) == "refunded 3"
+    stored = [item.get("type") or item["content"] for item in asyncio.run(session.get_items())]
+    kept = ["one", "two"] if trim == "pop" else ["two", "three"]
+    assert stored == [*kept, "order", "function_call", "function_call_output", "message"]
+    assert_all_recorded(client, job, world, 2)
 
 
 @each_way

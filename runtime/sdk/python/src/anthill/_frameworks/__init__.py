@@ -38,7 +38,10 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
     adapters = {each: _adapter(each) for each in {extra, *(_MARKERS[name] for name in _MARKERS if name in sys.modules)}}
     with hooks.lock:
         transport.intercept()
-        run.tools = run.tools or Tools(run)
+        if not run.tools:
+            run.tools = Tools(run)
+            hooks.wrapped.add(run)
+            run.on_end(lambda: hooks.wrapped.discard(run))
         run.tools.declare(effects)
     return adapters[extra].wrap(agent, run)
 

@@ -3,10 +3,12 @@
 import contextlib
 import functools
 import inspect
+import logging
 import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from multiprocessing.pool import ThreadPool
 from typing import Any, TypeVar
 
 from .._run import Run, Scope, open_steps, scope
@@ -16,7 +18,8 @@ T = TypeVar("T")
 
 lock = threading.RLock()
 
-
+#: The runs that have wrapped an agent and have not ended.
+wrapped: set[Run] = set()
 # The runs of the stand-ins that `wrap` has returned, by their `id`.
 _owners: dict[int, Run] = {}
 
@@ -42,10 +45,27 @@ def owner_of(stand_in: object) -> Run | None:
     return _owners.get(id(stand_in))
 
 
+def note_outside() -> None:
+    """Notes that an agent runs outside any task. It cannot be told from one that a task has put into a queue."""
+    if wrapped and not _run_of_caller():
+        _warn_of_escape()
+
+
+@functools.cache
+def _warn_of_escape() -> None:
+    logging.getLogger("anthill").warning(
+        "an agent runs outside any task, so its calls have no record, budget or approvals; if a task has passed it to "
+        "this thread, run the stand-in that `task.wrap` returns. This is logged once.",
+        stack_info=True,
+    )
+
+
 @contextlib.contextmanager
 def entering(run: Run | None) -> Iterator[None]:
     """Runs an agent for this run, or else for the caller's. It then stops with that run, even in a loose thread."""
     found = scope.get()
+    if not run:
+        note_outside()
     if not (run := run or _run_of_caller()) or (found and found.run is run and not found.is_loose):
         yield
         return
@@ -89,15 +109,17 @@ def entry(owner: type, name: str, find: Callable[..., Run | None] = lambda self,
     setattr(owner, name, functools.wraps(method)(wrapper))
 
 
-def hook(owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
+def hook(owner: Any, name: str, otherwise: Callable[[], None] = lambda: None) -> Callable[[Callable[..., Any]], None]:
     """Within a task, has the decorated function called instead of an attribute, with the tools and the original."""
 
     def install(replacement: Callable[..., Any]) -> None:
         original = getattr(owner, name)
 
         def hooked(*args: Any, **kwargs: Any) -> Any:
-            tools = current()
-            return replacement(tools, original, *args, **kwargs) if tools else original(*args, **kwargs)
+            if tools := current():
+                return replacement(tools, original, *args, **kwargs)
+            otherwise()
+            return original(*args, **kwargs)
 
         async def ahooked(*args: Any, **kwargs: Any) -> Any:
             return await hooked(*args, **kwargs)
@@ -109,7 +131,7 @@ def hook(owner: Any, name: str) -> Callable[[Callable[..., Any]], None]:
 
 @functools.cache
 def follow_threads() -> None:
-    """Makes work that a task gives to another thread belong to that task."""
+    """Makes work that a task gives to another thread belong to that task. asyncio and anyio do that themselves."""
 
     submit: Any = ThreadPoolExecutor.submit
     start: Any = threading.Thread.start
@@ -127,6 +149,15 @@ def follow_threads() -> None:
             vars(thread)["run"] = functools.partial(_within, Scope(run, open_steps(), is_loose=True), thread.run)
         start(thread)
 
+    def for_caller(method: Any) -> Any:
+        @functools.wraps(method)
+        def call(pool: ThreadPool, func: Any, *args: Any, **kwargs: Any) -> Any:
+            return method(pool, functools.partial(_within, scope.get(), func), *args, **kwargs)
+
+        return call
+
+    for name in "apply_async", "map", "map_async", "starmap", "starmap_async", "imap", "imap_unordered":
+        setattr(ThreadPool, name, for_caller(getattr(ThreadPool, name)))
     ThreadPoolExecutor.submit = submit_for_task  # type: ignore[method-assign]
     threading.Thread.start = start_for_task  # type: ignore[assignment,method-assign]
 

@@ -37,7 +37,7 @@ from pydantic_core import to_jsonable_python
 from .._errors import NoEffect, PermanentError
 from .._run import Run
 from .._steps import Args, Outcome, Step
-from .hooks import entering, hook, own, owner_of
+from .hooks import entering, hook, note_outside, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
 
@@ -84,7 +84,7 @@ class _StandIn(WrapperAgent[Any, Any]):
                 yield run
 
 
-@hook(Agent, "iter")
+@hook(Agent, "iter", otherwise=note_outside)
 @asynccontextmanager
 async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
     model = _recorded(tools, kwargs.get("model") or agent.model)
