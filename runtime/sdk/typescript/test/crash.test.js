@@ -59,7 +59,11 @@ it(`nested agents repeat no recorded call and no write, and keep their approvals
     if (isWorker) worker = world.node(script);
     else await world.startDaemon();
   }
-  await until(hasStopped);
+  // The rest of a large budget takes long to spend, so the deadline applies to each request.
+  while (!(await hasStopped())) {
+    const { length } = mock.log("crash");
+    await until(async () => mock.log("crash").length > length || hasStopped());
+  }
   const { status, spent } = await world.client.jobs.show(job);
   const billed = 10 * mock.log("crash", "model").length;
   assert.equal(status, "paused");
