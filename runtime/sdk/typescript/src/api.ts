@@ -37,6 +37,8 @@ export interface Job {
   is_led?: boolean;
   /** The digest of the result. */
   output?: string | null;
+  /** The total scores of its tasks in thousandths: of those that could get lessons, of the control group, and of those in a job without knowledge. */
+  score?: ({ by_answers: boolean } & Record<"with" | "control" | "unaided", { tasks: number; sum_milli: number }>) | null;
   /** The number of the latest journal frame. */
   seq: number;
   spent: Record<string, number | undefined>;

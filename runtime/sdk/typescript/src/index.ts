@@ -4,5 +4,5 @@ export type { ConnectionOptions } from "./connection.js";
 export { AnthillError, LeaseLostError, NoEffectError, PermanentError, StepError } from "./errors.js";
 export type * from "./protocol.js";
 export { stepId } from "./run.js";
-export type { StepOptions, Task } from "./task.js";
-export { Worker, type Handler, type RoleOptions, type WorkerOptions } from "./worker.js";
+export type { Check, Handler, StepOptions, Task } from "./task.js";
+export { Worker, type RoleOptions, type WorkerOptions } from "./worker.js";

@@ -42,6 +42,8 @@ export class Run {
   readonly signal: AbortSignal = this.#ended.signal;
   /** The reason why no further call may start. */
   closed: Error | undefined;
+  /** True once the handler has returned. Only its check, which is a step, may then start calls. */
+  hasReturned = false;
   /** The parts of a context that a replay could not restore. No write runs without them. */
   readonly unrestored: string[] = [];
   readonly #calls = new Set<Promise<unknown>>();
@@ -158,6 +160,7 @@ export class Run {
     const checked = async () => {
       this.signal.throwIfAborted();
       if (this.closed) throw this.closed;
+      if (this.hasReturned && this.steps.length === 0) throw new Error("the task has ended; await every call before the handler returns");
       return send();
     };
     return this.track(checked());

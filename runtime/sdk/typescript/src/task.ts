@@ -1,10 +1,17 @@
 import { setMaxListeners } from "node:events";
 import type { Polarity } from "./api.js";
+import { runCheck } from "./check.js";
 import { messageOf, PermanentError, StepError } from "./errors.js";
 import { callModel, modelRequest } from "./model.js";
 import type { Effect, Question, Reply, Result, TaskInfo, Violation } from "./protocol.js";
 import { scope, type Run } from "./run.js";
 import { runStep, valueOf } from "./step.js";
+
+/** Returns the task's work. `value` is the goal if the input's kind is `goal`, and otherwise the input. */
+export type Handler<V = string, W = unknown> = (task: Task, value: V) => W;
+
+/** Scores a handler's work: with a boolean, a number from 0 to 1, or a lesson for later tasks, which counts as 0. */
+export type Check<V = string, W = unknown> = (input: V, output: W, task: Task) => boolean | number | string | PromiseLike<boolean | number | string>;
 
 export interface StepOptions<A> {
   /** Default: `write`. */
@@ -29,13 +36,12 @@ export class Task {
   readonly info: TaskInfo;
   readonly #run: Run;
   readonly #openSteps = new Set<string>();
-  #hasReturned = false;
 
   private constructor(run: Run) {
     this.#run = run;
     const stop = new AbortController();
     setMaxListeners(0, (this.signal = stop.signal));
-    run.signal.addEventListener("abort", () => this.#hasReturned || stop.abort(run.signal.reason));
+    run.signal.addEventListener("abort", () => run.hasReturned || stop.abort(run.signal.reason));
     // The run compares its own copy with that of a later lease.
     this.info = structuredClone(run.info);
   }
@@ -46,22 +52,24 @@ export class Task {
   }
 
   /** @internal Runs a handler and reports its outcome. Throws what failed the task, unless the run had ended. */
-  static async run(run: Run, handler: (task: Task, value: unknown) => unknown): Promise<void> {
+  static async run(run: Run, handler: Handler<unknown>, check: Check<unknown> | undefined, logCheck: (problem: string) => void): Promise<void> {
     const task = new Task(run);
     const { info } = task;
+    const input = info.input.kind === "goal" ? info.task.goal : info.input;
     try {
-      let work;
+      let work: unknown;
       try {
-        work = await scope.run({ run, steps: [] }, handler, task, info.input.kind === "goal" ? info.task.goal : info.input);
+        work = await scope.run({ run, steps: [] }, handler, task, input);
       } finally {
         // Ending the task during a write would put that write in doubt.
         await run.settleCalls();
-        task.#hasReturned = true;
+        run.hasReturned = true;
       }
       if (run.closed) throw run.closed;
-      run.closed = new Error("the task has ended; await every call before the handler returns");
-      if (work === undefined) throw new PermanentError("the handler returned nothing; return the task's work");
-      const answer = await run.send<{ rejected: Violation[] } | null>({ finish: work });
+      const json: string | undefined = JSON.stringify(work);
+      if (json === undefined) throw new PermanentError("the handler returned nothing; return the task's work");
+      if (check) await runCheck(run, json, () => check(input, work, task), logCheck);
+      const answer = await run.send<{ rejected: Violation[] } | null>({ finish: JSON.parse(json) });
       if (answer) throw new PermanentError(`the work was rejected: ${answer.rejected.map(({ reason, detail }) => `${reason}: ${detail}`).join("; ")}`);
     } catch (thrown) {
       // A framework may have replaced the error that closed the run with one of its own.

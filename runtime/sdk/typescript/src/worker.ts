@@ -7,12 +7,9 @@ import { messageOf } from "./errors.js";
 import { Lease } from "./lease.js";
 import type { Heartbeat, TaskInfo } from "./protocol.js";
 import { Run } from "./run.js";
-import { Task } from "./task.js";
+import { Task, type Check, type Handler } from "./task.js";
 
-/** Returns the task's work. `value` is the goal if the input's kind is `goal`, and otherwise the input. */
-export type Handler<V = string> = (task: Task, value: V) => unknown;
-
-export interface RoleOptions {
+export interface RoleOptions<V = string, W = unknown> {
   description?: string;
   /** Default: `text`. */
   output?: "text" | "json";
@@ -22,6 +19,8 @@ export interface RoleOptions {
   secondsMax?: number;
   /** What the role can do, beside its description; plan nodes with `needs` find it by both. `cost` is in US dollars per task. */
   card?: { version?: string; tags?: string[]; tools?: string[]; cost?: number; sensitivity?: "public" | "internal" | "confidential" | "restricted" };
+  /** Scores each task's work, and never rejects it. */
+  check?: Check<V, W>;
 }
 
 export interface WorkerOptions extends ConnectionOptions {
@@ -60,7 +59,7 @@ export class Worker {
   readonly #options: WorkerOptions;
   readonly #connection: Connection;
   readonly #log: (message: string) => void;
-  readonly #roles = new Map<string, { handler: Handler<unknown>; options: RoleOptions }>();
+  readonly #roles = new Map<string, { handler: Handler<unknown>; options: RoleOptions<unknown> }>();
   /** The handlers that run or wait, by their task's ID. */
   readonly #runs = new Map<string, Run>();
   /** The handlers that wait for a lease, oldest first, with their timers. */
@@ -78,10 +77,10 @@ export class Worker {
     this.#log = options.log ?? ((message) => console.error(`anthill: ${message}`));
   }
 
-  role<V = string>(name: string, handler: Handler<V>, options: RoleOptions = {}): this {
+  role<V = string, W = unknown>(name: string, handler: Handler<V, W>, options: RoleOptions<V, Awaited<W>> = {}): this {
     if (this.#isRunning) throw new Error(`role \`${name}\` comes too late; add all roles before \`run\``);
     if (this.#roles.has(name)) throw new Error(`role \`${name}\` already has a handler`);
-    this.#roles.set(name, { handler: handler as Handler<unknown>, options });
+    this.#roles.set(name, { handler: handler as Handler<unknown>, options: options as RoleOptions<unknown> });
     return this;
   }
 
@@ -116,9 +115,9 @@ export class Worker {
 
   async #declare(signal: AbortSignal): Promise<void> {
     for (const [name, { options }] of this.#roles) {
-      const { description, output, model, secondsMax, card } = options;
+      const { description, output, model, secondsMax, card, check } = options;
       const { version, candidate } = this.#options;
-      await this.#post("/worker/roles", { name, version, candidate, description, output, model, seconds_max: secondsMax, card }, signal);
+      await this.#post("/worker/roles", { name, version, candidate, description, output, model, seconds_max: secondsMax, card, check: check ? true : undefined }, signal);
     }
   }
 
@@ -194,7 +193,8 @@ export class Worker {
       this.#stopWaiting(run);
       if (this.#runs.get(id) === run) this.#runs.delete(id);
     });
-    void Task.run(run, this.#roles.get(role)!.handler)
+    const { handler, options } = this.#roles.get(role)!;
+    void Task.run(run, handler, options.check, (problem) => this.#log(`the check of role \`${role}\` failed, so its task has no score: ${problem}`))
       .catch((error) => this.#log(`a task of role \`${role}\` failed: ${(error instanceof Error && error.stack) || messageOf(error)}`))
       .finally(() => run.end());
     return run;

@@ -130,9 +130,9 @@ export class World {
   }
 
   /** Runs a worker with one role in this process until the test ends. */
-  async serve(t, role, handler, { output, description, model, secondsMax, card, ...options } = {}) {
+  async serve(t, role, handler, { output, description, model, secondsMax, card, check, ...options } = {}) {
     const stop = new AbortController();
-    const worker = new Worker({ server: this.server, key: this.key, log: () => {}, ...options }).role(role, handler, { output, description, model, secondsMax, card });
+    const worker = new Worker({ server: this.server, key: this.key, log: () => {}, ...options }).role(role, handler, { output, description, model, secondsMax, card, check });
     let running;
     await new Promise((onReady, reject) => (running = worker.run({ signal: stop.signal, onReady })).catch(reject));
     t.after(() => (stop.abort(), running));
