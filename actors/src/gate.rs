@@ -13,7 +13,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use accounts::Accounts;
 use anthill_contracts::fault::UserError;
@@ -37,7 +36,7 @@ use requests::{Call, Waits};
 use tokio::sync::watch;
 use turns::{Turn, TurnLimits, TurnWait, Turns};
 use under_way::{Activity, Noted, Request, UnderWay};
-use workers::{Demand, WorkerQueues, WorkerWait, queue_of_call};
+use workers::{Demand, WorkerQueues, WorkerWait};
 
 use crate::inbox::Listener;
 
@@ -172,31 +171,24 @@ impl Gate {
         worker: &WorkerRun,
         reserved: Option<TaskId>,
     ) -> Result<Option<Listener>, Box<Obstacle>> {
-        let Some(parts) = &self.0 else {
+        // The client of an endpoint call does not come back after a restart.
+        let Some(parts) = self
+            .0
+            .as_ref()
+            .filter(|_| origin.bundle.as_deref() != Some(CALL_BUNDLE))
+        else {
             return Ok(None);
         };
         let _noted =
             [Activity::Agent, Activity::Wait].map(|activity| parts.under_way.begin(origin.job_id, activity));
-        // The client of an endpoint call does not come back after a restart.
-        let (role, patience) = match origin.bundle.as_deref() {
-            Some(CALL_BUNDLE) => (
-                queue_of_call(origin.job_id),
-                Duration::from_secs(worker.seconds_max.into()),
-            ),
-            _ => (role.to_owned(), Duration::MAX),
-        };
         let demand = Demand {
             tenant: origin.tenant.clone(),
-            role,
+            role: role.to_owned(),
             version: worker.version.clone(),
             reserved,
         };
-        let waiting = tokio::time::timeout(patience, parts.workers.wait(origin.job_id, demand));
-        Ok(parts
-            .holds
-            .unless_held(origin, None, waiting)
-            .await?
-            .unwrap_or_default())
+        let waiting = parts.workers.wait(origin.job_id, demand);
+        parts.holds.unless_held(origin, None, waiting).await
     }
 
     /// Whether an operator holds work of this origin back.
@@ -269,7 +261,11 @@ impl Gate {
             call.settle(reply.as_ref().ok());
             Ok(reply)
         };
-        let asked = parts.holds.unless_cut_off(origin, Some(callee), in_turn).await;
+        // Boxed, because a future holds two copies of an argument that it pins.
+        let asked = parts
+            .holds
+            .unless_cut_off(origin, Some(callee), Box::pin(in_turn))
+            .await;
         asked.flatten().map_err(|obstacle| BrokenOff {
             obstacle,
             lost: waits.lost(),

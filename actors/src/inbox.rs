@@ -343,7 +343,7 @@ impl Inbox {
             && match news {
                 AgentEvent::Held(_) | AgentEvent::Stopped => true,
                 AgentEvent::Failed { failure } => match failure.reason {
-                    ReasonCode::Diverged | ReasonCode::BudgetExhausted(Dimension::Steps) => false,
+                    ReasonCode::Diverged | ReasonCode::ProgramFailed => false,
                     // Stopping the handler would put its open write in doubt.
                     ReasonCode::BudgetExhausted(_) => !state.exclusive.is_empty(),
                     _ => failure.concerns_job,

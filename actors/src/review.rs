@@ -12,7 +12,7 @@ use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::id::ArtifactId;
 use anthill_contracts::job::artifact::{ArtifactVersion, Review, Violation};
-use anthill_contracts::job::bundle::CheckSpec;
+use anthill_contracts::job::bundle::{CheckSpec, Run};
 use anthill_contracts::job::coverage::Coverage;
 use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::plan::{Item, NodeKind, PlanNode};
@@ -43,6 +43,9 @@ mod proposal;
 /// The score of work that is as good as can be.
 const SCORE_FULL: u32 = 1000;
 
+/// The name of the step in which a worker scores its own result.
+pub const CHECK_STEP: &str = "anthill-check";
+
 /// Most reasons of an opinion that are passed on.
 const REASONS_MAX: usize = 8;
 
@@ -70,6 +73,8 @@ pub struct CriticTask {
     pub wants_opinion: bool,
     /// What it is shown of what others have learned.
     pub receipt: Option<Receipt>,
+    /// The outcome of the step in which a worker has scored this work.
+    pub own_check: Option<Digest>,
     /// What it has asked already in this round.
     pub past: Past,
 }
@@ -287,6 +292,11 @@ impl CriticBehavior {
                 score_milli: verdict.score_milli.or(found.score_milli),
                 ..found
             };
+        }
+        if let (Some(outcome), Run::Worker(_), None) =
+            (self.task.own_check, &author.spec.run, verdict.score_milli)
+        {
+            verdict.score_milli = Some(program::score_of_worker(&blob(ports, outcome).await?)?);
         }
         if verdict.accepted() && has_passed {
             // A program that says yes or no has measured that.

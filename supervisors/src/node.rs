@@ -57,8 +57,10 @@ use crate::watch::{JobEnd, JobProgress, JobWatch};
 use crate::{forecast, tenant};
 
 pub use bundles::OpenBundle;
+pub use calls::{CallClaim, error_of_call};
 
 pub(crate) mod bundles;
+mod calls;
 mod choices;
 mod draft;
 mod outcome_replay;
@@ -164,6 +166,7 @@ pub struct Node {
     tenants: SupervisorHandle,
     names: Names,
     runs: Runs,
+    calls: calls::Calls,
     knowledge: KnowledgeHandle,
     outcome_replay: OutcomeReplay,
     workers: Arc<OnceLock<Weak<dyn WorkerDirectory>>>,
@@ -246,6 +249,7 @@ impl Node {
             tenants,
             names,
             runs,
+            calls: calls::Calls::default(),
             knowledge,
             outcome_replay,
             workers: Arc::default(),
@@ -306,6 +310,9 @@ impl Node {
             Box::pin(self.choose(spec, bundle)).await?
         };
         self.check_models(&spec, &bundle.roles)?;
+        if job_id.is_call() {
+            return self.start_call(job_id, spec, &bundle).await;
+        }
         let sources = self.open(&spec, Listing::Demanded).await?;
         let (spec, copy) = if is_fork {
             (spec, Vec::new())

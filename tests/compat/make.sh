@@ -126,7 +126,8 @@ open_work() {
     date +%s >listed/time.json
 }
 
-# Leaves a plain call of the model endpoint, whose request is stored as a chain of two links.
+# Leaves a plain call of the model endpoint, whose request is stored as a chain of two links, and a task whose second call quotes a
+# result.
 calls_data() {
     python3 - "$model_port" <<'EOF' &
 import http.server, sys
@@ -135,12 +136,23 @@ class Model(http.server.BaseHTTPRequestHandler):
         self.rfile.read(int(self.headers["content-length"]))
         self.wfile.write(b'HTTP/1.0 200 OK\r\ncontent-type: application/json\r\n\r\n')
         self.wfile.write(b'{"choices": [{"message": {"content": "Noted."}, "finish_reason": "stop"}]}')
-http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Model).handle_request()
+server = http.server.HTTPServer(("127.0.0.1", int(sys.argv[1])), Model)
+for _ in range(3):
+    server.handle_request()
 EOF
     model=$!
     jq -n '{model: "open/m", messages: [range(2) | {role: "user", content: ("Turn \(.). " * 600)}]}' >call.json
     sleep 1
     post chat/completions --data @call.json >/dev/null
+    post worker/roles --data '{"name": "quoter"}' >/dev/null
+    post jobs --data '{"name": "quote", "goal": "Quote.", "bundle": "quoter", "model": "open/m"}' >/dev/null
+    token=$(post worker/lease --data '{"roles": ["quoter"], "wait_seconds": 10}' | jq '.tasks[0].token')
+    header="anthill-task: $(echo "$token" | jq -r .)"
+    jq '.messages |= .[:1]' call.json | post chat/completions -H "$header" --data @- >/dev/null
+    id=$(message 1 '{"step": {"name": "look", "effect": "read", "args": {}}}' | jq .answer.run.id)
+    message 2 "$(jq --argjson id "$id" '{done: {id: $id, ok: true, text: .messages[1].content}}' call.json)" >/dev/null
+    post chat/completions -H "$header" --data @call.json >/dev/null
+    message 3 '{"finish": "Quoted."}' >/dev/null
     wait "$model"
 }
 

@@ -3,7 +3,9 @@
 mod cluster;
 mod continuing;
 mod endpoint;
+mod learning;
 mod leases;
+mod limits;
 mod parallel;
 mod passing;
 mod plain_calls;

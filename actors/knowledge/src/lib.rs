@@ -123,6 +123,12 @@ enum KnowledgeMessage {
         tenant: u128,
         reply: Reply<Vec<SignalId>>,
     },
+    /// Tells whether a tenant's runs have reported outcomes in a scope.
+    HasRuns {
+        scope: ScopePath,
+        tenant: u128,
+        reply: Reply<bool>,
+    },
     /// Reads the track records of options.
     GetRecords {
         options: Vec<SignalId>,
@@ -374,6 +380,9 @@ impl KnowledgeState {
             } => {
                 signals.retain(|signal| self.base.is_readable(*signal, tenant));
                 let _ = reply.send(Ok(signals));
+            }
+            KnowledgeMessage::HasRuns { scope, tenant, reply } => {
+                drop(reply.send(Ok(self.base.has_runs(&scope, tenant))));
             }
             KnowledgeMessage::GetRecords {
                 options,

@@ -183,6 +183,13 @@ impl KnowledgeHandle {
         .await
     }
 
+    /// Whether a tenant's runs have reported outcomes in a scope.
+    pub async fn has_runs(&self, scope: ScopePath, tenant: &TenantId) -> Result<bool, KnowledgeError> {
+        let tenant = Origin::tenant_number(tenant);
+        self.call(|reply| KnowledgeMessage::HasRuns { scope, tenant, reply })
+            .await
+    }
+
     /// Takes in a signal of a person or of another program; answers when it is durable.
     pub async fn contribute(&self, contribution: Contribution) -> Result<Contributed, KnowledgeError> {
         self.contribute_as(contribution, None).await

@@ -66,11 +66,6 @@ pub struct WorkerWait {
     pub polling: BTreeSet<Option<String>>,
 }
 
-/// Returns the queue of a job that is one call of the model endpoint. No role has such a name.
-pub fn queue_of_call(job_id: JobId) -> String {
-    format!("call:{job_id}")
-}
-
 /// A tenant, a role, and a number in the order of arrival.
 type Place = (TenantId, String, u64);
 

@@ -299,7 +299,7 @@ fn review(review: &ReviewSpec) -> Result<(), UserError> {
 fn work(work: &WorkSpec) -> Result<(), UserError> {
     within("work.workers_max", work.workers_max, &(1..=1_024))?;
     within("work.attempts_max", work.attempts_max, &(1..=16))?;
-    within("work.steps_per_task_max", work.steps_per_task_max, &(1..=1_000))?;
+    within("work.steps_per_task_max", work.steps_per_task_max, &(1..=10_000))?;
     within(
         "work.context_tokens_max",
         work.context_tokens_max,

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anthill_bundle::roles::ReadyRole;
+use anthill_contracts::digest::Blob;
 use anthill_contracts::fault::AgentFailure;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::protocol::{CheckInput, CheckOutput, Objection};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::native::Verdict;
 use anthill_contracts::ports::program::{Exit, GOAL_VARIABLE, Heard, Process, Program, Speech, Told};
+use anthill_contracts::ports::tool::ToolOutput;
 use anthill_contracts::ports::workspace::Workspace;
 use futures::future::BoxFuture;
 use serde_json::Value;
@@ -137,16 +139,38 @@ fn verdict(exit: &Exit, said: &[u8]) -> Result<Verdict, String> {
     } else if violations.is_empty() {
         violations.push(violation(&Objection::new("it gave no reason")));
     }
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a share has three digits"
-    )]
-    let milli = |score: f64| (score.clamp(0.0, 1.0) * 1000.0).round() as u32;
     Ok(Verdict {
         violations,
         score_milli: score.map(milli),
     })
+}
+
+/// Returns the score in the recorded outcome of a worker's check.
+pub(super) fn score_of_worker(outcome: &Blob) -> Result<u32, AgentFailure> {
+    let text = serde_json::from_slice::<ToolOutput>(outcome.bytes()).map(|output| output.text);
+    let value: Value = text
+        .and_then(|text| serde_json::from_str(&text))
+        .unwrap_or_default();
+    let score = value["score"]
+        .as_f64()
+        .filter(|score| (0.0..=1.0).contains(score));
+    score.map(milli).ok_or_else(|| AgentFailure {
+        reason: ReasonCode::ProgramFailed,
+        detail: format!(
+            "invalid result of the step `{}`: expected a `score` from 0 to 1",
+            super::CHECK_STEP
+        ),
+        concerns_job: false,
+    })
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a share has three digits"
+)]
+fn milli(score: f64) -> u32 {
+    (score.clamp(0.0, 1.0) * 1000.0).round() as u32
 }
 
 /// The objections of a check that writes none as JSON.

@@ -1,31 +1,33 @@
 //! The model calls of a step agent: their reservations, lowered output limits, paid retries and fallbacks.
 
-use std::sync::{Arc, Once};
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use anthill_contracts::codes;
+use anthill_contracts::digest::{Blob, Digest};
 use anthill_contracts::id::{ModelName, StepId, TaskId};
-use anthill_contracts::job::budget::{Amount, Dimension};
-use anthill_contracts::job::step::CallDetails;
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::step::{CallDetails, StepKind};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::trouble::Trouble;
 use anthill_contracts::ports::model::{
-    AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, ModelWarning,
-    RequestTurn, RequestTurns, Retry, StopReason, WorstCase,
+    AfterFailure, CacheUse, DeltaSink, ModelDelta, ModelError, ModelReply, ModelRequest, Models, Retry,
+    StopReason, WorstCase,
 };
-use anthill_contracts::trace::TraceParent;
 use anthill_endpoint::references::names_of;
 use anthill_otp::mailbox::Mail;
-use futures::future::BoxFuture;
 use ractor::ActorProcessingErr;
-use tokio::sync::SetOnce;
 use tracing::debug_span;
 
 use super::cache::CacheSlot;
 use super::recording::Recording;
-use super::state::{AgentMessage, AgentState, ModelCall, Stage};
+use super::sending::{Sending, Step};
+use super::state::{AgentMessage, AgentState, ModelCall, Stage, json_blob};
 use crate::agent::{AgentEvent, AgentFailure};
-use crate::gate::BrokenOff;
-use crate::step_loop::{LoopInput, LoopStep, is_at_limit};
+use crate::gate::{BrokenOff, Gate};
+use crate::program_loop::StoredReply;
+use crate::step_loop::{LoopInput, LoopStep};
 
 impl AgentState {
     /// Returns the most that a request can cost, and remembers it for the call.
@@ -86,12 +88,14 @@ impl AgentState {
             .calls
             .get(&step_id)
             .ok_or("a model call was granted that was never reserved")?;
-        let full = call.worst;
-        let worst = WorstCase {
-            amount: call.lowered.unwrap_or(full.amount),
-            ..full
+        let sending = Sending {
+            provider,
+            request: Arc::clone(&request),
+            full: call.worst,
+            granted: call.lowered.unwrap_or(call.worst.amount),
+            step: self.step_of((step_id, call), &request.model),
+            deltas,
         };
-        let step = self.step_of((step_id, call), &request.model);
         let (cache, is_summary) = (CacheSlot::of(&self.arguments, &request), request.hints.is_summary);
         let replied = move |reply: Result<ModelReply, ModelError>| AgentMessage::Replied {
             step_id,
@@ -99,30 +103,10 @@ impl AgentState {
         };
         let asking = async move {
             if let Some(reply) = known_reply(recording.as_deref(), cache.as_ref(), task_id, &request).await {
-                deltas(ModelDelta::Text(reply.text.clone()));
+                (sending.deltas)(ModelDelta::Text(reply.text.clone()));
                 return replied(Ok(reply));
             }
-            let model = request.model.clone();
-            let asking = |turns: Arc<dyn RequestTurns>| async move {
-                let reserved = turns.tokens_out_max().unwrap_or(worst.amount.tokens_out);
-                let fitted = full
-                    .amount
-                    .fit(full.floor, |of| (of == Dimension::TokensOut).then_some(reserved));
-                let lowered = (reserved < worst.amount.tokens_out).then_some(fitted);
-                let turns = Arc::new(TurnsOfStep { turns, step, lowered });
-                match u32::try_from(reserved) {
-                    Ok(limit) if reserved < full.amount.tokens_out => {
-                        let lowered = ModelRequest {
-                            answer_tokens_max: limit,
-                            ..ModelRequest::clone(&request)
-                        };
-                        let reply = provider.complete(Arc::new(lowered), deltas, turns).await?;
-                        Ok(under_lowered_limit(reply, &request.model, limit))
-                    }
-                    _ => provider.complete(request, deltas, turns).await,
-                }
-            };
-            match gate.ask(&origin, (&model, worst), asking).await {
+            match sending.send(&gate, &origin).await {
                 Ok(mut reply) => {
                     if let (Some(cache), Ok(reply)) = (cache, &mut reply) {
                         cache.fill(reply);
@@ -164,7 +148,6 @@ impl AgentState {
                 // An agent that has stopped meanwhile asks nothing.
                 let _ = agent.send_message(Mail::own(AgentMessage::Asks { step_id, lowered }));
             }),
-            is_announced: Once::new(),
             recorded: Arc::clone(&call.is_on_record),
         }
     }
@@ -185,19 +168,8 @@ impl AgentState {
         {
             return None;
         }
-        let (ports, spec) = (&self.arguments.ports, &self.arguments.spec);
-        let fallback = ports.models.fallback(model)?;
-        let why = match ports.models.provider(&fallback) {
-            Err(error) => error.to_string(),
-            Ok(provider) if spec.budget.usd.is_some() && provider.price(&fallback).is_none() => {
-                "it has no price".to_owned()
-            }
-            Ok(_) if !ports.gate.allows(&self.arguments.origin.tenant, &fallback) => {
-                "the tenant may not use it".to_owned()
-            }
-            Ok(_) => return Some(Ok(fallback)),
-        };
-        Some(Err(format!("the fallback `{fallback}` was not used: {why}")))
+        let ports = &self.arguments.ports;
+        fallback_of(&*ports.models, &ports.gate, &self.arguments.spec, model)
     }
 
     /// Handles the end of a model call.
@@ -257,6 +229,48 @@ impl AgentState {
     }
 }
 
+/// Returns the fallback of a model, or why a job cannot use it.
+pub(super) fn fallback_of(
+    models: &dyn Models,
+    gate: &Gate,
+    spec: &JobSpec,
+    model: &ModelName,
+) -> Option<Result<ModelName, String>> {
+    let fallback = models.fallback(model)?;
+    let why = match models.provider(&fallback) {
+        Err(error) => error.to_string(),
+        Ok(provider) if spec.budget.usd.is_some() && provider.price(&fallback).is_none() => {
+            "it has no price".to_owned()
+        }
+        Ok(_) if !gate.allows(&spec.tenant, &fallback) => "the tenant may not use it".to_owned(),
+        Ok(_) => return Some(Ok(fallback)),
+    };
+    Some(Err(format!("the fallback `{fallback}` was not used: {why}")))
+}
+
+/// Returns the kind of a model call's step, and its reply as it is stored. `asked` is the body of its request.
+pub(super) fn stored_reply(
+    (request, asked): (&ModelRequest, Digest),
+    reply: &ModelReply,
+    within: String,
+) -> Result<(StepKind, Blob), ActorProcessingErr> {
+    let mut reply = Cow::Borrowed(reply);
+    if reply.raw.is_some() {
+        reply.to_mut().raw.get_or_insert_default().request = Some(asked);
+    }
+    let name = request.model.name();
+    // A refusal has not come from a model.
+    if reply.model.is_empty() {
+        name.clone_into(&mut reply.to_mut().model);
+    }
+    let kind = StepKind::Model {
+        model: format!("{}/{}", request.model.provider(), reply.model),
+        counted: reply.counted,
+        alias: (name != reply.model).then(|| name.to_owned()),
+    };
+    Ok((kind, json_blob(&StoredReply { reply, within })?))
+}
+
 /// Returns the answer that a fork's parent or the cache has.
 async fn known_reply(
     recording: Option<&Recording>,
@@ -267,28 +281,6 @@ async fn known_reply(
     match recording {
         Some(recording) => Box::pin(recording.reply(task_id, request)).await,
         None => cache?.find().await,
-    }
-}
-
-/// Notes the lowered limit in a reply. A response that this limit truncated is no fault of the task: it becomes a failed try, and
-/// the job pauses until its budget covers the full limit.
-fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> ModelReply {
-    reply.answer_tokens_max.get_or_insert(limit);
-    if reply.stop != StopReason::Length || !is_at_limit(reply.usage.tokens_out, limit) {
-        return reply;
-    }
-    reply
-        .warnings
-        .push(ModelWarning::LoweredLimitReached { model: model.clone() });
-    ModelReply {
-        text: format!("the response was truncated at {limit} tokens, the most that the budget allowed"),
-        tool_calls: Vec::new(),
-        stop: StopReason::Failed,
-        cost: reply.cost.of_models(),
-        state: None,
-        raw: None,
-        after_failure: Some(Box::new(AfterFailure::RetryAtFullLimit)),
-        ..reply
     }
 }
 
@@ -317,75 +309,8 @@ pub(super) fn details_of(request: &ModelRequest, reply: &ModelReply) -> Option<B
     (details != CallDetails::default()).then(|| Box::new(details))
 }
 
-/// The step that a request is for.
-struct Step {
-    span: TraceParent,
-    retry: Retry,
-    fallback: Option<ModelName>,
-    /// Tells the agent that the request is about to go out.
-    tell: Box<dyn Fn(Option<Amount>) + Send + Sync>,
-    is_announced: Once,
-    /// Set when that is on record.
-    recorded: Arc<SetOnce<()>>,
-}
-
-/// The turns of a request, with the step that it is for. Before it goes out, the lead puts that on record.
-struct TurnsOfStep {
-    turns: Arc<dyn RequestTurns>,
-    step: Step,
-    /// The request's worst case, if the gate has lowered it.
-    lowered: Option<Amount>,
-}
-
-impl TurnsOfStep {
-    fn announce(&self) {
-        self.step
-            .is_announced
-            .call_once(|| (self.step.tell)(self.lowered));
-    }
-}
-
-impl RequestTurns for TurnsOfStep {
-    fn next(&self) -> BoxFuture<'_, RequestTurn> {
-        Box::pin(async {
-            let next = self.turns.next().await;
-            // The journal is written while the request waits for its place, and not while it holds that.
-            self.announce();
-            next
-        })
-    }
-
-    fn place(&self) -> BoxFuture<'_, RequestTurn> {
-        self.turns.place()
-    }
-
-    fn on_record(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            self.announce();
-            self.step.recorded.wait().await;
-            self.turns.on_record().await;
-        })
-    }
-
-    fn retry(&self) -> Retry {
-        self.step.retry
-    }
-
-    fn fallback(&self) -> Option<ModelName> {
-        self.step.fallback.clone()
-    }
-
-    fn span(&self) -> Option<TraceParent> {
-        Some(self.step.span)
-    }
-
-    fn are_patient(&self) -> bool {
-        self.turns.are_patient()
-    }
-}
-
 /// What the lead must know of a provider's failure.
-fn failure_of(error: &ModelError) -> AgentFailure {
+pub(super) fn failure_of(error: &ModelError) -> AgentFailure {
     let reason = match error {
         ModelError::PromptTooLong { .. } => ReasonCode::PromptTooLong,
         ModelError::Filtered { .. } => ReasonCode::AnswerRefused,
@@ -397,6 +322,3 @@ fn failure_of(error: &ModelError) -> AgentFailure {
         concerns_job: error.concerns_all(),
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -5,8 +5,10 @@
 use std::sync::Arc;
 
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::id::TenantId;
 use anthill_contracts::job::request::{Addition, ChainedRequest, KeptRequest, shared_turns};
 use anthill_contracts::ports::model::ModelRequest;
+use anthill_contracts::ports::tool::ToolOutput;
 use anthill_endpoint::references::filled_in;
 use ractor::ActorProcessingErr;
 
@@ -17,6 +19,10 @@ const CONVERSATIONS_MAX: usize = 64;
 
 /// The number of last turns that a client may rewrite, as it does to move a cache marker, without starting another conversation.
 const REWRITTEN_TURNS_MAX: usize = 3;
+
+/// The size from which a tool's result is stored only once, and the number of such results in a request.
+const QUOTE_BYTES_MIN: usize = 256;
+const QUOTES_MAX: usize = 16;
 
 /// A request as it is stored.
 pub(super) struct StoredRequest {
@@ -37,25 +43,37 @@ impl From<Blob> for StoredRequest {
     }
 }
 
+/// Returns a request as links of the tenant's chains, if it is recorded that way.
+pub(super) fn chained(
+    request: &ModelRequest,
+    tenant: &TenantId,
+) -> Result<Option<StoredRequest>, ActorProcessingErr> {
+    let filled = request.raw.as_deref().and_then(filled_in);
+    let plain = request.raw.as_deref().filter(|raw| raw.resolved.is_plain_call);
+    let Some(raw) = filled.as_ref().or(plain) else {
+        return Ok(None);
+    };
+    let (chained, links) = ChainedRequest::of(request, raw, tenant)?;
+    if filled.is_none() && links.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(StoredRequest {
+        body: json_blob(&chained)?,
+        chains: chained.fields.into_iter().chain(chained.items).collect(),
+        links,
+    }))
+}
+
 impl AgentState {
     /// Returns the form in which a request is recorded.
     pub(super) fn stored_request(
         &mut self,
         request: &Arc<ModelRequest>,
     ) -> Result<StoredRequest, ActorProcessingErr> {
-        let filled = request.raw.as_deref().and_then(filled_in);
-        let plain = request.raw.as_deref().filter(|raw| raw.resolved.is_plain_call);
-        if let Some(raw) = filled.as_ref().or(plain) {
-            let (chained, links) = ChainedRequest::of(request, raw, &self.arguments.spec.tenant)?;
-            if filled.is_some() || !links.is_empty() {
-                return Ok(StoredRequest {
-                    body: json_blob(&chained)?,
-                    chains: chained.fields.into_iter().chain(chained.items).collect(),
-                    links,
-                });
-            }
+        match chained(request, &self.arguments.spec.tenant)? {
+            Some(stored) => Ok(stored),
+            None => Ok(self.request_body(request)?.into()),
         }
-        Ok(self.request_body(request)?.into())
     }
 
     fn request_body(&mut self, request: &Arc<ModelRequest>) -> Result<Blob, ActorProcessingErr> {
@@ -68,14 +86,26 @@ impl AgentState {
         let whole = KeptRequest::body(request, None)?;
         let base = self.nearest(request).map(|(place, _)| &self.recorded[place]);
         let body = match base.and_then(|(digest, before)| Addition::of(request, (*digest, before))) {
-            Some(addition) => json_blob(&Addition {
-                whole: Some(Digest::of(&whole)),
-                ..addition
-            })?,
+            Some(mut addition) => {
+                addition.whole = Some(Digest::of(&whole));
+                for (body, output) in &self.outputs {
+                    addition.quote(*body, output);
+                }
+                json_blob(&addition)?
+            }
             None => Blob::new(whole),
         };
+        self.outputs.clear();
         self.note_recorded(body.digest(), Arc::clone(request));
         Ok(body)
+    }
+
+    /// Notes a recorded result of a program's tool, which its next request is likely to repeat.
+    pub(super) fn note_output(&mut self, body: Digest, output: &Arc<ToolOutput>) {
+        let is_worth_it = output.text.len() >= QUOTE_BYTES_MIN && self.outputs.len() < QUOTES_MAX;
+        if is_worth_it && matches!(&self.stage, Stage::Running(running) if running.has_reply) {
+            self.outputs.push((body, Arc::clone(output)));
+        }
     }
 
     /// Notes that a program's request is on record, as the latest of its conversation.

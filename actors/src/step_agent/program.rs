@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anthill_contracts::digest::Digest;
 use anthill_contracts::id::StepId;
+use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::protocol::{Answer, Begin, Call, Word, is_within};
 use anthill_contracts::job::task::ReasonCode;
-use anthill_contracts::knowledge::signal::PROPOSALS_PER_RUN_MAX;
+use anthill_contracts::knowledge::signal::{CHECK_SOURCE, PROPOSALS_PER_RUN_MAX, Proposal};
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
 use anthill_contracts::ports::tool::ToolOutput;
@@ -21,11 +22,12 @@ use serde::Serialize;
 use super::mismatch::{body_of, without_state};
 use super::own_steps::call_of_tool;
 use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
-use super::{Composed, StartedProgram};
+use super::{AgentArguments, Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::DeclaredStep;
 use crate::inbox::{Loss, NOT_UTF8, filtered};
 use crate::program_loop::{ProgramLoop, Reaction, Wanted};
+use crate::review::CHECK_STEP;
 use crate::step_loop::{Action, Outcome};
 use crate::worker::program::result;
 
@@ -49,6 +51,11 @@ impl Running {
         self.has_reply = true;
         self.states
             .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
+    }
+
+    /// Whether it has taken a step that no earlier attempt had recorded.
+    fn has_new_steps(&self, arguments: &AgentArguments) -> bool {
+        self.machine.next_id() != StepId::derive(arguments.key.task_id, arguments.next_seq)
     }
 
     /// What went wrong, with what the program has complained of.
@@ -96,6 +103,7 @@ impl AgentState {
             silence_max,
             has_reply: false,
             lessons: Vec::new(),
+            is_checked: false,
             rejected: (0, Vec::new()),
             complaint: String::new(),
         }));
@@ -243,8 +251,7 @@ impl AgentState {
         // Its end is told with its complaint, and nothing more is to be heard of it.
         running.process = (!matches!(heard, Heard::Ended(_))).then_some(process);
         running.time_left = running.time_left.saturating_sub(took);
-        let has_steps =
-            running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
+        let has_steps = running.has_new_steps(&self.arguments);
         let line = match (heard, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
             // Only a task that loses worker after worker without getting on may be what kills them.
             (_, Some(Loss::AtWork)) if !has_steps => return Err("its worker died or went silent".into()),
@@ -287,6 +294,7 @@ impl AgentState {
             open.has_inner_requests = true;
         }
         running.own.declared = None;
+        running.is_checked |= is_check(&word);
         match word {
             Word::Ask(question) => {
                 running.own.within.clone_from(&question.within);
@@ -309,9 +317,14 @@ impl AgentState {
             Word::Resume(answered) => self.on_resume(answered),
             Word::Done(outcome) => self.on_done(outcome),
             Word::Propose(lesson) => {
-                if running.lessons.len() < PROPOSALS_PER_RUN_MAX {
-                    running.lessons.extend(crate::answer::proposal_of(&lesson));
+                match crate::answer::proposal_of(&lesson) {
+                    Some(proposal) if running.is_checked => {
+                        let source = CHECK_SOURCE.to_owned();
+                        running.lessons.insert(0, Proposal { source, ..proposal });
+                    }
+                    proposal => running.lessons.extend(proposal),
                 }
+                running.lessons.truncate(PROPOSALS_PER_RUN_MAX);
                 self.tell::<()>(None)
             }
             Word::Progress(text) => {
@@ -548,6 +561,30 @@ impl AgentState {
         self.tell(Some(&Answer::Rejected(violations)))
     }
 
+    /// Ends a program whose time is over. A worker's task that was making progress pauses its job instead of failing.
+    pub(super) fn on_out_of_time(
+        &mut self,
+        reason: ReasonCode,
+        detail: &str,
+    ) -> Result<(), ActorProcessingErr> {
+        let role = self.arguments.origin.role.as_ref();
+        let role = role.and_then(|name| self.arguments.ports.roles.get(name));
+        let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
+        if !is_of_worker
+            || !matches!(&self.stage, Stage::Running(running) if running.has_new_steps(&self.arguments))
+        {
+            return self.end(reason, detail);
+        }
+        let failure = AgentFailure {
+            reason,
+            detail: format!(
+                "{detail}, its role's `seconds_max`: resume the job to give it as much time again"
+            ),
+            concerns_job: true,
+        };
+        self.say_last(AgentEvent::Failed { failure })
+    }
+
     /// Ends the task for something that its program has done.
     pub(super) fn fail(&mut self, detail: &str) -> Result<(), ActorProcessingErr> {
         self.end(ReasonCode::ProgramFailed, detail)
@@ -566,6 +603,15 @@ impl AgentState {
                 concerns_job: false,
             },
         })
+    }
+}
+
+/// Whether a request is for the step of a worker's check, or continues a run that has had it.
+fn is_check(word: &Word) -> bool {
+    match word {
+        Word::Step(step) => step.name == CHECK_STEP,
+        Word::Resume(answered) => answered.requests.iter().any(is_check),
+        _ => false,
     }
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::artifact::Violation;
 use anthill_contracts::job::protocol::{Answer, Earlier, Question, RequestedCall};
+use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::model::{
-    AnswerSchema, Image, Message, ModelRequest, ModelSettings, ProviderState, RequestHints,
+    AnswerSchema, Image, Message, ModelRequest, ModelSettings, Models, ProviderState, RequestHints,
 };
 use anthill_contracts::ports::tool::{EffectClass, ToolSpec, is_tool_name};
 use ractor::ActorProcessingErr;
@@ -37,7 +38,11 @@ impl AgentState {
         if question.prompt.is_none() && question.before.is_empty() {
             return self.fail("invalid `ask`: missing field `prompt`");
         }
-        if let Some(detail) = self.flaw_of(&question) {
+        if let Some(detail) = flaw_of(
+            &question,
+            &self.arguments.spec.model,
+            &*self.arguments.ports.models,
+        ) {
             return self.reject_question(detail);
         }
         let Stage::Running(running) = &self.stage else {
@@ -51,79 +56,87 @@ impl AgentState {
         self.tell(Some(&Answer::Rejected(vec![Violation { reason, detail }])))
     }
 
-    fn flaw_of(&self, question: &Question) -> Option<String> {
-        if let Some(tool) = question.tools.iter().find(|tool| !is_tool_name(&tool.name)) {
-            let name: String = tool.name.chars().take(80).collect();
-            return Some(format!(
-                "invalid tool name `{name}`: expected 1 to 64 of `A-Za-z0-9_-`"
-            ));
-        }
-        let (passed, model) = (question.passed.as_ref()?, &self.arguments.spec.model);
-        if json!(passed.fields).to_string().len() > PASSED_BYTES_MAX {
-            return Some(format!(
-                "the fields that are passed on exceed {PASSED_BYTES_MAX} bytes"
-            ));
-        }
-        let provider = self.arguments.ports.models.provider(model).ok()?;
-        let lost = passed.lost(provider.api(model))?;
-        Some(format!(
-            "`{lost}` cannot be sent to `{model}`, whose API has no such field: remove it"
-        ))
-    }
-
     pub(super) fn request(&self, mut question: Question, running: &Running) -> ModelRequest {
         let spec = &self.arguments.spec;
-        let data = json!({ "kind": "question", "question": question.latest_prompt() });
-        let hints = RequestHints {
-            continues: !question.before.is_empty() || !question.tools.is_empty(),
-            // Programs usually ask many questions with one system prompt.
-            shared_bytes: Some(0),
-            ..RequestHints::default()
-        };
         if question.lessons {
             question.add_lessons(&running.told_lessons.join("\n"));
         }
-        if question.prompt.is_some() || !question.images.is_empty() {
-            let (text, images) = (question.prompt.unwrap_or_default(), question.images);
-            question.before.push(Earlier::Shown { text, images });
-        }
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
-        let mut usual = role
-            .map(|role| role.spec.settings.or(spec.work.settings()))
-            .unwrap_or_default();
-        // A call that the role forces would be forced in every turn of the program's loop.
-        usual.tool_choice.take_if(|_| !question.tools.is_empty());
-        let settings = ModelSettings {
-            reasoning_effort: question.reasoning_effort,
-            temperature: question.temperature,
-            tool_choice: question.tool_choice,
-            passed: question.passed,
-        };
-        let tools = question.tools.into_iter().map(|tool| ToolSpec {
-            name: tool.name,
-            description: tool.description,
-            schema: Arc::new(tool.args),
-            effect: EffectClass::Read,
-        });
-        let limit = spec.work.answer_tokens_max;
-        ModelRequest {
-            model: spec.model.clone(),
-            system: question.system,
-            messages: messages(question.before, &running.states),
-            tools: tools.collect(),
-            answer_schema: question.schema.map(|schema| AnswerSchema {
-                name: "answer".to_owned(),
-                schema: Arc::new(schema),
-            }),
-            answer_tokens_max: question
-                .answer_tokens_max
-                .map_or(limit, |own| own.clamp(1, limit)),
-            data,
-            settings: settings.or(usual),
-            raw: None,
-            hints,
-        }
+        let usual = role.map(|role| role.spec.settings.or(spec.work.settings()));
+        request_of(question, (spec, usual.unwrap_or_default()), &running.states)
+    }
+}
+
+/// Returns why a question cannot be sent to a model.
+pub(super) fn flaw_of(question: &Question, model: &ModelName, models: &dyn Models) -> Option<String> {
+    if let Some(tool) = question.tools.iter().find(|tool| !is_tool_name(&tool.name)) {
+        let name: String = tool.name.chars().take(80).collect();
+        return Some(format!(
+            "invalid tool name `{name}`: expected 1 to 64 of `A-Za-z0-9_-`"
+        ));
+    }
+    let passed = question.passed.as_ref()?;
+    if json!(passed.fields).to_string().len() > PASSED_BYTES_MAX {
+        return Some(format!(
+            "the fields that are passed on exceed {PASSED_BYTES_MAX} bytes"
+        ));
+    }
+    let provider = models.provider(model).ok()?;
+    let lost = passed.lost(provider.api(model))?;
+    Some(format!(
+        "`{lost}` cannot be sent to `{model}`, whose API has no such field: remove it"
+    ))
+}
+
+/// Returns a question as a request to the model of a job. `usual` are the settings for what it leaves open.
+pub(super) fn request_of(
+    mut question: Question,
+    (spec, mut usual): (&JobSpec, ModelSettings),
+    states: &[(Vec<RequestedCall>, ProviderState)],
+) -> ModelRequest {
+    let data = json!({ "kind": "question", "question": question.latest_prompt() });
+    let hints = RequestHints {
+        continues: !question.before.is_empty() || !question.tools.is_empty(),
+        // Programs usually ask many questions with one system prompt.
+        shared_bytes: Some(0),
+        ..RequestHints::default()
+    };
+    if question.prompt.is_some() || !question.images.is_empty() {
+        let (text, images) = (question.prompt.unwrap_or_default(), question.images);
+        question.before.push(Earlier::Shown { text, images });
+    }
+    // A call that the role forces would be forced in every turn of the program's loop.
+    usual.tool_choice.take_if(|_| !question.tools.is_empty());
+    let settings = ModelSettings {
+        reasoning_effort: question.reasoning_effort,
+        temperature: question.temperature,
+        tool_choice: question.tool_choice,
+        passed: question.passed,
+    };
+    let tools = question.tools.into_iter().map(|tool| ToolSpec {
+        name: tool.name,
+        description: tool.description,
+        schema: Arc::new(tool.args),
+        effect: EffectClass::Read,
+    });
+    let limit = spec.work.answer_tokens_max;
+    ModelRequest {
+        model: spec.model.clone(),
+        system: question.system,
+        messages: messages(question.before, states),
+        tools: tools.collect(),
+        answer_schema: question.schema.map(|schema| AnswerSchema {
+            name: "answer".to_owned(),
+            schema: Arc::new(schema),
+        }),
+        answer_tokens_max: question
+            .answer_tokens_max
+            .map_or(limit, |own| own.clamp(1, limit)),
+        data,
+        settings: settings.or(usual),
+        raw: None,
+        hints,
     }
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::protocol::{Answer, Question};
-use anthill_contracts::ports::gateway::CALL_BUNDLE;
-use anthill_contracts::ports::model::{ModelApi, ModelRequest, RawRequest};
+use anthill_contracts::job::spec::WorkSpec;
+use anthill_contracts::ports::model::{ModelApi, ModelRequest, Models, RawRequest};
 use anthill_endpoint::references::name_of_call;
 use anthill_endpoint::view::question_of;
 use ractor::ActorProcessingErr;
@@ -28,8 +28,7 @@ impl AgentState {
         if !running.inbox.as_ref().is_some_and(|inbox| inbox.is_of_endpoint()) {
             return self.reject_question("invalid `ask`: unknown field `raw`".to_owned());
         }
-        raw.resolved.is_plain_call = self.arguments.ports.roles.bundle().name == CALL_BUNDLE;
-        let embeds = raw.api == ModelApi::Embeddings && !raw.resolved.is_plain_call;
+        let embeds = raw.api == ModelApi::Embeddings;
         let of_task = &self.arguments.spec.model;
         let model = match raw.delivery.own_model.take() {
             Some(Ok(own)) if embeds || *of_task == ModelName::default() => own,
@@ -62,6 +61,12 @@ impl AgentState {
             raw: Some(Arc::new(raw)),
             ..self.request(limited, running)
         };
+        // Only a limit that the job has chosen overrides the agent's own.
+        if let Some(own) = question.answer_tokens_max
+            && self.arguments.spec.work.answer_tokens_max == WorkSpec::default().answer_tokens_max
+        {
+            request.answer_tokens_max = own.clamp(1, WorkSpec::ANSWER_TOKENS_MAX);
+        }
         if running.machine.has_past() {
             // Journals up to format 11 hold a call as the question that it was translated to.
             let older = as_question.map(|question| self.request(question, running));
@@ -108,32 +113,41 @@ impl AgentState {
             Ok(request) => request,
             Err(Unresolved(reply)) => return self.tell(Some(&Answer::from(&*reply))),
         };
-        let provider = self.arguments.ports.models.provider(&request.model);
-        // It is not recorded, so the task gets past it once an operator has changed the configuration.
-        if let Some(objection) = provider
-            .as_ref()
-            .ok()
-            .and_then(|provider| provider.objection(&request))
-        {
-            return self.reject_question(objection);
-        }
-        let lacks_protocol = provider.is_ok_and(|provider| provider.api(&request.model).is_none());
-        let Some(raw) = request.raw.as_ref().filter(|_| lacks_protocol) else {
-            return self.want(Wanted::Model(Arc::new(request)));
-        };
-        match question_of(raw) {
-            Ok((question, None)) if raw.api.generates() => self.on_question(Question {
-                answer_tokens_max: Some(request.answer_tokens_max),
-                ..question
-            }),
-            Ok((_, lost)) => {
-                let lost = lost.unwrap_or_else(|| "count_tokens".to_owned());
-                self.reject_question(format!(
-                    "`{lost:.100}` cannot be sent to `{}`: remove it",
-                    request.model
-                ))
-            }
+        match translated(&request, &*self.arguments.ports.models) {
+            Ok(None) => self.want(Wanted::Model(Arc::new(request))),
+            Ok(Some(question)) => self.on_question(question),
+            // It is not recorded, so the task gets past it once an operator has changed the configuration.
             Err(detail) => self.reject_question(detail),
+        }
+    }
+}
+
+/// Returns a client's request as a question if its provider has no protocol, or why it cannot be sent.
+pub(super) fn translated(request: &ModelRequest, models: &dyn Models) -> Result<Option<Question>, String> {
+    let Ok(provider) = models.provider(&request.model) else {
+        return Ok(None);
+    };
+    if let Some(objection) = provider.objection(request) {
+        return Err(objection);
+    }
+    let Some(raw) = request
+        .raw
+        .as_ref()
+        .filter(|_| provider.api(&request.model).is_none())
+    else {
+        return Ok(None);
+    };
+    match question_of(raw)? {
+        (question, None) if raw.api.generates() => Ok(Some(Question {
+            answer_tokens_max: Some(request.answer_tokens_max),
+            ..question
+        })),
+        (_, lost) => {
+            let lost = lost.unwrap_or_else(|| "count_tokens".to_owned());
+            Err(format!(
+                "`{lost:.100}` cannot be sent to `{}`: remove it",
+                request.model
+            ))
         }
     }
 }

@@ -3,7 +3,6 @@
 //! Models, tools and disk are waited for in tasks that the actor owns; they are aborted with it. A panic in one of them
 //! is the agent's own crash: the lead hears of it, and what it said.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,11 +21,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 
-use super::asking::details_of;
+use super::asking::{details_of, stored_reply};
 use super::state::{AgentMessage, AgentState, Stage, json_blob};
 use super::{AgentArguments, Answer, Composed, Prepared};
 use crate::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKind, AgentReport, Reservation};
-use crate::program_loop::StoredReply;
 use crate::step_loop::{Action, Ending, LoopInput, LoopStep, Next, Outcome, Taken};
 use crate::{claims, metrics, stall};
 
@@ -55,6 +53,7 @@ impl Actor for StepAgent {
             arguments,
             stage: Stage::Preparing,
             recorded: Vec::new(),
+            outputs: Vec::new(),
             calls: BTreeMap::new(),
             previous_try: None,
             tasks: JoinSet::new(),
@@ -140,7 +139,9 @@ impl Actor for StepAgent {
                 } => state.on_judged(*composed, (process, work)).map(|()| None)?,
                 AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
                 AgentMessage::RunsStep(order) => state.on_runs_step(*order).map(|()| None)?,
-                AgentMessage::OutOfTime { reason, detail } => state.end(reason, &detail).map(|()| None)?,
+                AgentMessage::OutOfTime { reason, detail } => {
+                    state.on_out_of_time(reason, &detail).map(|()| None)?
+                }
                 AgentMessage::Panicked { detail } => return Err(detail.into()),
             };
             if let Some(step) = step {
@@ -424,22 +425,8 @@ impl AgentState {
         let (kind, request, answer, cost) = match outcome {
             Outcome::Replied(request, reply) => {
                 let asked = self.stored_request(request)?;
-                let mut reply = Cow::Borrowed(&**reply);
-                if reply.raw.is_some() {
-                    reply.to_mut().raw.get_or_insert_default().request = Some(asked.body.digest());
-                }
-                // A refusal has not come from a model.
-                if reply.model.is_empty() {
-                    request.model.name().clone_into(&mut reply.to_mut().model);
-                }
-                let name = request.model.name();
-                let kind = StepKind::Model {
-                    model: format!("{}/{}", request.model.provider(), reply.model),
-                    counted: reply.counted,
-                    alias: (name != reply.model).then(|| name.to_owned()),
-                };
-                let cost = reply.cost;
-                (kind, asked, json_blob(&StoredReply { reply, within })?, cost)
+                let (kind, answer) = stored_reply((request, asked.body.digest()), reply, within)?;
+                (kind, asked, answer, reply.cost)
             }
             Outcome::Returned(call, call_id, output) => {
                 self.arguments.craft.observe(call, output);
@@ -449,7 +436,9 @@ impl AgentState {
                     ok: output.ok,
                 };
                 let cost = self.cost_of_calling(&call.tool);
-                (kind, json_blob(&**call)?.into(), json_blob(&**output)?, cost)
+                let answer = json_blob(&**output)?;
+                self.note_output(answer.digest(), output);
+                (kind, json_blob(&**call)?.into(), answer, cost)
             }
         };
         let (mut details, edit) = match outcome {

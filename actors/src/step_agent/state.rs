@@ -125,6 +125,8 @@ pub(super) struct AgentState {
     pub(super) stage: Stage,
     /// The latest recorded request of each of its conversations, with the address of its body.
     pub(super) recorded: Vec<(Digest, Arc<ModelRequest>)>,
+    /// The results of its program's tools since then, with their bodies.
+    pub(super) outputs: Vec<(Digest, Arc<ToolOutput>)>,
     /// Its model calls.
     pub(super) calls: BTreeMap<StepId, ModelCall>,
     /// The sequel to the previous try of the request that is reserved next.
@@ -151,6 +153,8 @@ pub(super) enum Stage {
 /// A program at work.
 pub(super) struct Running {
     pub(super) machine: ProgramLoop,
+    /// Whether its check has begun, whose lessons all later ones are.
+    pub(super) is_checked: bool,
     /// It, while no task listens to it.
     pub(super) process: Option<Box<dyn Process>>,
     /// The queue of its requests, if it can make several at once.

@@ -638,6 +638,9 @@ pub enum JobCommand {
         /// List only this tenant's jobs
         #[arg(long, value_name = "NAME")]
         tenant: Option<TenantId>,
+        /// Leave out plain calls of the model endpoint
+        #[arg(long)]
+        no_calls: bool,
         /// Maximum number of jobs to list
         #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         limit: u32,

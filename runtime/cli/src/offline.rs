@@ -76,6 +76,7 @@ fn service(
         guards: config.knowledge.guards,
         models: Arc::new(Configured(config.clone())),
         usual: Arc::clone(crate::bundles::own()),
+        bundles: None,
         fleet: None,
         reflection: None,
         control,

@@ -22,6 +22,8 @@ pub struct Output {
     pub calls: Vec<ToolUse>,
     /// Why it stopped.
     pub stop: StopReason,
+    /// The sequence at which its text was cut.
+    pub stop_sequence: Option<String>,
     /// The tokens that were charged.
     pub usage: Usage,
     /// Those of the output that were reasoning.
@@ -46,6 +48,7 @@ impl Output {
             text: if is_refusal { String::new() } else { reply.text },
             calls: calls.collect(),
             stop: reply.stop,
+            stop_sequence: None,
             usage: Usage {
                 tokens_in: reply.tokens.input,
                 cached_in: reply.tokens.cached,

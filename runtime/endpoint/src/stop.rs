@@ -35,9 +35,12 @@ impl StopSequences {
         })
     }
 
-    /// Returns the position at which a text stops, if it does.
-    pub fn end_of(&self, text: &str) -> Option<usize> {
-        self.sequences.iter().filter_map(|stop| text.find(stop)).min()
+    /// Returns the position at which a text stops, and the sequence that stands there.
+    pub fn first_in(&self, text: &str) -> Option<(usize, &String)> {
+        self.sequences
+            .iter()
+            .filter_map(|stop| Some((text.find(stop)?, stop)))
+            .min()
     }
 
     /// Takes the next text of a stream, and returns the text that the client may have now.
@@ -46,7 +49,7 @@ impl StopSequences {
             return String::new();
         }
         self.held.push_str(text);
-        let end = self.end_of(&self.held);
+        let end = self.first_in(&self.held).map(|(end, _)| end);
         self.has_stopped = end.is_some();
         let may_begin = |at: &usize| {
             let rest = self.held.get(*at..);

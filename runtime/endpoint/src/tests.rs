@@ -374,6 +374,7 @@ fn a_stream_adds_up_to_the_response_that_it_was_written_from() {
             text: pieces.concat(),
             calls: calls.collect(),
             refusal: (dice.u8(..4) == 0).then(|| "No.".to_owned()),
+            stop_sequence: None,
             stop: [StopReason::End, StopReason::Length][dice.usize(..2)],
             usage: Usage {
                 tokens_in: 9,

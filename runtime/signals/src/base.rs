@@ -27,7 +27,7 @@ use crate::choice::hygiene;
 use crate::choice::outage::Outage;
 use crate::choice::retrieval::{DocumentId, Vector};
 use crate::facts::exchange::Exchange;
-use crate::facts::fact::{Fact, Why};
+use crate::facts::fact::{Fact, ScopeId, Why};
 use crate::facts::replica::{Delta, Proof, Replica, Versions};
 use crate::facts::writer::count_at_start;
 
@@ -328,6 +328,12 @@ impl KnowledgeBase {
     /// with it from now on.
     pub fn contribute(&mut self, contribution: &Contribution, now: u64) -> Result<Contributed, Refusal> {
         self.learner().contribute(contribution, now)
+    }
+
+    /// Whether a tenant's runs have reported outcomes in a scope.
+    pub fn has_runs(&self, scope: &ScopePath, tenant: u128) -> bool {
+        let mut cells = self.held.replica.scope_cells(ScopeId::of(scope));
+        cells.any(|(origin, _)| origin.tenant == tenant)
     }
 
     /// Takes in that a tool gives no answer here, for all nodes of a tenant to leave it alone for a while.

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::state::JobState;
+use anthill_contracts::job::state::{JobState, TaskState};
 use anthill_policy::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +15,9 @@ pub struct BudgetedJob {
     state: JobState,
     /// The budget.
     pub ledger: Ledger,
+    /// The steps per task that a person has allowed after a task had reached its limit.
+    #[serde(default)]
+    raised_steps: u64,
 }
 
 impl Deref for BudgetedJob {
@@ -31,6 +34,7 @@ impl BudgetedJob {
         Self {
             state: JobState::new(job_id),
             ledger: Ledger::new(Limits::default()),
+            raised_steps: 0,
         }
     }
 
@@ -39,7 +43,7 @@ impl BudgetedJob {
         self.state.apply(event);
         match event {
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
-            JobEvent::BudgetToppedUp { limits } => self.ledger.set_limits(*limits),
+            JobEvent::BudgetToppedUp { limits } => self.top_up(*limits),
             JobEvent::BudgetReserved {
                 task_id,
                 step_id,
@@ -83,6 +87,25 @@ impl BudgetedJob {
         self.ledger.left(Dimension::Wall)
     }
 
+    /// Returns the limit on the steps of each task.
+    pub fn steps_per_task_max(&self) -> Option<u64> {
+        let spec = self.state.spec.as_ref()?;
+        Some(self.raised_steps.max(spec.work.steps_per_task_max.into()))
+    }
+
+    /// Raises the job's limits. The one on steps also raises that of its tasks, if an open one has reached it.
+    fn top_up(&mut self, limits: Limits) {
+        self.ledger.set_limits(limits);
+        let is_at_limit = |(task_id, task): (&TaskId, &TaskState)| {
+            !task.status.is_terminal() && self.ledger.task_left(*task_id, Dimension::Steps) == Some(0)
+        };
+        if let Some(steps) = limits.get(Dimension::Steps)
+            && self.state.tasks.iter().any(is_at_limit)
+        {
+            self.raised_steps = self.raised_steps.max(steps);
+        }
+    }
+
     /// Sets a task's limits: those of its node, counted from the start of its present work, less what its subtasks have cost.
     fn open_account(&mut self, task_id: TaskId) {
         let Some((_, node)) = self.state.node_of(task_id) else {
@@ -92,11 +115,7 @@ impl BudgetedJob {
             self.state.tasks[&task_id].base().spent,
             self.waits.delegated(task_id, &self.tasks),
         );
-        let steps_max = self
-            .state
-            .spec
-            .as_ref()
-            .map(|spec| u64::from(spec.work.steps_per_task_max));
+        let steps_max = self.steps_per_task_max();
         // A subtask that overran its share must not put its parent over the limit.
         let least = if delegated.is_zero() {
             Amount::ZERO

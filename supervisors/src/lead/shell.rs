@@ -65,7 +65,7 @@ pub(crate) use slot::{ControlRequest, LeadSlot};
 
 mod appender;
 mod branches;
-mod counts;
+pub(crate) mod counts;
 mod inputs;
 mod registry;
 mod slot;

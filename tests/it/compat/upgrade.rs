@@ -15,7 +15,14 @@ use super::data::assert_includes;
 use super::fixture::{job_id, listed, unpack};
 
 /// The fixtures for which `make.sh` ran `open_work`.
-const WITH_OPEN_WORK: [&str; 5] = ["643af24e", "journal-12", "journal-13", "journal-14", "journal-15"];
+const WITH_OPEN_WORK: [&str; 6] = [
+    "643af24e",
+    "journal-12",
+    "journal-13",
+    "journal-14",
+    "journal-15",
+    "journal-16",
+];
 
 /// No lesson is withheld at random.
 const CONFIG: &str =
@@ -229,6 +236,18 @@ fn complete_rollout(served: &Served) {
     );
 }
 
+/// Fixtures from journal 16 on have a request that quotes the result of a step.
+fn read_quoted_result(served: &Served) {
+    let get = |path: &str| served.admin(("GET", path), None).json();
+    let jobs = get("/v1/jobs?bundle=quoter");
+    let Some(job) = jobs["rows"].get(0) else { return };
+    let job = format!("/v1/jobs/{}", text(&job["job_id"]));
+    let task = text(&get(&format!("{job}/steps"))["rows"][0]["task_id"]).to_owned();
+    let transcript = get(&format!("{job}/tasks/{task}/transcript")).to_string();
+    // The step has it once, and the request that follows once more.
+    assert_eq!(transcript.matches("Turn 1.").count(), 1200);
+}
+
 /// Fixtures from journal 15 on have plain calls, whose messages are stored in a chain.
 fn read_last_call(served: &Served) {
     let get = |path: &str| served.admin(("GET", path), None).json();
@@ -255,6 +274,7 @@ fn continue_open_work(served: &Served) {
     finish_worker_task(served);
     complete_rollout(served);
     read_last_call(served);
+    read_quoted_result(served);
     run(served, "audit verify");
 }
 

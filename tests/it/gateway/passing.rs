@@ -134,6 +134,46 @@ fn a_stop_sequence_cuts_the_text_of_a_provider_that_has_none() {
 }
 
 #[test]
+fn a_cut_at_a_stop_sequence_keeps_earlier_calls_and_refusals_and_names_the_sequence() {
+    let model = ModelServer::start(|call| {
+        let asks =
+            |name| json!({ "type": "function_call", "call_id": name, "name": name, "arguments": "{}" });
+        let says = |part| json!({ "type": "message", "role": "assistant", "content": [part] });
+        let text = says(json!({ "type": "output_text", "text": "One. END Two." }));
+        let output = match call.user().as_str() {
+            "Calls" => json!([asks("before"), text, asks("after")]),
+            "Refuse" => json!([says(json!({ "type": "refusal", "refusal": "No. END Never." }))]),
+            _ => json!([text]),
+        };
+        let response = json!({ "status": "completed", "output": output });
+        Response::stream(events(&[
+            json!({ "type": "response.completed", "response": response }),
+        ]))
+    });
+    let served = daemon_of(&model, Protocol::Responses, "");
+    let client = Worker::of(&served, "web");
+    let send = |text: &str| {
+        let messages = json!([{ "role": "user", "content": text }]);
+        let request =
+            json!({ "model": "m", "max_tokens": 99, "stop_sequences": ["END"], "messages": messages });
+        client.post("/v1/messages", &request)
+    };
+    let cut = send("Hi");
+    assert_eq!(
+        [&cut["stop_reason"], &cut["stop_sequence"]],
+        ["stop_sequence", "END"]
+    );
+    let calls = send("Calls");
+    let content = &calls["content"];
+    assert_eq!(
+        [&content[0]["text"], &content[1]["name"], &calls["stop_reason"]],
+        ["One. ", "before", "tool_use"]
+    );
+    assert!(content[2].is_null(), "{content}");
+    assert_eq!(send("Refuse")["stop_reason"], "refusal");
+}
+
+#[test]
 fn required_fields_that_a_server_omits_are_added() {
     let model = ModelServer::start(|call| {
         let calls = json!({ "tool_calls": [{ "function": { "name": "look", "arguments": "{}" } }] });

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anthill_kit::cluster::Cluster;
-use anthill_kit::model_server::Response;
+use anthill_kit::model_server::{Response, chunk, events};
 use anthill_kit::postgres::Postgres;
 
 use super::endpoint::{CHAT, RESPONSES, chat, job_of};
@@ -105,15 +105,13 @@ fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
             run_job(served);
             served.kill();
             served.restart();
-            wait_for("the dead calls to be resumed", || {
-                let running = rows(served, "/v1/jobs?state=running");
-                (running
-                    .iter()
-                    .filter(|job| job["epoch"].as_u64() > Some(1))
-                    .count()
-                    == 3)
-                    .then_some(())
+            let failed = wait_for("the dead calls to fail", || {
+                Some(rows(served, "/v1/jobs?state=failed")).filter(|failed| failed.len() == 3)
             });
+            assert!(
+                failed.iter().all(|job| job["spent"]["tokens_out"] == 16_000),
+                "{failed:?}"
+            );
             run_job(served);
             assert_eq!(
                 ["/v1/jobs", "/v1/jobs?calls=false"].map(|path| rows(served, path).len()),
@@ -121,6 +119,84 @@ fn calls_take_no_slot_of_jobs_or_agents_also_after_a_crash() {
             );
         },
     );
+}
+
+#[test]
+fn a_call_that_is_cancelled_or_cut_off_in_flight_is_charged_its_bound() {
+    let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
+    on_both_stores(&model, "", |served| {
+        let client = Worker::of(served, "web");
+        for command in ["cancel", "kill"] {
+            let before = model.calls().len();
+            let reply = std::thread::scope(|scope| {
+                let calling =
+                    scope.spawn(|| client.post_with(CHAT, "", &chat(&json!({ "max_tokens": 500 }))));
+                wait_for("the call", || (model.calls().len() > before).then_some(()));
+                let running = rows(served, "/v1/jobs?state=running");
+                match (command, running[0]["job_id"].as_str().expect("an id")) {
+                    ("cancel", job) => served.place.run(["job", "cancel", job]).ok(),
+                    _ => served.place.run(["kill", "provider:fake"]).ok(),
+                };
+                calling.join().expect("a response")
+            });
+            assert_eq!(reply.status, 503, "{}", reply.text());
+            let job = served.wait_until(job_of(&reply), "cancelled");
+            assert_eq!(job["spent"]["tokens_out"], 500, "{command}");
+            served
+                .place
+                .run(["audit", "verify", "--job", job_of(&reply)])
+                .ok();
+        }
+    });
+}
+
+#[test]
+fn each_paid_try_of_a_call_is_a_step_and_a_fallback_ends_them() {
+    let model = ModelServer::start(|call| match call.body()["model"].as_str() {
+        Some("m") => Response::stream(events(&[chunk(&json!({ "content": "Hel" }), NONE, NONE)])),
+        _ => call.says("Hello."),
+    });
+    let served = daemon(&model, "[models.options.\"fake/m\"]\nfallback = \"fake/other\"");
+    let reply = Worker::of(&served, "web").post_with(CHAT, "", &chat(NONE));
+    assert_eq!(
+        reply.json()["choices"][0]["message"]["content"],
+        "Hello.",
+        "{}",
+        reply.text()
+    );
+    let job = job_of(&reply);
+    let steps = rows(&served, &format!("/v1/jobs/{job}/steps"));
+    assert!(steps.len() > 2 && steps.len() == model.calls().len(), "{steps:?}");
+    served.wait_until(job, "succeeded");
+    assert!(
+        !served
+            .place
+            .run(["job", "list", "--no-calls"])
+            .ok()
+            .contains("model-call")
+    );
+}
+
+#[test]
+fn a_drained_node_has_another_make_its_calls_once_for_each_key() {
+    let Some(database) = Postgres::start() else { return };
+    let model = model();
+    let nodes = Cluster::start(&database.url(), 2, &model.config(Protocol::Openai, ""));
+    let client = Worker::of(&nodes[0], "web");
+    nodes[0].place.run(["node", "drain", "one"]).ok();
+    let replies = [&nodes[0], &nodes[1], &nodes[0]].map(|node| {
+        let reply = client
+            .at(node)
+            .post_with(CHAT, "Idempotency-Key: a\r\n", &chat(NONE));
+        reply.text()
+    });
+    assert!(
+        replies
+            .iter()
+            .all(|reply| *reply == replies[0] && reply.contains("Hello.")),
+        "{replies:?}"
+    );
+    assert_eq!(model.calls().len(), 1);
 }
 
 #[test]

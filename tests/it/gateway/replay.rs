@@ -250,3 +250,48 @@ fn a_providers_state_goes_back_with_its_calls_and_is_not_the_workers_to_set() {
     ));
     assert!(!model.calls()[3].body().to_string().contains("forged"));
 }
+
+#[test]
+fn a_result_that_a_request_repeats_is_stored_once_and_read_back_whole() {
+    let model = model();
+    let served = daemon(&model, "[serve.keep]\njobs = \"1ms\"");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, NONE);
+    let task = worker.lease(NONE);
+    let header = format!("anthill-task: {}\r\n", task.token);
+    let call = |messages: &Value| {
+        worker.post_with(
+            "/v1/chat/completions",
+            &header,
+            &json!({ "model": "m", "messages": messages }),
+        )
+    };
+    let first = json!({ "role": "user", "content": "Hi" });
+    call(&json!([first]));
+    let mut dice = fastrand::Rng::with_seed(1);
+    let results = ["a", "b"].map(|key| {
+        let noise: String = (0..20_000).map(|_| dice.alphanumeric()).collect();
+        let text = format!("{key} \"é\"\n{noise}");
+        task.done(&task.say(&step("look", key, "read")), &json!(text).to_string());
+        text
+    });
+    let both = format!("{} and {}", results[1], results[0]);
+    assert_eq!(
+        call(&json!([first, { "role": "user", "content": both }])).status,
+        200
+    );
+    task.say(&finish());
+    served.wait_until(&job, "succeeded");
+    let path = format!(
+        "/v1/jobs/{job}/tasks/{}/transcript",
+        task.begin["task"]["id"].as_str().expect("an id")
+    );
+    assert!(
+        served
+            .admin(("GET", &path), None)
+            .text()
+            .contains(&json!(both).to_string())
+    );
+    let stored = served.place.run(["gc", "--json", "--dry-run"]).json()["bytes"].as_u64();
+    assert!((Some(25_000)..Some(55_000)).contains(&stored), "{stored:?}");
+}

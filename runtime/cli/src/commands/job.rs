@@ -60,14 +60,19 @@ pub(super) fn perform(common: &Common, command: JobCommand, console: &mut Consol
     blocking::block_on(async {
         let jobs = connect::jobs(&setting).await?;
         match command {
-            JobCommand::List { state, tenant, limit } => {
+            JobCommand::List {
+                state,
+                tenant,
+                no_calls,
+                limit,
+            } => {
                 let filter = JobFilter {
                     tenant,
                     state: state.map(Into::into),
                     before: None,
                     rows_max: limit as usize,
                     forks_of: None,
-                    skips_calls: false,
+                    skips_calls: no_calls,
                 };
                 list(&*jobs, filter, console).await
             }

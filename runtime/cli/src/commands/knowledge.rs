@@ -325,6 +325,12 @@ fn contribute(setting: &Setting, asked: ContributeArguments, console: &mut Conso
     }
     let news = news((taken.is_revoked, taken.is_new));
     console.line(format!("{} {news}", taken.signal))?;
+    if let Some(scope) = taken.scope {
+        console.line(format!("  is in the scope {scope}, which that role reads"))?;
+    }
+    if let Some(warning) = taken.warning {
+        notices::notice(&format!("warning: {warning}"));
+    }
     for near in taken.near {
         console.line(format!("  is a near duplicate of {near}"))?;
     }

@@ -18,7 +18,7 @@ use crate::id::{ModelName, TenantId};
 use crate::ports::model::{
     AnswerSchema, Delivery, Message, ModelApi, ModelRequest, ModelSettings, RawRequest, Resolved,
 };
-use crate::ports::tool::ToolSpec;
+use crate::ports::tool::{ToolOutput, ToolSpec};
 
 /// The body of a recorded request.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -47,6 +47,25 @@ pub struct Addition {
     /// The digest of the whole request, by which a program's is replayed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole: Option<Digest>,
+    /// The tool results that were cut out of its items, in the order of the cuts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quotes: Vec<Quote>,
+}
+
+/// The place in an item at which it repeats the result of an earlier step of its task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quote {
+    item: usize,
+    at: usize,
+    /// The body of that result.
+    output: Digest,
+}
+
+/// Returns a tool's result as it stands within a JSON string. A worker's step has a text as JSON already.
+fn quotable(output: &ToolOutput) -> String {
+    let text = serde_json::from_str(&output.text).unwrap_or_else(|_| output.text.clone());
+    let json = serde_json::Value::String(text).to_string();
+    json[1..json.len() - 1].to_owned()
 }
 
 /// A request that shares its conversation with other jobs, and whose large parts are stored in [chains](super::chain).
@@ -82,7 +101,7 @@ pub async fn read_request(
             KeptRequest::Chained(request) => break request.read(load).await?,
             KeptRequest::Added(addition) => {
                 at = addition.after;
-                additions.push(addition);
+                additions.push(addition.unquoted(load).await?);
             }
         }
     };
@@ -213,7 +232,35 @@ impl Addition {
             messages: request.messages.get(kept..).unwrap_or_default().to_vec(),
             raw: raw.map(|raw| (raw.api, raw.items[kept..].to_vec())),
             whole: None,
+            quotes: Vec::new(),
         })
+    }
+
+    /// Cuts a recorded tool result out of the first item that repeats it.
+    pub fn quote(&mut self, body: Digest, output: &ToolOutput) {
+        let Some((_, items)) = &mut self.raw else { return };
+        let text = quotable(output);
+        let mut places = items.iter().enumerate();
+        if let Some((item, at)) = places.find_map(|(place, item)| Some((place, item.find(&text)?))) {
+            items[item].replace_range(at..at + text.len(), "");
+            self.quotes.push(Quote {
+                item,
+                at,
+                output: body,
+            });
+        }
+    }
+
+    /// Returns it with the results that were cut out.
+    pub async fn unquoted(mut self, load: &LoadBlob<'_>) -> Result<Self, UserError> {
+        while let Some(Quote { item, at, output }) = self.quotes.pop() {
+            let text = quotable(&decoded(load, output).await?);
+            let item = self.raw.as_mut().and_then(|(_, items)| items.get_mut(item));
+            let item = item.filter(|item| item.is_char_boundary(at));
+            item.ok_or_else(|| damaged(self.after, "its successor quotes a result at no valid place"))?
+                .insert_str(at, &text);
+        }
+        Ok(self)
     }
 
     /// Returns a request that has nothing but the added turns.

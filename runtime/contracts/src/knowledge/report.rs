@@ -438,6 +438,12 @@ pub struct ContributionOutcome {
     pub is_revoked: bool,
     /// Near-duplicate signals.
     pub near: Vec<SignalId>,
+    /// The scope under which it was stored, if the given one was the name of a role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<ScopePath>,
+    /// Why it may reach no agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The target of a revocation.

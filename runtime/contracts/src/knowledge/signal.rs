@@ -17,6 +17,9 @@ use crate::ports::clock::Timestamp;
 /// Most bytes of a signal's text, about 150 tokens.
 pub const SIGNAL_TEXT_BYTES_MAX: usize = 600;
 
+/// The source of a lesson with which a worker's check corrects a result. It is taken although that run has failed.
+pub const CHECK_SOURCE: &str = "check";
+
 /// Most proposals of one run.
 pub const PROPOSALS_PER_RUN_MAX: usize = 3;
 

@@ -47,6 +47,9 @@ pub struct RoleDeclaration {
     /// Whether a new version is only stored, so that a rollout can try it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub candidate: bool,
+    /// Whether its worker scores each result, in a step named `anthill-check`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub check: bool,
 }
 
 /// A role that workers have declared.

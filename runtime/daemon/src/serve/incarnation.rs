@@ -650,6 +650,7 @@ fn knowledge(
         guards: config.knowledge.guards,
         models: Arc::clone(&own.models) as _,
         usual: Arc::clone(bundles::own()),
+        bundles: Some(ground.bundles.clone()),
         fleet: Some(Arc::new(fleet.clone())),
         reflection: reflection.map(Arc::new),
         control: Some(Arc::clone(&ground.control) as Arc<dyn ControlStore>),

@@ -22,7 +22,6 @@ use anthill_contracts::ports::inspection::WorkerGroup;
 use anthill_contracts::ports::model::DeltaSink;
 use anthill_models::Registry;
 use tokio::sync::SetOnce;
-use tokio::task::JoinSet;
 
 use self::leases::Leases;
 use self::routing::Hints;
@@ -36,7 +35,7 @@ mod leases;
 mod roles;
 mod routing;
 
-/// The time between two sweeps of ended leases and calls.
+/// The time between two sweeps of ended leases.
 const SWEEP: Duration = Duration::from_secs(2);
 
 /// What the gateway stands on.
@@ -54,8 +53,6 @@ pub(crate) struct GatewayParts {
 #[derive(Clone)]
 pub(crate) struct GatewayService {
     shared: Arc<Shared>,
-    /// The calls of the endpoint, which continue without their clients. No task may hold a clone.
-    calls: Arc<Mutex<JoinSet<()>>>,
 }
 
 struct Shared {
@@ -79,10 +76,7 @@ impl GatewayService {
             parts,
         });
         shared.serve_peers();
-        Self {
-            shared,
-            calls: Arc::default(),
-        }
+        Self { shared }
     }
 
     /// Returns the gateway as one caller may use it.
@@ -116,7 +110,6 @@ impl GatewayService {
             loop {
                 tokio::time::sleep(SWEEP).await;
                 self.shared.leases.sweep();
-                while lock(&self.calls).try_join_next().is_some() {}
             }
         };
         tokio::join!(sweeping, self.shared.keep_advertising());
@@ -223,15 +216,9 @@ impl Gateway for Desk {
         Box::pin(async move {
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
             let job_id = shared.submit_call(&caller, &call).await?;
-            let (replied, reply) = tokio::sync::oneshot::channel();
-            let call = async move {
-                shared.make_call((&caller, job_id), call, (deltas, replied)).await;
-            };
-            lock(&self.service.calls).spawn(call);
-            let stopped = |_| UserError::new(&codes::SERVER_BUSY, "the daemon stopped during the call");
             Ok((
                 job_id,
-                Box::pin(async move { reply.await.map_err(stopped)? }) as PendingReply,
+                shared.make_call((caller, job_id), Box::new(call.question), deltas),
             ))
         })
     }

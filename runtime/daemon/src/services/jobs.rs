@@ -13,7 +13,7 @@ use acting::Acting;
 use anthill_actors::metrics::refused_action;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::{JobId, TenantId};
+use anthill_contracts::id::{JobId, NodeId, TenantId};
 use anthill_contracts::job::run::JobEnd;
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::ports::calls::OpenCalls;
@@ -43,7 +43,7 @@ use wall::Wall;
 
 use crate::services::cluster::Cluster;
 use crate::services::rollouts::Rollouts;
-use anthill_supervisors::node::{JobRun, LedJob, Node};
+use anthill_supervisors::node::{CallClaim, JobRun, LedJob, Node};
 
 mod acting;
 mod audit;
@@ -330,6 +330,16 @@ impl JobService {
     /// Returns the rules by which jobs are admitted.
     pub(super) fn admission(&self) -> &dyn Admission {
         &*self.shared.admission
+    }
+
+    /// Returns the right to make a plain call whose job runs on this node.
+    pub(super) fn claim_call(&self, job_id: JobId) -> Option<CallClaim> {
+        self.shared.node.claim_call(job_id)
+    }
+
+    /// Returns the other node that owns a job.
+    pub(super) async fn remote_owner(&self, job_id: JobId) -> Result<Option<NodeId>, UserError> {
+        self.shared.remote_owner(job_id).await
     }
 
     /// The jobs that there are for a caller, to look at.

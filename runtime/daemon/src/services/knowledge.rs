@@ -63,6 +63,8 @@ pub struct KnowledgeServiceArguments {
     pub models: Arc<dyn Models>,
     /// The program's own bundle, whose roles say with what a run would be made.
     pub usual: Arc<Roles>,
+    /// The bundles that tenants have pushed or declared; `None` without a daemon.
+    pub bundles: Option<super::bundles::PushedBundles>,
     /// The other nodes, to say what a revocation has reached there; `None` for a node alone.
     pub fleet: Option<Arc<dyn FleetQuestions>>,
     /// Where it is put on record who changes something; `None` for a service that only reads.

@@ -29,6 +29,7 @@ pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
         StopReason::Context => "model_context_window_exceeded",
         StopReason::Refusal | StopReason::Filtered | StopReason::SchemaFailure => "refusal",
         _ if !output.calls.is_empty() => "tool_use",
+        _ if output.stop_sequence.is_some() => "stop_sequence",
         _ => "end_turn",
     };
     let tokens = output.usage;
@@ -38,7 +39,8 @@ pub(super) fn whole(delivery: &Delivery, output: &Output) -> Object {
         "cache_creation_input_tokens" => tokens.cache_written,
         "output_tokens" => tokens.tokens_out,
     };
-    head(delivery).overlaid(&object! { "content" => texts.chain(calls).collect::<Vec<_>>(), "stop_reason" => reason, "usage" => usage })
+    head(delivery).overlaid(&object! { "content" => texts.chain(calls).collect::<Vec<_>>(), "stop_reason" => reason, "usage" => usage,
+        "stop_sequence" => output.stop_sequence.as_ref().filter(|_| output.calls.is_empty()) })
 }
 
 fn delta(writer: &mut EventWriter<'_>, index: usize, [kind, field]: [&str; 2], text: &str) {

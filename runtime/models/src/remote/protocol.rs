@@ -171,6 +171,7 @@ impl Parts {
                 self.content.text
             },
             calls,
+            call_places: Vec::new(),
             stop,
             tally: self.tally,
             model: self.model,
@@ -197,6 +198,8 @@ pub(crate) struct Answer {
     pub(crate) text: String,
     /// The tool calls in the model's order.
     pub(crate) calls: Vec<RawCall>,
+    /// The length of the text before each of them. Only Responses has them.
+    pub(crate) call_places: Vec<usize>,
     /// Why it stopped.
     pub(crate) stop: StopReason,
     /// Bytes of the thoughts that came apart from the text.

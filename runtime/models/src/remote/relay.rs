@@ -162,13 +162,28 @@ impl Assembly for Relay<'_> {
                 response.to_string()
             }
             Mode::Translating(writer, stops) => {
-                if let Some(end) = stops.end_of(&answer.text) {
+                let cut = stops
+                    .first_in(&answer.text)
+                    .filter(|_| answer.stop != StopReason::Refusal);
+                if let Some((end, _)) = cut {
                     answer.text.truncate(end);
-                    answer.calls.clear();
-                    answer.stop = StopReason::End;
+                    answer
+                        .calls
+                        .truncate(answer.call_places.partition_point(|place| *place <= end));
+                    answer.stop = if answer.calls.is_empty() {
+                        StopReason::End
+                    } else {
+                        StopReason::ToolCalls
+                    };
+                    // It describes the whole response.
+                    answer.state = None;
                 }
                 complete_calls(&mut answer, raw);
-                let response = output_of(&answer, (request, raw), writer.written()).response(raw);
+                let output = Output {
+                    stop_sequence: cut.map(|(_, sequence)| sequence.clone()),
+                    ..output_of(&answer, (request, raw), writer.written())
+                };
+                let response = output.response(raw);
                 if raw.delivery.streams {
                     relay(writer.end(&response));
                 }
@@ -227,6 +242,7 @@ fn output_of(answer: &Answer, (request, raw): (&ModelRequest, &RawRequest), writ
         refusal: is_refusal.then(|| refusal.to_owned()),
         calls: calls.collect(),
         stop: answer.stop,
+        stop_sequence: None,
         usage: answer.tally.settle(request, answer.is_silent()).0,
         reasoning_tokens: answer.tally.reasoning.unwrap_or(0),
     }

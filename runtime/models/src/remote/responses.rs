@@ -209,6 +209,7 @@ impl Assembly for Stream {
         let end = end.ok_or_else(|| parts.cut())?;
         let streamed = std::mem::take(&mut parts.content);
         let (mut layout, mut has_thoughts) = (Vec::new(), false);
+        let mut call_places = Vec::new();
         let has_final = items
             .iter()
             .any(|item| item["type"] == "message" && !is_commentary(item));
@@ -232,6 +233,7 @@ impl Assembly for Stream {
                         whole: None,
                     })?;
                     layout.push(state::call_slot());
+                    call_places.push(parts.content.text.len());
                 }
                 Some("reasoning") => {
                     has_thoughts = true;
@@ -248,6 +250,7 @@ impl Assembly for Stream {
             End::Early(stop) => stop,
         };
         let mut answer = parts.into_answer(stop);
+        answer.call_places = call_places;
         if has_thoughts {
             return Ok(answer.with_thoughts(layout));
         }

@@ -6,8 +6,9 @@
 use anthill_contracts::id::{JobId, ScopePath, SignalId};
 use anthill_contracts::knowledge::recall::RunReport;
 use anthill_contracts::knowledge::signal::{
-    BundleClass, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome, PROPOSALS_PER_RUN_MAX,
-    Polarity, Proposal, Receipt, SelectionReason, Signal, SignalBody, Trigger, Visibility,
+    BundleClass, CHECK_SOURCE, EvidenceClass, GUARD_SCHEMA, Guard, OUTAGE_SCHEMA, Origin, Outcome,
+    PROPOSALS_PER_RUN_MAX, Polarity, Proposal, Receipt, SelectionReason, Signal, SignalBody, Trigger,
+    Visibility,
 };
 use serde::{Deserialize, Serialize};
 
@@ -241,7 +242,7 @@ impl Learner<'_> {
             if proposal.source.is_empty() {
                 proposal.source = receipt.task_id.to_string();
             }
-            let taken = may_propose(proposal.polarity, outcome).and_then(|()| {
+            let taken = may_propose(&proposal, outcome).and_then(|()| {
                 let contribution = Contribution {
                     scope: receipt.scope.clone(),
                     proposal,
@@ -449,13 +450,16 @@ pub(super) fn run<'a>(
 }
 
 /// Whether a run that ended like this may propose.
-fn may_propose(polarity: Polarity, outcome: &Outcome) -> Result<(), Refusal> {
+fn may_propose(proposal: &Proposal, outcome: &Outcome) -> Result<(), Refusal> {
     if outcome.class == EvidenceClass::SelfReport {
         return Err(Refusal::because(
             "only the agent can report the outcome of its run",
         ));
     }
-    if polarity == Polarity::Do && outcome.score_milli < ADVICE_SCORE_MIN {
+    if proposal.polarity == Polarity::Do
+        && proposal.source != CHECK_SOURCE
+        && outcome.score_milli < ADVICE_SCORE_MIN
+    {
         return Err(Refusal::because(
             "a failed run can contribute only warnings, not advice",
         ));

@@ -54,7 +54,7 @@ const SCHEMA: &str = "
     CREATE TABLE jobs (
         job_id BLOB PRIMARY KEY, tenant TEXT NOT NULL, status TEXT NOT NULL, reason TEXT, bytes INTEGER NOT NULL,
         row TEXT NOT NULL
-    ) STRICT, WITHOUT ROWID;
+    ) STRICT; -- Without a rowid, each row of more than 1 000 bytes would take a page of its own.
     -- A daemon that starts looks for its open jobs among all that have ended.
     CREATE INDEX jobs_by_status ON jobs (status, job_id);
     -- The jobs whose ids lack the marker `call`. Plain calls may outnumber them by far.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anthill_actors::agent::{AgentKey, AgentKind};
 use anthill_actors::planner;
 use anthill_actors::planning::PlannerTask;
-use anthill_actors::review::{CriticTask, Subject, Work};
+use anthill_actors::review::{CHECK_STEP, CriticTask, Subject, Work};
 use anthill_actors::step_agent::Past;
 use anthill_actors::worker::{Covered, Made, WorkerTask};
 use anthill_bundle::roles::Roles;
@@ -17,7 +17,7 @@ use anthill_contracts::job::document::DocumentSlice;
 use anthill_contracts::job::plan::{Item, ListSource, NodeKind, Plan, PlanNode};
 use anthill_contracts::job::spec::JobSpec;
 use anthill_contracts::job::state::TaskState;
-use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::step::{Phase, StepKind, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
 use anthill_contracts::ports::model::Price;
 use anthill_contracts::ports::tool::ToolSpec;
@@ -126,6 +126,11 @@ impl<'a> Material<'a> {
                 covered(self.job, Some(node))
             },
             receipt: self.receipt_of(key),
+            own_check: task.steps.iter().rev().find_map(|step| {
+                let is_check =
+                    matches!(&step.kind, StepKind::Tool { tool, ok: true, .. } if tool == CHECK_STEP);
+                (is_check && step.round == round).then_some(step.answer)
+            }),
             past: self.past(key, task, |step| {
                 step.phase == Phase::Review && step.round == round
             }),

@@ -6,6 +6,8 @@ use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, Ag
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
+use anthill_contracts::job::budget::Dimension;
+use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::step::StepRecord;
@@ -241,6 +243,7 @@ impl<B: Bugs> Lead<B> {
         if stalls.begin_anew(from, &failure) {
             return;
         }
+        let failure = self.resumable(from.task_id, failure);
         if failure.concerns_job {
             self.record.release_all(from.task_id);
             self.pause_for(from, failure);
@@ -248,6 +251,32 @@ impl<B: Bugs> Lead<B> {
         }
         let AgentFailure { reason, detail, .. } = cause(&self.record.job, from.task_id, failure);
         self.fail(from.task_id, reason, detail);
+    }
+
+    /// Makes the step limit of a worker's task a reason to pause. A limit that its plan has set stays a failure.
+    fn resumable(&self, task_id: TaskId, failure: AgentFailure) -> AgentFailure {
+        let job = &self.record.job;
+        let is_of_worker = self
+            .role_of(task_id)
+            .is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
+        let has_default = job
+            .node_of(task_id)
+            .is_some_and(|(_, node)| node.budget.steps.is_none());
+        let is_at_limit = failure.reason == ReasonCode::BudgetExhausted(Dimension::Steps)
+            && job.ledger.task_left(task_id, Dimension::Steps) == Some(0);
+        match job
+            .steps_per_task_max()
+            .filter(|_| is_of_worker && has_default && is_at_limit)
+        {
+            Some(limit) => AgentFailure {
+                detail: format!(
+                    "a task has reached its limit of {limit} steps (`work.steps_per_task_max`): resume the job with a higher limit on steps"
+                ),
+                concerns_job: true,
+                ..failure
+            },
+            None => failure,
+        }
     }
 
     /// Has a larger model take a task over; false where there is none, or the failure says nothing of the work.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use anthill_bundle::roles::Roles;
-use anthill_contracts::id::TaskId;
+use anthill_contracts::id::{TaskId, TenantId};
 use anthill_contracts::job::artifact::Review;
 use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::call::CallState;
@@ -22,7 +22,7 @@ use crate::lead::machine::tier_end;
 use crate::metrics;
 
 /// Has everything that a run may count begin at 0. Its tenant, its bundle and its models may be new to the process.
-pub(super) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
+pub(crate) fn begin(spec: &JobSpec, roles: &Roles, tools: &[ToolSpec]) {
     metrics::tenant_known(&labels::TENANTS.of(spec.tenant.as_str()));
     let roles = &roles.bundle().roles;
     for (name, role) in roles {
@@ -46,6 +46,15 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     for event in events {
         count_call(job, event);
     }
+    count_spending(&spec.tenant, events);
+    let results = superseded(job, events);
+    if results > 0 {
+        metrics::superseded(&spec.tenant, results);
+    }
+}
+
+/// Counts what the steps of a frame have cost.
+pub(crate) fn count_spending(tenant: &TenantId, events: &[JobEvent]) {
     let costs = events.iter().filter_map(|event| match event {
         JobEvent::StepRecorded { step, .. } => Some(step.cost),
         JobEvent::StepLost { cost, .. } => Some(*cost),
@@ -53,11 +62,7 @@ pub(super) fn count(job: &JobState, events: &[JobEvent]) {
     });
     let cost = costs.fold(Amount::ZERO, Amount::plus);
     if cost.usd_micro > 0 {
-        metrics::spent(&spec.tenant, &cost);
-    }
-    let results = superseded(job, events);
-    if results > 0 {
-        metrics::superseded(&spec.tenant, results);
+        metrics::spent(tenant, &cost);
     }
 }
 

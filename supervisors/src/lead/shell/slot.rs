@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anthill_contracts::fault::UserError;
 use anthill_otp::mailbox::{MailError, Mailbox, RestartableMailbox};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::{LeadMessage, happened};
 use crate::lead::machine::{JobRequest, LeadInput};
@@ -46,6 +46,8 @@ type Outcome = Result<(), UserError>;
 pub(crate) struct LeadSlot {
     lead: RestartableMailbox<LeadMessage>,
     request: Mutex<Option<ControlRequest>>,
+    /// Wakes a run that has no lead.
+    requested: Notify,
     /// What people have asked and no lead has answered, the oldest first.
     unanswered: Mutex<VecDeque<(JobRequest, oneshot::Sender<Outcome>)>>,
 }
@@ -57,9 +59,17 @@ impl LeadSlot {
         let mut written = self.request();
         *written = written.max(Some(request));
         drop(written);
+        self.requested.notify_one();
         if let Ok(lead) = self.lead.get() {
             // A lead that is gone is followed by one that reads the request, or by none.
             let _ = lead.send_control(happened(request.input()));
+        }
+    }
+
+    /// Waits until the job is cancelled or interrupted.
+    pub(crate) async fn stopped(&self) {
+        while *self.request() < Some(ControlRequest::Interrupt) {
+            self.requested.notified().await;
         }
     }
 

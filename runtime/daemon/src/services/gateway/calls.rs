@@ -1,45 +1,36 @@
 //! Calls of the model endpoint that belong to no task. Each is a job of one step, so it has what every job has: the tenant's
-//! budgets, models and holds, and a journal. The request is that job's worker. It takes neither a job slot nor an agent's turn.
+//! budgets, models and holds, and a journal. It takes neither a job slot nor an agent's turn.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anthill_actors::gate::workers::queue_of_call;
 use anthill_contracts::codes;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{JobId, ModelName};
-use anthill_contracts::job::protocol::{Failure, Reply, Word};
+use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::job::run::JobUpdate;
 use anthill_contracts::job::spec::{JobSpec, WorkSpec};
 use anthill_contracts::ports::answers::check_key;
 use anthill_contracts::ports::colony::Submission;
-use anthill_contracts::ports::gateway::{LeaseRequest, PlainCall, TaskMessage};
+use anthill_contracts::ports::gateway::{PendingReply, PlainCall};
 use anthill_contracts::ports::identity::Caller;
-use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, RawRequest, StopReason};
+use anthill_contracts::ports::model::{DeltaSink, ModelApi, ModelReply, RawRequest};
 use anthill_contracts::ports::store::JobStatus;
 use anthill_models::PriceConfig;
+use anthill_supervisors::node::error_of_call;
 use futures::StreamExt as _;
-use tokio::sync::oneshot;
-use tracing::debug;
+use futures::future::OptionFuture;
 
 use super::Shared;
 use crate::services::call_spec::CALL_SPEC;
 use crate::words;
 
-/// The longest wait for a call's task to start, in seconds.
-const START_SECONDS_MAX: u64 = 60;
+/// The topic under which a call goes to the node that runs its job.
+pub(super) const CALL: &str = "model call";
 
-/// The time after which a job that has not started is watched, in case it has stopped.
-const WATCH_AFTER: Duration = Duration::from_millis(20);
-
-/// The longest wait for the pause of a call that a budget has refused.
-const PAUSE_WAIT: Duration = Duration::from_secs(5);
-
-/// The length of the lease, in seconds. No heartbeats are sent, and the provider's timeout ends a call sooner.
-const LEASE_SECONDS: u64 = 24 * 60 * 60;
-
-/// How often a request waits that long for another one with its key.
-const KEYED_WAITS_MAX: u32 = 10;
+/// The time after which a job without a node is watched again.
+const LOOK_AGAIN: Duration = Duration::from_millis(500);
 
 /// The number of calls that may fail under one idempotency key.
 const ATTEMPTS_OF_KEY_MAX: u32 = 20;
@@ -183,61 +174,37 @@ impl Shared {
         })
     }
 
-    /// Makes the call, sends its reply, and ends its job.
-    pub(super) async fn make_call(
-        &self,
-        (caller, job_id): (&Caller, JobId),
-        call: PlainCall,
-        (deltas, replied): (DeltaSink, oneshot::Sender<Result<Reply, UserError>>),
-    ) {
-        // The job ends without its client too, so a reply that cannot be sent is no failure.
-        match self.call((caller, job_id), call, deltas).await {
-            Ok((None, reply)) => drop(replied.send(Ok(reply))),
-            Ok((Some(token), reply)) if reply.stop != StopReason::Failed => {
-                let message = Some(Word::Finish(reply.text.as_str().into()));
-                drop(replied.send(Ok(reply)));
-                if self
-                    .send(caller, TaskMessage { token, n: 1, message })
-                    .await
-                    .is_err()
-                {
-                    self.cancel_call(caller, job_id).await;
-                }
-            }
-            // A failed call's job ends first, so that a retry with the same key gets a new one.
-            Ok((Some(token), refusal)) => {
-                let message = Some(Word::Fail(Failure {
-                    again: false,
-                    pause: false,
-                    message: refusal.text.clone(),
-                }));
-                if self
-                    .send(caller, TaskMessage { token, n: 1, message })
-                    .await
-                    .is_ok()
-                {
-                    drop(self.stop_of(caller, job_id).await);
-                } else {
-                    self.cancel_call(caller, job_id).await;
-                }
-                drop(replied.send(Ok(refusal)));
-            }
-            Err(error) => {
-                if error.code == &codes::BUDGET_SPENT {
-                    // The job's pause records which budget it was.
-                    drop(tokio::time::timeout(PAUSE_WAIT, self.stop_of(caller, job_id)).await);
-                }
-                self.cancel_call(caller, job_id).await;
-                drop(replied.send(Err(error)));
-            }
+    /// Starts the call of a job, or waits for the request that has the same key and came first.
+    pub(super) fn make_call(
+        self: Arc<Self>,
+        (caller, job_id): (Caller, JobId),
+        question: Box<Question>,
+        deltas: DeltaSink,
+    ) -> PendingReply {
+        if let Some(claim) = self.parts.jobs.claim_call(job_id) {
+            return Box::pin(claim.make(question, deltas));
         }
+        Box::pin(async move {
+            if let Some(node) = self.parts.jobs.remote_owner(job_id).await? {
+                match self.parts.cluster.ask(node, CALL, &(job_id, question)).await {
+                    Ok(Some(reply)) => return Ok(reply),
+                    Err(error) if error.code != &codes::OWNER_CHANGED => return Err(error),
+                    _ => {}
+                }
+            }
+            self.wait_for_success(&caller, job_id).await?;
+            self.recorded_reply(&caller, job_id).await
+        })
     }
 
-    /// Cancels the job of a call. If it were left paused, it would resume when nobody waits for it any more.
-    async fn cancel_call(&self, caller: &Caller, job_id: JobId) {
-        if let Err(problem) = self.parts.jobs.control(caller).cancel(job_id).await {
-            debug!(%job_id, %problem, "the job of a failed model call was not cancelled");
-        }
+    /// Makes a call that another node has submitted here, unless a request has claimed it.
+    pub(super) async fn make_forwarded_call(
+        self: Arc<Self>,
+        (job_id, question): (JobId, Box<Question>),
+    ) -> Result<Option<Reply>, UserError> {
+        let claim = self.parts.jobs.claim_call(job_id);
+        let making = claim.map(|claim| claim.make(question, Arc::new(drop)));
+        OptionFuture::from(making).await.transpose()
     }
 
     /// Returns the reply that a call's job has recorded.
@@ -258,82 +225,21 @@ impl Shared {
         Ok(Reply::from(&reply.map_err(|error| damaged(error.to_string()))?))
     }
 
-    /// Returns the reply, with the token of its task unless another request with the same key has made the call.
-    async fn call(
-        &self,
-        (caller, job_id): (&Caller, JobId),
-        call: PlainCall,
-        deltas: DeltaSink,
-    ) -> Result<(Option<String>, Reply), UserError> {
-        let request = LeaseRequest {
-            roles: vec![queue_of_call(job_id)],
-            wait_seconds: START_SECONDS_MAX,
-            lease_seconds: LEASE_SECONDS,
-            ..LeaseRequest::default()
-        };
-        let mut waits = 0;
-        // The task starts again if its model is replaced by a fallback.
+    /// Waits until a job has ended, and fails unless it has succeeded.
+    async fn wait_for_success(&self, caller: &Caller, job_id: JobId) -> Result<(), UserError> {
         loop {
-            let task = tokio::select! {
-                leased = Box::pin(self.lease(caller, &request)) => leased?.tasks.pop(),
-                stopped = Box::pin(self.stop_of(caller, job_id)) => {
-                    stopped?;
-                    return Ok((None, self.recorded_reply(caller, job_id).await?));
+            let mut updates = self.parts.jobs.reads(caller).watch(job_id, 1).await?;
+            while let Some(update) = updates.next().await {
+                match update? {
+                    JobUpdate::Ended(end) if end.status == JobStatus::Succeeded => return Ok(()),
+                    JobUpdate::Ended(end) if end.status != JobStatus::Running || end.problem.is_some() => {
+                        return Err(end.problem.clone().unwrap_or_else(|| error_of_call(&end.detail)));
+                    }
+                    _ => {}
                 }
-            };
-            // The other request may be waiting for the model.
-            if task.is_none() && call.key.is_some() && waits < KEYED_WAITS_MAX {
-                waits += 1;
-                continue;
             }
-            let queued = || {
-                UserError::new(
-                    &codes::SERVER_BUSY,
-                    format!("the call did not start within {START_SECONDS_MAX} s"),
-                )
-            };
-            let token = task.ok_or_else(queued)?.token;
-            match self
-                .ask(caller, token.clone(), call.question.clone(), deltas.clone())
-                .await
-            {
-                Err(error) if error.code == &codes::LEASE_ENDED => {}
-                // Nobody waits for this job to resume.
-                Err(error) if error.code == &codes::BUDGET_SPENT => {
-                    let message = error.message.replace("the job resumes at", "call again from");
-                    let message = message.split(": the job stays").next().unwrap_or_default();
-                    return Err(UserError::new(error.code, message));
-                }
-                reply => return Ok((Some(token), reply?)),
-            }
+            // Its node has died, and no other has taken it over yet.
+            tokio::time::sleep(LOOK_AGAIN).await;
         }
-    }
-
-    /// Waits until a job has ended or paused, and returns why unless it has succeeded.
-    async fn stop_of(&self, caller: &Caller, job_id: JobId) -> Result<(), UserError> {
-        tokio::time::sleep(WATCH_AFTER).await;
-        let mut updates = self.parts.jobs.reads(caller).watch(job_id, 1).await?;
-        while let Some(Ok(update)) = updates.next().await {
-            if let JobUpdate::Ended(end) = update
-                && (end.status != JobStatus::Running || end.problem.is_some())
-            {
-                if end.status == JobStatus::Succeeded {
-                    return Ok(());
-                }
-                // The detail of a provider's failure has its code.
-                let coded = end.detail.match_indices("AH").find_map(|(at, _)| {
-                    let (code, message) = end.detail[at..].split_once(": ")?;
-                    Some(UserError::new(codes::find(code)?, message))
-                });
-                let stopped = || {
-                    UserError::new(
-                        &codes::SERVER_BUSY,
-                        format!("the call was stopped: {}", end.detail),
-                    )
-                };
-                return Err(end.problem.clone().or(coded).unwrap_or_else(stopped));
-            }
-        }
-        std::future::pending().await
     }
 }

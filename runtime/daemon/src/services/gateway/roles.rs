@@ -127,6 +127,7 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
         // A role without a card keeps the address that it had.
         own.remove("card");
     }
+    let review = if role.check { "review = true\n" } else { "" };
     let files = [
         (
             "bundle.toml".to_owned(),
@@ -135,7 +136,7 @@ fn archive(role: &RoleDeclaration, history: &str) -> Result<Vec<u8>, UserError> 
         (format!("roles/{name}.md"), format!("---\n{front}\n---\n")),
         (
             "plans/default.toml".to_owned(),
-            format!("[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"{name}\"\n"),
+            format!("[[nodes]]\nid = \"work\"\nkind = \"agent\"\nrole = \"{name}\"\n{review}"),
         ),
     ];
     let files = files.map(|(path, text)| (path, text.into_bytes()));

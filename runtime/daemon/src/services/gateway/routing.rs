@@ -11,7 +11,6 @@ use anthill_actors::gate::workers::Demand;
 use anthill_actors::inbox::{Inbox, lease_ended};
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::is_name;
 use anthill_contracts::id::{JobId, NodeId};
 use anthill_contracts::job::protocol::{Question, Reply};
 use anthill_contracts::ports::gateway::{
@@ -25,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
+use super::calls::CALL;
 use super::leases::node_of;
 use super::{Shared, lock};
 
@@ -245,6 +245,7 @@ impl Shared {
                 Ok(shared.deliver(&caller, &mut taken).await)
             },
         );
+        self.serve(CALL, Self::make_forwarded_call);
         self.serve(WORKERS, |shared, (): ()| async move { Ok(shared.own_workers()) });
         self.serve(MESSAGE, |shared, (caller, message): (Caller, _)| async move {
             shared.leases.send(&caller, message).await
@@ -299,18 +300,15 @@ impl Shared {
             .into_iter()
             .map(|(of, [polling, queued])| (of, [polling, 0, queued]));
         let all = counts.chain(self.leases.open().into_iter().map(|of| (of, [0, 1, 0])));
-        // The queue of a call of the model endpoint is no role.
-        let of_roles = all.filter(|((_, role), _)| is_name(role));
         merged(
-            of_roles
-                .map(|((tenant, role), [polling, leased, queued])| WorkerGroup {
-                    tenant,
-                    role,
-                    polling,
-                    leased,
-                    queued,
-                })
-                .collect(),
+            all.map(|((tenant, role), [polling, leased, queued])| WorkerGroup {
+                tenant,
+                role,
+                polling,
+                leased,
+                queued,
+            })
+            .collect(),
         )
     }
 

@@ -37,7 +37,7 @@ impl Tasks {
     {
         let (answer, answered) = oneshot::channel();
         // The work is large, and the task outlives it by the whole run of a job.
-        let work = Box::pin(work);
+        let work = Box::pin(async { work.await.map(|(outcome, rest)| (outcome, Box::pin(rest))) });
         self.spawn(async move {
             match work.await {
                 Ok((outcome, rest)) => {

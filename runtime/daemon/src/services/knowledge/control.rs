@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
-use anthill_contracts::id::SignalId;
+use anthill_contracts::id::{ScopePath, SignalId};
 use anthill_contracts::knowledge::external::{
-    Consolidation, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery, Recalled,
+    Consolidation, DEFAULT_KIND, LessonProposal, OutcomeReport, OutcomeResponse, Pin, Proposed, RecallQuery,
+    Recalled,
 };
 use anthill_contracts::knowledge::report::{
     ContributionOutcome, ImportOutcome, Reach, RevocationRequest, Revoked, SignalContribution,
@@ -80,6 +81,8 @@ impl Control {
         if proposal.source.is_empty() {
             caller_id(&self.caller.name).clone_into(&mut proposal.source);
         }
+        let (of_role, warning) = self.readers_of(&scope).await?;
+        let scope = of_role.clone().unwrap_or(scope);
         let object = format!("{scope} from {}", proposal.source);
         let asked = self.record("knowledge contribute", &object).await?;
         let contribution = Contribution {
@@ -97,7 +100,44 @@ impl Control {
             is_new: taken.is_new,
             is_revoked: taken.is_revoked,
             near: self.seen_of(taken.near).await?,
+            scope: of_role,
+            warning,
         })
+    }
+
+    /// For a scope that nothing is known to read, returns that of the role with its name, or else a warning.
+    async fn readers_of(&self, scope: &ScopePath) -> Result<(Option<ScopePath>, Option<String>), UserError> {
+        let tenant = self.caller.acting_tenant();
+        if scope.as_str() == DEFAULT_KIND || self.handle.has_runs(scope.clone(), &tenant).await? {
+            return Ok((None, None));
+        }
+        let arguments = &self.shared.arguments;
+        let pushed = match &arguments.bundles {
+            Some(bundles) => bundles.in_use(&tenant).await?,
+            None => Vec::new(),
+        };
+        let roles = pushed
+            .iter()
+            .chain([&**arguments.usual.bundle()])
+            .flat_map(|bundle| &bundle.roles);
+        let mut of_role = None;
+        for (name, role) in roles {
+            let Some(kind) = role.kind_of_tasks(name) else {
+                continue;
+            };
+            // A template may add levels to its kind.
+            let is_within = role.scope.is_some() && scope.lineage().any(|level| level == kind);
+            if is_within || kind.lineage().any(|level| level == *scope) {
+                return Ok((None, None));
+            }
+            of_role = of_role.or((name == scope.as_str()).then_some(kind));
+        }
+        let warning = format!(
+            "no run has reported an outcome in `{scope}`, and no built-in, pushed or declared role reads it; \
+             by default a role reads `work/ROLE`"
+        );
+        let warning = of_role.is_none().then_some(warning);
+        Ok((of_role, warning))
     }
 
     fn external(&self) -> ExternalCalls<'_> {

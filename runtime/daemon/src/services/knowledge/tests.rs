@@ -60,6 +60,7 @@ impl Rig {
             guards: GuardMode::Block,
             models: Arc::new(NoModels),
             usual: Arc::clone(crate::bundles::own()),
+            bundles: None,
             fleet: None,
             control: None,
             clock,

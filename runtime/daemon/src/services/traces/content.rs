@@ -5,7 +5,7 @@
 //! of programs and tools are left out already.
 
 use anthill_contracts::digest::Digest;
-use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::request::{Addition, KeptRequest};
 use anthill_contracts::ports::model::{Message, ModelReply, ModelRequest, StopReason};
 use anthill_contracts::ports::store::BlobStore;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
@@ -29,7 +29,11 @@ pub(super) async fn of_step(store: &dyn BlobStore, (request, answer): (Digest, D
         let load = |digest| store.blob(digest).err_into().boxed();
         let request = match request {
             KeptRequest::Whole(request) => *request,
-            KeptRequest::Added(addition) => addition.alone(),
+            KeptRequest::Added(addition) => addition
+                .unquoted(&load)
+                .await
+                .map(Addition::alone)
+                .unwrap_or_default(),
             KeptRequest::Chained(request) => request.read(&load).await.unwrap_or_default(),
         };
         return [of_model(request, &reply), of_answer(answer)].concat();

@@ -324,6 +324,13 @@ impl Facts {
                     )
                 }]
             }
+            Some(ReasonCode::Diverged) => vec![Reason {
+                since,
+                remedy: Some(self.command(
+                    "restore what has changed and run `anthill job resume JOB`, or else `anthill job cancel JOB`",
+                )),
+                ..told(Kind::Fault, self.detail())
+            }],
             Some(ReasonCode::Poison) => vec![Reason {
                 since,
                 remedy: Some(self.command("retry with `anthill job resume JOB`")),

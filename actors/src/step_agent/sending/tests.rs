@@ -17,11 +17,11 @@ fn turns_of_step(turns: Arc<dyn RequestTurns>, told: &Arc<Semaphore>) -> (TurnsO
         fallback: None,
         span: JobTrace::new(JobId::new(1, 1), None).job(JobId::new(1, 1), 0),
         tell: Box::new(move |_| told.add_permits(1)),
-        is_announced: Once::new(),
         recorded: Arc::clone(&recorded),
     };
     (
         TurnsOfStep {
+            is_announced: Once::new(),
             lowered: None,
             turns,
             step,

@@ -1,0 +1,338 @@
+//! The tries of a plain call of the model endpoint, made without an agent. Its job has one task and no budget of its own, so
+//! nothing has to be asked of a lead: the gate holds it to its tenant's budget.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anthill_contracts::codes;
+use anthill_contracts::digest::Blob;
+use anthill_contracts::fault::UserError;
+use anthill_contracts::id::{ModelName, StepId, TaskId};
+use anthill_contracts::job::budget::Amount;
+use anthill_contracts::job::event::JobEvent;
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::request::KeptRequest;
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::step::{Phase, StepRecord};
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::model::{
+    AfterFailure, DeltaSink, ModelError, ModelReply, ModelRequest, ModelSettings, Models, Retry,
+};
+use anthill_contracts::ports::store::Store;
+use anthill_contracts::trace::JobTrace;
+use futures::future::{BoxFuture, try_join};
+use ractor::ActorProcessingErr;
+use tokio::sync::SetOnce;
+
+use super::asking::{details_of, failure_of, fallback_of, stored_reply};
+use super::conversations::chained;
+use super::history::{History, Unresolved};
+use super::question::{flaw_of, request_of};
+use super::raw_calls::translated;
+use super::sending::{Sending, Step};
+use crate::agent::AgentFailure;
+use crate::gate::{BrokenOff, Gate, Origin};
+use crate::step_loop::Ending;
+
+/// The journal of a call's job.
+pub trait CallJournal: Send {
+    /// Adds an event to the next frame, with the bodies that it names.
+    fn add(&mut self, event: JobEvent, bodies: Vec<Blob>);
+
+    /// Appends that frame, and returns when it is durable.
+    fn flush(&mut self) -> BoxFuture<'_, Result<(), UserError>>;
+}
+
+/// Why a call has no reply.
+pub enum Unanswered {
+    /// It is invalid, or its provider has failed.
+    Failed(AgentFailure),
+    /// The gate has refused it.
+    Held(Box<Obstacle>),
+    /// It was cancelled, or its node stops.
+    Stopped,
+    /// Its journal cannot be written.
+    Broken(UserError),
+}
+
+impl From<ActorProcessingErr> for Unanswered {
+    fn from(error: ActorProcessingErr) -> Self {
+        Self::Broken(UserError::new(&codes::DEFECT, error))
+    }
+}
+
+impl From<&ModelError> for Unanswered {
+    fn from(error: &ModelError) -> Self {
+        Self::Failed(failure_of(error))
+    }
+}
+
+fn invalid(detail: &str) -> Unanswered {
+    Unanswered::Failed(AgentFailure {
+        reason: ReasonCode::ContractViolation,
+        detail: format!("{}: {detail}", codes::REQUEST_INVALID.id),
+        concerns_job: false,
+    })
+}
+
+/// A call whose task has started.
+pub struct CallTask<'a> {
+    /// Its job.
+    pub spec: &'a JobSpec,
+    /// Its task.
+    pub task_id: TaskId,
+    /// What the gate knows of it.
+    pub origin: Arc<Origin>,
+    /// Has the responses that it refers to.
+    pub store: &'a Arc<dyn Store>,
+    /// Finds providers.
+    pub models: &'a dyn Models,
+    /// What it passes before each try.
+    pub gate: &'a Gate,
+    /// Hears the pieces of its response.
+    pub deltas: DeltaSink,
+    /// Its journal. The events of the last try are left for the frame that ends the job.
+    pub journal: &'a mut dyn CallJournal,
+    /// Ends when the call has to stop.
+    pub stopped: BoxFuture<'a, ()>,
+    /// The number of its recorded steps.
+    pub steps: u32,
+}
+
+impl CallTask<'_> {
+    /// Returns the reply, which may be a refusal. No reservation stays open.
+    pub async fn make(mut self, mut question: Box<Question>) -> Result<Reply, Unanswered> {
+        let _turn = tokio::select! {
+            begun = Box::pin(self.gate.begin(&self.origin)) => begun.map_err(Unanswered::Held)?,
+            () = &mut self.stopped => return Err(Unanswered::Stopped),
+        };
+        let mut raw = question
+            .raw
+            .take()
+            .ok_or_else(|| invalid("the call has no request"))?;
+        raw.resolved.is_plain_call = true;
+        let history = History {
+            store: Arc::clone(self.store),
+            tenant: self.spec.tenant.clone(),
+            own_states: BTreeMap::new(),
+        };
+        if let Err(Unresolved(reply)) = Box::pin(history.resolve(&mut raw)).await {
+            return Ok(Reply::from(&*reply));
+        }
+        let mut request = Arc::new(ModelRequest {
+            raw: Some(raw.into()),
+            ..request_of(*question, (self.spec, ModelSettings::default()), &[])
+        });
+        let mut fallback = fallback_of(self.models, self.gate, self.spec, &request.model);
+        loop {
+            let usable = fallback.clone().and_then(Result::ok);
+            match self.ask(self.for_provider(&request)?, usable).await? {
+                Ok(reply) => return Ok(reply),
+                Err(ModelError::FallBack { from, to }) => {
+                    Arc::make_mut(&mut request).model = to.clone();
+                    fallback = None;
+                    let task_id = self.task_id;
+                    self.journal.add(
+                        JobEvent::ModelFellBack {
+                            task_id,
+                            from,
+                            to,
+                            critic: false,
+                        },
+                        Vec::new(),
+                    );
+                }
+                Err(error) => {
+                    let mut failure = failure_of(&error);
+                    if let (ModelError::Unavailable { .. }, Some(Err(why))) = (error, fallback) {
+                        failure.detail = format!("{}; {why}", failure.detail);
+                    }
+                    return Err(Unanswered::Failed(failure));
+                }
+            }
+        }
+    }
+
+    /// Returns a request in the form that its provider takes.
+    fn for_provider(&self, request: &Arc<ModelRequest>) -> Result<Arc<ModelRequest>, Unanswered> {
+        let Some(question) = translated(request, self.models).map_err(|detail| invalid(&detail))? else {
+            return Ok(Arc::clone(request));
+        };
+        if let Some(detail) = flaw_of(&question, &request.model, self.models) {
+            return Err(invalid(&detail));
+        }
+        Ok(Arc::new(ModelRequest {
+            model: request.model.clone(),
+            ..request_of(question, (self.spec, ModelSettings::default()), &[])
+        }))
+    }
+
+    /// Asks one model, again after each failed try that may be repeated.
+    async fn ask(
+        &mut self,
+        request: Arc<ModelRequest>,
+        fallback: Option<ModelName>,
+    ) -> Result<Result<Reply, ModelError>, Unanswered> {
+        let provider = self
+            .models
+            .provider(&request.model)
+            .map_err(|error| Unanswered::from(&error))?;
+        let mut full = provider.worst_case(&request);
+        let mut retry = Retry::default();
+        loop {
+            let announced = Arc::new(SetOnce::new());
+            let announcing = Arc::clone(&announced);
+            let step_id = StepId::derive(self.task_id, self.steps);
+            let sending = Sending {
+                provider: Arc::clone(&provider),
+                request: Arc::clone(&request),
+                full,
+                granted: full.amount,
+                step: Step {
+                    span: JobTrace::new(self.origin.job_id, self.spec.trace.as_ref()).step(step_id),
+                    retry,
+                    fallback: fallback.clone(),
+                    tell: Box::new(move |lowered| drop(announcing.set(Some(lowered.unwrap_or(full.amount))))),
+                    recorded: Arc::default(),
+                },
+                deltas: Arc::clone(&self.deltas),
+            };
+            let reply = match self.try_once(Box::new(sending), &announced).await? {
+                Ok(reply) => reply,
+                Err(error) => return Ok(Err(error)),
+            };
+            retry = match reply.after_failure.as_deref() {
+                Some(AfterFailure::Retry(next)) => *next,
+                Some(AfterFailure::RetryAtFullLimit) => {
+                    full.floor = None;
+                    Retry::default()
+                }
+                Some(AfterFailure::Stop(error)) => return Ok(Err(error.clone())),
+                None => {
+                    let failure = Ending::of(&reply).failure(request.answer_tokens_max);
+                    return match failure.filter(|_| reply.is_lost()) {
+                        Some(failure) => Err(Unanswered::Failed(failure)),
+                        None => Ok(Ok(Reply::from(&*reply))),
+                    };
+                }
+            };
+            self.journal.flush().await.map_err(Unanswered::Broken)?;
+        }
+    }
+
+    /// Sends a request once its reservation is durable, and settles that. `announced` gets the amount, or none if the try ends
+    /// before it is sent.
+    async fn try_once(
+        &mut self,
+        sending: Box<Sending>,
+        announced: &SetOnce<Option<Amount>>,
+    ) -> Result<Result<Box<ModelReply>, ModelError>, Unanswered> {
+        let task_id = self.task_id;
+        let step_id = StepId::derive(task_id, self.steps);
+        let request = Arc::clone(&sending.request);
+        let recorded = Arc::clone(&sending.step.recorded);
+        let full = sending.full.amount;
+        let mut sent = Box::pin(sending.send(self.gate, &self.origin));
+        let stopped = &mut self.stopped;
+        let sending = async move {
+            let outcome = tokio::select! {
+                biased;
+                () = stopped => None,
+                outcome = &mut sent => Some(outcome.map(|reply| reply.map(Box::new))),
+            };
+            drop(sent);
+            let _ = announced.set(None);
+            Ok(outcome)
+        };
+        // It is never dropped within an append, which would leave the journal's length unknown.
+        let recording = async {
+            let reserved = *announced.wait().await;
+            if let Some(amount) = reserved {
+                self.journal.add(
+                    JobEvent::BudgetReserved {
+                        task_id,
+                        step_id,
+                        amount,
+                    },
+                    Vec::new(),
+                );
+                self.journal
+                    .add(JobEvent::StepAsked { task_id, step_id }, Vec::new());
+                self.journal.flush().await?;
+                let _ = recorded.set(());
+            }
+            Ok(reserved)
+        };
+        let (outcome, reserved) = try_join(sending, recording).await.map_err(Unanswered::Broken)?;
+        if let Some(
+            Ok(Ok(reply))
+            | Err(BrokenOff {
+                lost: Some(reply), ..
+            }),
+        ) = &outcome
+        {
+            if reserved.is_none() {
+                self.journal.add(
+                    JobEvent::BudgetReserved {
+                        task_id,
+                        step_id,
+                        amount: full,
+                    },
+                    Vec::new(),
+                );
+            }
+            self.record(&request, reply)?;
+        } else if let Some(amount) = reserved {
+            if outcome.is_none() {
+                let cost = amount.of_models();
+                self.journal.add(
+                    JobEvent::StepLost {
+                        task_id,
+                        step_id,
+                        cost,
+                    },
+                    Vec::new(),
+                );
+            }
+            self.journal
+                .add(JobEvent::BudgetReleased { task_id, step_id }, Vec::new());
+        }
+        outcome
+            .ok_or(Unanswered::Stopped)?
+            .map_err(|broken| Unanswered::Held(broken.obstacle))
+    }
+
+    fn record(&mut self, request: &ModelRequest, reply: &ModelReply) -> Result<(), ActorProcessingErr> {
+        let asked = match chained(request, &self.spec.tenant)? {
+            Some(stored) => stored,
+            None => Blob::new(KeptRequest::body(request, None)?).into(),
+        };
+        let (kind, answer) = stored_reply((request, asked.body.digest()), reply, String::new())?;
+        let mut details = details_of(request, reply);
+        if !asked.chains.is_empty() {
+            details.get_or_insert_default().chains = asked.chains;
+        }
+        let step = StepRecord {
+            step_id: StepId::derive(self.task_id, self.steps),
+            seq: self.steps,
+            phase: Phase::Work,
+            round: 0,
+            kind,
+            request: asked.body.digest(),
+            answer: answer.digest(),
+            cost: reply.cost,
+            details,
+        };
+        self.steps += 1;
+        let bodies = [asked.body, answer].into_iter().chain(asked.links).collect();
+        self.journal.add(
+            JobEvent::StepRecorded {
+                task_id: self.task_id,
+                step,
+            },
+            bodies,
+        );
+        Ok(())
+    }
+}

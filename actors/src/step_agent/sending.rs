@@ -1,0 +1,167 @@
+//! One try of a model call: it passes the gate, is put on record, and goes to its provider.
+
+use std::sync::{Arc, Once};
+
+use anthill_contracts::id::ModelName;
+use anthill_contracts::job::budget::{Amount, Dimension};
+use anthill_contracts::ports::model::{
+    AfterFailure, DeltaSink, ModelError, ModelReply, ModelRequest, ModelWarning, Provider, RequestTurn,
+    RequestTurns, Retry, StopReason, WorstCase,
+};
+use anthill_contracts::trace::TraceParent;
+use futures::future::BoxFuture;
+use tokio::sync::SetOnce;
+
+use crate::gate::{BrokenOff, Gate, Origin};
+use crate::step_loop::is_at_limit;
+
+/// A request that is ready to be sent.
+pub(super) struct Sending {
+    pub(super) provider: Arc<dyn Provider>,
+    pub(super) request: Arc<ModelRequest>,
+    /// The most that it can cost with its full output limit.
+    pub(super) full: WorstCase,
+    /// What its job lets it cost.
+    pub(super) granted: Amount,
+    pub(super) step: Step,
+    pub(super) deltas: DeltaSink,
+}
+
+impl Sending {
+    /// Sends it with the output limit that its job and its tenant can pay for.
+    pub(super) async fn send(
+        self,
+        gate: &Gate,
+        origin: &Arc<Origin>,
+    ) -> Result<Result<ModelReply, ModelError>, BrokenOff> {
+        let Self {
+            provider,
+            request,
+            full,
+            granted,
+            step,
+            deltas,
+        } = self;
+        let model = request.model.clone();
+        let asking = |turns: Arc<dyn RequestTurns>| async move {
+            let reserved = turns.tokens_out_max().unwrap_or(granted.tokens_out);
+            let fitted = full
+                .amount
+                .fit(full.floor, |of| (of == Dimension::TokensOut).then_some(reserved));
+            let lowered = (reserved < granted.tokens_out).then_some(fitted);
+            let turns = Arc::new(TurnsOfStep {
+                turns,
+                step,
+                is_announced: Once::new(),
+                lowered,
+            });
+            let limit = u32::try_from(reserved)
+                .ok()
+                .filter(|_| reserved < full.amount.tokens_out);
+            let Some(limit) = limit else {
+                return provider.complete(request, deltas, turns).await;
+            };
+            let lowered = Arc::new(ModelRequest {
+                answer_tokens_max: limit,
+                ..ModelRequest::clone(&request)
+            });
+            let reply = provider.complete(lowered, deltas, turns).await?;
+            Ok(under_lowered_limit(reply, &request.model, limit))
+        };
+        let worst = WorstCase {
+            amount: granted,
+            ..full
+        };
+        gate.ask(origin, (&model, worst), asking).await
+    }
+}
+
+/// Notes the lowered limit in a reply. A response that this limit truncated is no fault of the task: it becomes a failed try, and
+/// the job pauses until its budget covers the full limit.
+fn under_lowered_limit(mut reply: ModelReply, model: &ModelName, limit: u32) -> ModelReply {
+    reply.answer_tokens_max.get_or_insert(limit);
+    if reply.stop != StopReason::Length || !is_at_limit(reply.usage.tokens_out, limit) {
+        return reply;
+    }
+    reply
+        .warnings
+        .push(ModelWarning::LoweredLimitReached { model: model.clone() });
+    ModelReply {
+        text: format!("the response was truncated at {limit} tokens, the most that the budget allowed"),
+        tool_calls: Vec::new(),
+        stop: StopReason::Failed,
+        cost: reply.cost.of_models(),
+        state: None,
+        raw: None,
+        after_failure: Some(Box::new(AfterFailure::RetryAtFullLimit)),
+        ..reply
+    }
+}
+
+/// The step that a request is for.
+pub(super) struct Step {
+    pub(super) span: TraceParent,
+    pub(super) retry: Retry,
+    pub(super) fallback: Option<ModelName>,
+    /// Says that the request is about to go out.
+    pub(super) tell: Box<dyn Fn(Option<Amount>) + Send + Sync>,
+    /// Set when that is on record.
+    pub(super) recorded: Arc<SetOnce<()>>,
+}
+
+/// The turns of a request, with the step that it is for. Before it goes out, that is put on record.
+struct TurnsOfStep {
+    turns: Arc<dyn RequestTurns>,
+    step: Step,
+    is_announced: Once,
+    /// The request's worst case, if the gate has lowered it.
+    lowered: Option<Amount>,
+}
+
+impl TurnsOfStep {
+    fn announce(&self) {
+        self.is_announced.call_once(|| (self.step.tell)(self.lowered));
+    }
+}
+
+impl RequestTurns for TurnsOfStep {
+    fn next(&self) -> BoxFuture<'_, RequestTurn> {
+        Box::pin(async {
+            let next = self.turns.next().await;
+            // The journal is written while the request waits for its place, and not while it holds that.
+            self.announce();
+            next
+        })
+    }
+
+    fn place(&self) -> BoxFuture<'_, RequestTurn> {
+        self.turns.place()
+    }
+
+    fn on_record(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.announce();
+            self.step.recorded.wait().await;
+            self.turns.on_record().await;
+        })
+    }
+
+    fn retry(&self) -> Retry {
+        self.step.retry
+    }
+
+    fn fallback(&self) -> Option<ModelName> {
+        self.step.fallback.clone()
+    }
+
+    fn span(&self) -> Option<TraceParent> {
+        Some(self.step.span)
+    }
+
+    fn are_patient(&self) -> bool {
+        self.turns.are_patient()
+    }
+}
+
+#[cfg(test)]
+mod tests;

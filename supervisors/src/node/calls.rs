@@ -1,0 +1,249 @@
+//! The runs of plain calls of the model endpoint. Each is one task of the node, with no lead, blackboard or agent, and writes the
+//! events that these would. A call never pauses, because its client would be gone. If its process dies, a lead takes the job over,
+//! charges the open reservation and fails it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use anthill_actors::gate::Origin;
+use anthill_actors::planner;
+use anthill_actors::step_agent::plain_call::{CallTask, Unanswered};
+use anthill_contracts::codes;
+use anthill_contracts::fault::{AgentFailure, UserError};
+use anthill_contracts::id::JobId;
+use anthill_contracts::job::obstacle::Obstacle;
+use anthill_contracts::job::protocol::{Question, Reply};
+use anthill_contracts::job::spec::JobSpec;
+use anthill_contracts::job::task::ReasonCode;
+use anthill_contracts::ports::gateway::CALL_BUNDLE;
+use anthill_contracts::ports::model::{DeltaSink, ModelDelta};
+use dashmap::DashMap;
+use journal::{Journal, NODE};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+
+use super::bundles::Kept;
+use super::runs::Runs;
+use super::{JobRun, Node, crashed, defect};
+use crate::lead::shell::{LeadServices, LeadSlot, counts};
+use crate::watch::{JobEnd, JobWatch};
+
+mod journal;
+
+/// How long a job waits for the request that has submitted it.
+const CLIENT_WAIT: Duration = Duration::from_secs(30);
+
+/// The calls of a node. Clones are the same.
+#[derive(Clone, Default)]
+pub(super) struct Calls {
+    unclaimed: Arc<DashMap<JobId, CallClaim>>,
+    /// No task may hold a clone.
+    tasks: Arc<Mutex<JoinSet<()>>>,
+}
+
+/// The right to make the call of a job, which one request gets.
+pub struct CallClaim(oneshot::Sender<Client>);
+
+struct Client {
+    question: Box<Question>,
+    deltas: DeltaSink,
+    replied: oneshot::Sender<Result<Box<Reply>, UserError>>,
+}
+
+impl CallClaim {
+    /// Starts the call, which continues without its client. The result is ready when the job's end is durable.
+    pub fn make(
+        self,
+        question: Box<Question>,
+        deltas: DeltaSink,
+    ) -> impl Future<Output = Result<Reply, UserError>> + Send + 'static {
+        let (replied, reply) = oneshot::channel();
+        // A run that has ended drops the sender.
+        drop(self.0.send(Client {
+            question,
+            deltas,
+            replied,
+        }));
+        async { Ok(*reply.await.map_err(|_| error_of_call("its job has ended"))??) }
+    }
+}
+
+/// Returns the error for a call whose job has ended with this detail. That of a failure has its code.
+pub fn error_of_call(detail: &str) -> UserError {
+    let coded = detail.match_indices("AH").find_map(|(at, _)| {
+        let (code, message) = detail[at..].split_once(": ")?;
+        Some(UserError::new(codes::find(code)?, message))
+    });
+    coded.unwrap_or_else(|| UserError::new(&codes::SERVER_BUSY, format!("the call was stopped: {detail}")))
+}
+
+/// Clears a run away, whatever has ended it.
+struct Registration {
+    job_id: JobId,
+    runs: Runs,
+    unclaimed: Arc<DashMap<JobId, CallClaim>>,
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.unclaimed.remove(&self.job_id);
+        self.runs.over(self.job_id, crashed());
+    }
+}
+
+impl Node {
+    /// Returns the right to make a call whose job runs here, unless another request has it.
+    pub fn claim_call(&self, job_id: JobId) -> Option<CallClaim> {
+        self.calls.unclaimed.remove(&job_id).map(|(_, claim)| claim)
+    }
+
+    /// Makes the job of a call durable, and has it wait for its request.
+    pub(super) async fn start_call(
+        &self,
+        job_id: JobId,
+        spec: Arc<JobSpec>,
+        bundle: &Kept,
+    ) -> Result<JobRun, UserError> {
+        let plan = planner::plan_of(&spec, &bundle.roles, (0, None));
+        let plan = plan.ok_or_else(|| defect("the job of a model call has no plan"))?;
+        let run = self.begin_run(job_id, &spec.tenant).await?;
+        let registration = Registration {
+            job_id,
+            runs: self.runs.clone(),
+            unclaimed: Arc::clone(&self.calls.unclaimed),
+        };
+        let watch = JobWatch::new(job_id, Arc::clone(&self.arguments.store), &run.job_progress, 1);
+        counts::begin(&spec, &bundle.roles, &[]);
+        let (claim, client) = oneshot::channel();
+        self.calls.unclaimed.insert(job_id, CallClaim(claim));
+        let opening = Journal::open(
+            (job_id, spec),
+            (plan, bundle.bodies()),
+            &self.services,
+            run.job_progress,
+        );
+        let journal = opening.await.inspect_err(|problem| {
+            self.runs.over(job_id, JobEnd::broken(problem.clone()));
+        })?;
+        let call = CallRun {
+            services: self.services.clone(),
+            slot: run.slot,
+            journal,
+            _registration: registration,
+        };
+        let mut tasks = self.calls.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(Box::new(call).run(client));
+        Ok(JobRun { job_id, watch })
+    }
+}
+
+struct CallRun {
+    services: LeadServices,
+    slot: Arc<LeadSlot>,
+    journal: Journal,
+    _registration: Registration,
+}
+
+impl CallRun {
+    async fn run(mut self: Box<Self>, client: oneshot::Receiver<Client>) {
+        let client = tokio::select! {
+            client = tokio::time::timeout(CLIENT_WAIT, client) => client.ok().and_then(Result::ok).ok_or_else(client_gone),
+            () = self.slot.stopped() => Err(Unanswered::Stopped),
+        };
+        let (outcome, replied) = match client {
+            Ok(Client {
+                question,
+                deltas,
+                replied,
+            }) => (self.make(question, deltas).await.map(Box::new), Some(replied)),
+            Err(unanswered) => (Err(unanswered), None),
+        };
+        let reply = Box::pin(self.end(outcome)).await;
+        // The job ends without its client too.
+        drop(replied.map(|replied| replied.send(reply)));
+    }
+
+    async fn make(&mut self, question: Box<Question>, client: DeltaSink) -> Result<Reply, Unanswered> {
+        let spec = Arc::clone(&self.journal.spec);
+        let task_id = self.journal.task_id;
+        let progress = self.journal.progress.clone();
+        let run = progress.clone();
+        let slot = &self.slot;
+        let task = CallTask {
+            spec: &spec,
+            task_id,
+            origin: Arc::new(Origin {
+                tenant: spec.tenant.clone(),
+                job_id: self.journal.job_id,
+                bundle: Some(CALL_BUNDLE.to_owned()),
+                role: Some(NODE.to_owned()),
+                priority: spec.work.priority,
+                awaited: None,
+            }),
+            store: &self.services.store,
+            models: &*self.services.ports.models,
+            gate: &self.services.ports.gate,
+            deltas: Arc::new(move |delta| match delta {
+                ModelDelta::Relayed(_) => client(delta),
+                _ => progress.live(task_id, delta),
+            }),
+            journal: &mut self.journal,
+            stopped: Box::pin(async move {
+                tokio::select! {
+                    () = slot.stopped() => {}
+                    // The node's tree is gone.
+                    _ = run.wait_end() => {}
+                }
+            }),
+            steps: 0,
+        };
+        task.make(question).await
+    }
+
+    /// Ends the job, and returns what its client gets.
+    async fn end(&mut self, outcome: Result<Box<Reply>, Unanswered>) -> Result<Box<Reply>, UserError> {
+        let error = match outcome {
+            Ok(reply) => return self.journal.finish(&reply).await.map(|()| reply),
+            Err(Unanswered::Broken(problem)) => {
+                self.journal.progress.ended(JobEnd::broken(problem.clone()));
+                problem
+            }
+            Err(Unanswered::Stopped) => {
+                self.journal.cancel(None).await?;
+                error_of_call("it was cancelled, or its node is stopping")
+            }
+            Err(Unanswered::Failed(AgentFailure { reason, detail, .. })) => {
+                let error = error_of_call(&detail);
+                self.journal.fail(reason, detail).await?;
+                error
+            }
+            Err(Unanswered::Held(obstacle)) => {
+                let error = refusal_of(&obstacle);
+                self.journal.cancel(Some(obstacle)).await?;
+                error
+            }
+        };
+        Err(error)
+    }
+}
+
+fn client_gone() -> Unanswered {
+    Unanswered::Failed(AgentFailure {
+        reason: ReasonCode::ProgramFailed,
+        detail: "the client that made the call is gone".to_owned(),
+        concerns_job: false,
+    })
+}
+
+/// Returns an obstacle as an error, without its advice on resuming.
+fn refusal_of(obstacle: &Obstacle) -> UserError {
+    let message = obstacle
+        .to_string()
+        .replace("the job resumes at", "call again from");
+    let message = message.split(": the job stays").next().unwrap_or_default();
+    match obstacle {
+        Obstacle::Budget(_) => UserError::new(&codes::BUDGET_SPENT, message),
+        _ => error_of_call(message),
+    }
+}

@@ -1,0 +1,64 @@
+//! How a worker's role learns: from its own check, and from lessons under its name.
+
+use super::*;
+
+#[test]
+fn a_workers_check_scores_its_job_and_teaches_the_next_one() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let run = |score: f64| {
+        let job = worker.submit(
+            &json!({ "check": true }),
+            &json!({ "goal": "Refund the order of a saddle." }),
+        );
+        let task = worker.lease(NONE);
+        let check = task.say(&step("anthill-check", "a", "read"));
+        task.done(&check, &json!({ "score": score }).to_string());
+        task.say(&json!({ "propose": { "polarity": "do", "text": "Name the number of the order." } }));
+        task.say(&finish());
+        (job, task.begin["lessons"].to_string())
+    };
+    let (job, _) = run(0.25);
+    let score = served.wait_until(&job, "succeeded")["score"].to_string();
+    assert!(score.contains("\"sum_milli\":250"), "{score}");
+    wait_for("the lesson", || {
+        run(0.0).1.contains("Name the number").then_some(())
+    });
+    let detail = served.wait_until(&run(7.0).0, "failed")["detail"].to_string();
+    assert!(detail.contains("from 0 to 1"), "{detail}");
+}
+
+#[test]
+fn a_lesson_under_a_roles_name_reaches_it_and_an_unread_scope_gets_a_warning() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    worker.post("/v1/worker/roles", &json!({ "name": "support" }));
+    let contribute = |scope: &str| {
+        let command = [
+            "knowledge",
+            "contribute",
+            scope,
+            "--do",
+            "Help politely.",
+            "--tenant",
+            "web",
+            "--json",
+        ];
+        served.place.run(command).json()
+    };
+    assert_eq!(contribute("support")["scope"], "work/support");
+    wait_for("the lesson", || {
+        worker.submit(NONE, NONE);
+        let task = worker.lease(NONE);
+        task.say(&finish());
+        task.begin["lessons"]
+            .to_string()
+            .contains("Help politely.")
+            .then_some(())
+    });
+    let warns = ["work/support", "read/markdown", "suport", "work/suport"]
+        .map(|scope| contribute(scope)["warning"].is_string());
+    assert_eq!(warns, [false, false, true, true]);
+}

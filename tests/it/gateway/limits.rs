@@ -1,0 +1,70 @@
+//! The limits of a worker's task, and how a job continues past them.
+
+use super::endpoint::{CHAT, chat};
+use super::*;
+
+#[test]
+fn a_task_at_its_step_limit_continues_with_a_higher_one() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, &json!({ "work": { "steps_per_task_max": 2 } }));
+    let run = |allowed: usize| {
+        let task = worker.lease(NONE);
+        for number in 0..allowed {
+            task.say(&ask(&format!("Question {number}")));
+        }
+        assert_eq!(task.refused(&ask("More")), (402, "AH0722".to_owned()));
+        let detail = served.wait_until(&job, "paused")["detail"].to_string();
+        assert!(detail.contains(&format!("limit of {allowed} steps")), "{detail}");
+        assert_eq!(model.calls().len(), allowed);
+    };
+    run(2);
+    let path = format!("/v1/jobs/{job}/resume");
+    worker.post_with(&path, "", &json!({ "budget": { "steps": 4 } }));
+    run(4);
+    worker.post_with(&path, "", &json!({ "budget": { "steps": 9 } }));
+    let task = worker.lease(NONE);
+    task.say(&ask("More"));
+    task.say(&finish());
+    served.wait_until(&job, "succeeded");
+}
+
+#[test]
+fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(&json!({ "seconds_max": 3 }), NONE);
+    let task = worker.lease(NONE);
+    task.say(&ask("Hi"));
+    let detail = served.wait_until(&job, "paused")["detail"].to_string();
+    assert!(detail.contains("`seconds_max`") && task.is_lost(), "{detail}");
+    worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
+    let task = worker.lease(NONE);
+    task.say(&ask("Hi"));
+    task.say(&finish());
+    served.wait_until(&job, "succeeded");
+    assert_eq!(model.calls().len(), 1);
+}
+
+#[test]
+fn an_agent_keeps_its_output_limit_unless_its_job_has_chosen_one() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    for (job, expected) in [
+        (json!({}), 50_000),
+        (json!({ "work": { "answer_tokens_max": 3000 } }), 3000),
+    ] {
+        worker.submit(NONE, &job);
+        let task = worker.lease(NONE);
+        let header = format!("anthill-task: {}\r\n", task.token);
+        worker.post_with(CHAT, &header, &chat(&json!({ "max_tokens": 50_000 })));
+        task.say(&finish());
+        assert_eq!(
+            model.calls().last().expect("a call").body()["max_tokens"],
+            expected
+        );
+    }
+}
