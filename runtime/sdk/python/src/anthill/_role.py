@@ -6,21 +6,27 @@ import inspect
 from collections.abc import Callable
 from typing import Any
 
+from ._check import Check, ascore, score
 from ._errors import AnthillError, PermanentError
 from ._run import Run, Scope, scope
 from ._steps import describe, log
-from ._task import AsyncTask, Task
+from ._task import AsyncTask, Task, value_of
 from ._threads import start
 
 
 class Role:
-    def __init__(self, name: str, handler: Callable[..., Any], declaration: dict[str, Any]) -> None:
+    def __init__(
+        self, name: str, handler: Callable[..., Any], declaration: dict[str, Any], check: Check | None
+    ) -> None:
         signature = inspect.signature(handler)
         self._takes_value = _accepts(signature, 2)
         if not self._takes_value and not _accepts(signature, 1):
             raise TypeError(f"the handler of role `{name}` must take `(task)` or `(task, value)`")
         self._name, self._handler = name, handler
         self._is_async = inspect.iscoroutinefunction(handler)
+        if inspect.iscoroutinefunction(check) and not self._is_async:
+            raise TypeError(f"the check of role `{name}` is async; make the handler async too")
+        self._check = check
         output = "text" if signature.return_annotation in (str, "str") else "json"
         self.declaration = {"name": name, "output": output, **declaration}
 
@@ -34,7 +40,11 @@ class Role:
     def _run(self, run: Run) -> None:
         scope.set(Scope(run))
         try:
-            run.finish(self._checked(self._call(Task(run))))
+            task = Task(run)
+            work = self._checked(self._call(task))
+            if self._check and (lesson := score(task, self._check, work)):
+                task.propose("do", lesson)
+            run.finish(work)
         except BaseException as error:
             self._fail(run, error)
         finally:
@@ -45,7 +55,11 @@ class Role:
         running = asyncio.current_task()
         run.on_end(lambda: running and running.get_loop().call_soon_threadsafe(running.cancel))
         try:
-            await run.afinish(self._checked(await self._call(AsyncTask(run))))
+            task = AsyncTask(run)
+            work = self._checked(await self._call(task))
+            if self._check and (lesson := await ascore(task, self._check, work)):
+                await task.propose("do", lesson)
+            await run.afinish(work)
         except BaseException as error:
             running = None
             start(functools.partial(self._fail, run, error))
@@ -56,7 +70,7 @@ class Role:
     def _call(self, task: Task | AsyncTask) -> Any:
         if not self._takes_value:
             return self._handler(task)
-        return self._handler(task, task.goal if task.input["kind"] == "goal" else task.input)
+        return self._handler(task, value_of(task))
 
     def _checked(self, work: Any) -> Any:
         if self.declaration["output"] == "text" and not isinstance(work, str):

@@ -142,3 +142,8 @@ class AsyncTask(_BaseTask):
 
     async def propose(self, polarity: Literal["do", "avoid"], text: str) -> None:
         await in_thread(lambda: self._task.propose(polarity, text))
+
+
+def value_of(task: Task | AsyncTask) -> Any:
+    """Returns what a handler works on: the job's goal, unless its role has another input."""
+    return task.goal if task.input["kind"] == "goal" else task.input

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from typing import Any, Literal, TypedDict, TypeVar
 
+from ._check import Check
 from ._errors import AnthillError, LeaseLost
 from ._frameworks.hooks import follow_threads
 from ._http import Transport, delay, is_transient
@@ -88,10 +89,13 @@ class Worker:
         model: str | None = None,
         seconds_max: int | None = None,
         card: Card | None = None,
+        check: Check | None = None,
     ) -> Callable[[Handler], Handler]:
         """Registers the decorated function, `(task)` or `(task, value)`, as the handler of a role.
 
         `output` is `text` by default if the handler is annotated to return `str`, and otherwise `json`.
+
+        `check(value, result)` returns a bool, a score from 0 to 1, or a lesson for later tasks, which scores 0.
         """
         declaration = present(
             version=self._version,
@@ -100,13 +104,14 @@ class Worker:
             model=model,
             seconds_max=seconds_max,
             card=card,
+            check=bool(check) or None,
             candidate=self._is_candidate or None,
         )
 
         def register(handler: Handler) -> Handler:
             if name in self._roles:
                 raise ValueError(f"role `{name}` already has a handler")
-            self._roles[name] = Role(name, handler, declaration)
+            self._roles[name] = Role(name, handler, declaration, check)
             return handler
 
         return register
