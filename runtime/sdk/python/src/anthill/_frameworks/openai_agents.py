@@ -33,6 +33,9 @@ _RICH_OUTPUTS = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutpu
 def wrap(agent: object, run: Run) -> object:
     if not isinstance(agent, agents.Agent):
         raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass an `Agent`")
+    # A handler may trim a session before it runs an agent with it.
+    for store in agents.SessionABC.__subclasses__():
+        sessions.follow(store)
     return own(copy.copy(agent), run)
 
 
