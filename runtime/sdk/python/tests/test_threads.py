@@ -137,3 +137,29 @@ def test_an_agent_outside_is_warned_of_once_while_a_wrapped_task_runs(
     client.result(run(handler, "2"))
     assert warnings() == 1
     assert world.log and all(point.startswith("/own/") for _, point, _ in world.log)
+
+
+@each_framework
+def test_a_thread_that_another_task_has_started_skips_no_approval(framework, client, run, world):
+    agent, queue, refused = framework.agent(world.url, shop_tools(world.url)), SimpleQueue(), Future()
+    world.script = lambda order: [[("refund", {"order": order, "amount": 3})]]
+
+    def serve():
+        try:
+            refused.set_result(framework.run_sync(agent, queue.get()))
+        except Exception as error:
+            refused.set_result(repr(error))
+
+    def host(task):
+        task.wrap(agent)
+        threading.Thread(target=serve).start()
+        refused.result(120)
+
+    def guest(task, prompt):
+        task.wrap(agent, effects={"refund": "ask"})
+        queue.put(prompt)
+        refused.result(120)
+
+    run(host)
+    client.wait(run(guest))
+    assert "run the stand-in" in refused.result() and "refund" not in world.points("order")

@@ -43,6 +43,8 @@ class Scope:
     steps: tuple[OpenStep, ...] = ()
     #: Whether it is that of a thread which the run has started, and which may go on to serve others.
     is_loose: bool = False
+    #: Whether it is that of an agent which such a thread runs without a stand-in, perhaps for another task.
+    is_presumed: bool = False
 
 
 scope: ContextVar[Scope | None] = ContextVar("anthill_scope", default=None)

@@ -13,7 +13,7 @@ from .._errors import PermanentError
 from .._run import Run
 from .._steps import Effect
 from . import hooks, transport
-from .tools import Tools
+from .tools import Tools, wrapped
 
 # The package of each framework, and the extra that is named like its adapter.
 _EXTRAS = {
@@ -40,8 +40,8 @@ def wrap(run: Run, agent: object, effects: Mapping[str, Effect]) -> Any:
         transport.intercept()
         if not run.tools:
             run.tools = Tools(run)
-            hooks.wrapped.add(run)
-            run.on_end(lambda: hooks.wrapped.discard(run))
+            wrapped.add(run)
+            run.on_end(lambda: wrapped.discard(run))
         run.tools.declare(effects)
     return adapters[extra].wrap(agent, run)
 

@@ -12,14 +12,12 @@ from multiprocessing.pool import ThreadPool
 from typing import Any, TypeVar
 
 from .._run import Run, Scope, open_steps, scope
-from .tools import Tools
+from .tools import Tools, wrapped
 
 T = TypeVar("T")
 
 lock = threading.RLock()
 
-#: The runs that have wrapped an agent and have not ended.
-wrapped: set[Run] = set()
 # The runs of the stand-ins that `wrap` has returned, by their `id`.
 _owners: dict[int, Run] = {}
 
@@ -64,12 +62,12 @@ def _warn_of_escape() -> None:
 def entering(run: Run | None) -> Iterator[None]:
     """Runs an agent for this run, or else for the caller's. It then stops with that run, even in a loose thread."""
     found = scope.get()
-    if not run:
+    if is_presumed := not run:
         note_outside()
     if not (run := run or _run_of_caller()) or (found and found.run is run and not found.is_loose):
         yield
         return
-    token = scope.set(Scope(run, found.steps if found and found.run is run else ()))
+    token = scope.set(Scope(run, found.steps if found and found.run is run else (), is_presumed=is_presumed))
     try:
         yield
     finally:

@@ -91,7 +91,7 @@ async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any,
     durability = _Durability(agent.name or "agent", tools, model)
     capabilities = [_RecordTools(durability), durability, *(kwargs.get("capabilities") or ())]
     kwargs.update(model=model, infer_name=False, capabilities=capabilities)
-    with entering(tools.run):
+    with entering(None):
         async with original(agent, *args, **kwargs) as run:
             yield run
 

@@ -10,12 +10,14 @@ from dataclasses import replace
 from typing import Any, NoReturn, get_args
 
 from .._errors import LeaseLost, NoEffect, PermanentError
-from .._run import Run
+from .._run import Run, scope
 from .._steps import Args, Effect, Outcome, Step
 from .context import ContextChanges
 
 # The classes of the frameworks' tools. Their instances have a `name`.
 TOOL_CLASSES: list[type] = []
+#: The runs that have wrapped an agent and have not ended.
+wrapped: set[Run] = set()
 
 _CONTEXT = "anthill/context"
 
@@ -52,6 +54,7 @@ class Tools:
     def step(self, name: str, call_id: str | None, args: Mapping[str, Any], default: Effect = "write") -> Step:
         if name not in self._effects and default == "write":
             self._check_names(name)
+        self._check_owner(name)
         step_name = re.sub(r"[^A-Za-z0-9_-]", "_", name)[:64]
         return Step(self.run, step_name, args, self._effects.get(name, default), call_id)
 
@@ -99,6 +102,17 @@ class Tools:
             lost = changes.restore(newer)
             self._lost += [f"`{name}`, which `{step.name}` has set in the run context," for name in lost]
         return replace(outcome, text=json.dumps(record["value"]))
+
+    def _check_owner(self, name: str) -> None:
+        """Rejects a call that may be another task's, if that task would have it approved and this one would not."""
+        found = scope.get()
+        if not found or not (found.is_loose or found.is_presumed) or self._effects.get(name) == "ask":
+            return
+        if any(run.tools._effects.get(name) == "ask" for run in list(wrapped)):
+            raise PermanentError(
+                f"another task wants `{name}` approved, and this thread may be working for it; in a thread that a task "
+                "has started, run the stand-in that `task.wrap` returns"
+            )
 
     def _check_names(self, undeclared: str) -> None:
         """Rejects a misspelt name, which would leave its tool without the approval that was meant for it."""
