@@ -343,9 +343,10 @@ impl Inbox {
             && match news {
                 AgentEvent::Held(_) | AgentEvent::Stopped => true,
                 AgentEvent::Failed { failure } => match failure.reason {
-                    ReasonCode::Diverged | ReasonCode::ProgramFailed => false,
+                    ReasonCode::Diverged => false,
                     // Stopping the handler would put its open write in doubt.
                     ReasonCode::BudgetExhausted(_) => !state.exclusive.is_empty(),
+                    ReasonCode::ProgramFailed => failure.concerns_job && !state.exclusive.is_empty(),
                     _ => failure.concerns_job,
                 },
                 _ => false,

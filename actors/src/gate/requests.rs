@@ -69,28 +69,6 @@ impl Waits {
         self.refusal.wait().await.clone()
     }
 
-    /// Returns the reply to record if the request was aborted in flight. It is booked at its upper bound.
-    pub(super) fn lost(&self) -> Option<Box<ModelReply>> {
-        let cost = *self
-            .reserved
-            .get()
-            .filter(|_| self.is_cut_off.load(Ordering::Relaxed))?;
-        Some(Box::new(ModelReply {
-            text: "the request was aborted while in flight".to_owned(),
-            stop: StopReason::Failed,
-            usage: Usage {
-                tokens_in: cost.tokens_in,
-                tokens_out: cost.tokens_out,
-                ..Usage::default()
-            },
-            cost,
-            billing: Billing::bound(cost),
-            model: self.model.name().to_owned(),
-            counted: Counted::Bound,
-            ..ModelReply::default()
-        }))
-    }
-
     /// Notes that the request is aborted, and returns whether its provider may bill it.
     fn break_off(&self) -> bool {
         let is_cut_off = self.noted.is_out() && self.may_cost.load(Ordering::Relaxed);
@@ -120,6 +98,28 @@ impl Waits {
 }
 
 impl RequestTurns for Waits {
+    /// It is booked at its upper bound.
+    fn lost(&self) -> Option<Box<ModelReply>> {
+        let cost = *self
+            .reserved
+            .get()
+            .filter(|_| self.is_cut_off.load(Ordering::Relaxed))?;
+        Some(Box::new(ModelReply {
+            text: "the request was aborted while in flight".to_owned(),
+            stop: StopReason::Failed,
+            usage: Usage {
+                tokens_in: cost.tokens_in,
+                tokens_out: cost.tokens_out,
+                ..Usage::default()
+            },
+            cost,
+            billing: Billing::bound(cost),
+            model: self.model.name().to_owned(),
+            counted: Counted::Bound,
+            ..ModelReply::default()
+        }))
+    }
+
     fn next(&self) -> BoxFuture<'_, RequestTurn> {
         let priority = self.priority.swap(REPEATED, Ordering::Relaxed);
         let waiting = self.parts.turns.next((&self.origin, priority), &self.model);

@@ -91,7 +91,7 @@ impl Listener {
 
 /// Returns the model endpoint whose calls are steps of an inbox's task.
 fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
-    Arc::new(move |path, body| {
+    Arc::new(move |path, betas, body| {
         let message = || {
             format!(
                 "no such route: expected one of {}",
@@ -107,6 +107,7 @@ fn endpoint_of(inbox: Arc<Inbox>) -> ModelEndpoint {
                 let (events, deltas) = LiveEvents::new();
                 let responder = call.responder();
                 call.lessons = true;
+                call.request.betas = betas;
                 let reply = inbox.ask(call.into(), deltas);
                 Box::pin(async move { responder.respond(reply, events).await.0 })
             }

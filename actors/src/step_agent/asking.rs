@@ -1,7 +1,7 @@
 //! The model calls of a step agent: their reservations, lowered output limits, paid retries and fallbacks.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::{Blob, Digest};
@@ -106,7 +106,7 @@ impl AgentState {
                 (sending.deltas)(ModelDelta::Text(reply.text.clone()));
                 return replied(Ok(reply));
             }
-            match sending.send(&gate, &origin).await {
+            match sending.send(&gate, &origin, &OnceLock::new()).await {
                 Ok(mut reply) => {
                     if let (Some(cache), Ok(reply)) = (cache, &mut reply) {
                         cache.fill(reply);

@@ -2,7 +2,7 @@
 //! nothing has to be asked of a lead: the gate holds it to its tenant's budget.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anthill_contracts::codes;
 use anthill_contracts::digest::Blob;
@@ -32,7 +32,7 @@ use super::question::{flaw_of, request_of};
 use super::raw_calls::translated;
 use super::sending::{Sending, Step};
 use crate::agent::AgentFailure;
-use crate::gate::{BrokenOff, Gate, Origin};
+use crate::gate::{Gate, Origin};
 use crate::step_loop::Ending;
 
 /// The journal of a call's job.
@@ -233,7 +233,8 @@ impl CallTask<'_> {
         let request = Arc::clone(&sending.request);
         let recorded = Arc::clone(&sending.step.recorded);
         let full = sending.full.amount;
-        let mut sent = Box::pin(sending.send(self.gate, &self.origin));
+        let admitted = OnceLock::new();
+        let mut sent = Box::pin(sending.send(self.gate, &self.origin, &admitted));
         let stopped = &mut self.stopped;
         let sending = async move {
             let outcome = tokio::select! {
@@ -265,13 +266,12 @@ impl CallTask<'_> {
             Ok(reserved)
         };
         let (outcome, reserved) = try_join(sending, recording).await.map_err(Unanswered::Broken)?;
-        if let Some(
-            Ok(Ok(reply))
-            | Err(BrokenOff {
-                lost: Some(reply), ..
-            }),
-        ) = &outcome
-        {
+        let lost = admitted.get().and_then(|turns| turns.lost());
+        let paid = match &outcome {
+            Some(Ok(reply)) => reply.as_ref().ok(),
+            _ => lost.as_ref(),
+        };
+        if let Some(reply) = paid {
             if reserved.is_none() {
                 self.journal.add(
                     JobEvent::BudgetReserved {
@@ -283,18 +283,7 @@ impl CallTask<'_> {
                 );
             }
             self.record(&request, reply)?;
-        } else if let Some(amount) = reserved {
-            if outcome.is_none() {
-                let cost = amount.of_models();
-                self.journal.add(
-                    JobEvent::StepLost {
-                        task_id,
-                        step_id,
-                        cost,
-                    },
-                    Vec::new(),
-                );
-            }
+        } else if reserved.is_some() {
             self.journal
                 .add(JobEvent::BudgetReleased { task_id, step_id }, Vec::new());
         }

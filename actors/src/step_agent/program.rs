@@ -145,6 +145,7 @@ impl AgentState {
                 Ok(Err(_)) => AgentMessage::OutOfTime {
                     reason: ReasonCode::ProgramFailed,
                     detail: with_complaint(out_of_time(seconds), &process.complaint()),
+                    process,
                 },
             }
         });
@@ -238,6 +239,7 @@ impl AgentState {
             AgentMessage::OutOfTime {
                 reason,
                 detail: with_complaint(detail, &process.complaint()),
+                process,
             }
         });
         Ok(())
@@ -571,7 +573,7 @@ impl AgentState {
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
         if !is_of_worker
-            || !matches!(&self.stage, Stage::Running(running) if running.has_new_steps(&self.arguments))
+            || !matches!(&self.stage, Stage::Running(running) if running.has_new_steps(&self.arguments) || !running.own.exclusive.is_empty())
         {
             return self.end(reason, detail);
         }

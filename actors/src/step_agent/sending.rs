@@ -1,6 +1,6 @@
 //! One try of a model call: it passes the gate, is put on record, and goes to its provider.
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 
 use anthill_contracts::id::ModelName;
 use anthill_contracts::job::budget::{Amount, Dimension};
@@ -28,11 +28,12 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    /// Sends it with the output limit that its job and its tenant can pay for.
+    /// Sends it with the output limit that its job and its tenant can pay for. `admitted` gets its turns once the gate has let it pass.
     pub(super) async fn send(
         self,
         gate: &Gate,
         origin: &Arc<Origin>,
+        admitted: &OnceLock<Arc<dyn RequestTurns>>,
     ) -> Result<Result<ModelReply, ModelError>, BrokenOff> {
         let Self {
             provider,
@@ -44,6 +45,7 @@ impl Sending {
         } = self;
         let model = request.model.clone();
         let asking = |turns: Arc<dyn RequestTurns>| async move {
+            admitted.get_or_init(|| Arc::clone(&turns));
             let reserved = turns.tokens_out_max().unwrap_or(granted.tokens_out);
             let fitted = full
                 .amount

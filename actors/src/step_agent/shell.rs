@@ -139,8 +139,14 @@ impl Actor for StepAgent {
                 } => state.on_judged(*composed, (process, work)).map(|()| None)?,
                 AgentMessage::Compared(compared) => state.on_compared(*compared).map(|()| None)?,
                 AgentMessage::RunsStep(order) => state.on_runs_step(*order).map(|()| None)?,
-                AgentMessage::OutOfTime { reason, detail } => {
-                    state.on_out_of_time(reason, &detail).map(|()| None)?
+                AgentMessage::OutOfTime {
+                    reason,
+                    detail,
+                    process,
+                } => {
+                    state.on_out_of_time(reason, &detail)?;
+                    drop(process);
+                    None
                 }
                 AgentMessage::Panicked { detail } => return Err(detail.into()),
             };

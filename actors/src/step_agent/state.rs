@@ -92,8 +92,13 @@ pub(super) enum AgentMessage {
     Compared(Box<Compared>),
     /// Own mail: the lead lets the program run its own step.
     RunsStep(Box<StepOrder>),
-    /// Own mail: the program has run, or has said nothing, for as long as it may.
-    OutOfTime { reason: ReasonCode, detail: String },
+    /// Own mail: the program has run, or has said nothing, for as long as it may. It ends only after the agent's last report, which
+    /// decides whether a worker may keep its handler.
+    OutOfTime {
+        reason: ReasonCode,
+        detail: String,
+        process: Box<dyn Process>,
+    },
     /// Own mail: something outside the handler has panicked.
     Panicked { detail: String },
 }
@@ -153,7 +158,7 @@ pub(super) enum Stage {
 /// A program at work.
 pub(super) struct Running {
     pub(super) machine: ProgramLoop,
-    /// Whether its check has begun, whose lessons all later ones are.
+    /// Whether its check has begun. Lessons that it proposes after that are the check's.
     pub(super) is_checked: bool,
     /// It, while no task listens to it.
     pub(super) process: Option<Box<dyn Process>>,

@@ -5,7 +5,9 @@ use std::ops::Deref;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::event::JobEvent;
-use anthill_contracts::job::state::{JobState, TaskState};
+use anthill_contracts::job::state::JobState;
+use anthill_contracts::job::step::TASK_AT_STEP_LIMIT;
+use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_policy::ledger::Ledger;
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +17,12 @@ pub struct BudgetedJob {
     state: JobState,
     /// The budget.
     pub ledger: Ledger,
-    /// The steps per task that a person has allowed after a task had reached its limit.
+    /// The steps per task that a person has allowed since the job's start.
     #[serde(default)]
     raised_steps: u64,
+    /// Whether its latest pause was over a task's limit on steps.
+    #[serde(default)]
+    has_paused_over_steps: bool,
 }
 
 impl Deref for BudgetedJob {
@@ -35,12 +40,18 @@ impl BudgetedJob {
             state: JobState::new(job_id),
             ledger: Ledger::new(Limits::default()),
             raised_steps: 0,
+            has_paused_over_steps: false,
         }
     }
 
     /// Takes one event in.
     pub fn apply(&mut self, event: &JobEvent) {
         self.state.apply(event);
+        if let JobEvent::JobPaused { reason, detail, .. } = event
+            && *reason != ReasonCode::Interrupted
+        {
+            self.has_paused_over_steps = detail.starts_with(TASK_AT_STEP_LIMIT);
+        }
         match event {
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
             JobEvent::BudgetToppedUp { limits } => self.top_up(*limits),
@@ -93,16 +104,22 @@ impl BudgetedJob {
         Some(self.raised_steps.max(spec.work.steps_per_task_max.into()))
     }
 
-    /// Raises the job's limits. The one on steps also raises that of its tasks, if an open one has reached it.
+    /// Raises the job's limits. The one on steps raises that of its tasks too, if the job has none or has paused over theirs.
     fn top_up(&mut self, limits: Limits) {
         self.ledger.set_limits(limits);
-        let is_at_limit = |(task_id, task): (&TaskId, &TaskState)| {
-            !task.status.is_terminal() && self.ledger.task_left(*task_id, Dimension::Steps) == Some(0)
-        };
-        if let Some(steps) = limits.get(Dimension::Steps)
-            && self.state.tasks.iter().any(is_at_limit)
-        {
-            self.raised_steps = self.raised_steps.max(steps);
+        let is_for_tasks = self.has_paused_over_steps || self.ledger.left(Dimension::Steps).is_none();
+        let steps = limits
+            .steps
+            .filter(|steps| is_for_tasks && Some(*steps) > self.steps_per_task_max());
+        let Some(steps) = steps else { return };
+        self.raised_steps = steps;
+        let running = self
+            .state
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.status == TaskStatus::Running);
+        for task_id in running.map(|(task_id, _)| *task_id).collect::<Vec<_>>() {
+            self.open_account(task_id);
         }
     }
 

@@ -1,5 +1,5 @@
 //! The runs of plain calls of the model endpoint. Each is one task of the node, with no lead, blackboard or agent, and writes the
-//! events that these would. A call never pauses, because its client would be gone. If its process dies, a lead takes the job over,
+//! events that these would. It never pauses its job, because its client would be gone. If its process dies, a lead takes the job over,
 //! charges the open reservation and fails it.
 
 use std::sync::{Arc, Mutex, PoisonError};

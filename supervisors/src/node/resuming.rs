@@ -59,6 +59,10 @@ impl Node {
     /// Has the lead that works on a job do what a person asks, and waits until that is durable. False where no lead works
     /// on it, or the run ends first.
     pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
+        if job_id.is_call() {
+            let message = format!("{job_id} is a model call, which can only be cancelled");
+            return Err(UserError::new(&codes::REQUEST_INVALID, message));
+        }
         let run = self.runs.get(job_id);
         let Some(run) = run.filter(|run| run.job_progress.end_now().is_none()) else {
             return Ok(false);

@@ -165,6 +165,12 @@ fn budgets_holds_and_failures_of_the_provider_have_their_status() {
         "{detail}"
     );
 
+    let why = served.place.run(["job", "why", job_of(&replies[2])]).ok();
+    assert!(
+        why.contains("the call was refused") && why.contains("budget"),
+        "{why}"
+    );
+
     let stranger = served.call(("POST", CHAT), Some("wrong"), Some(&small));
     assert_eq!(
         (stranger.status, &stranger.json()["error"]["code"]),

@@ -68,3 +68,52 @@ fn an_agent_keeps_its_output_limit_unless_its_job_has_chosen_one() {
         );
     }
 }
+
+#[test]
+fn a_write_that_is_open_at_either_limit_is_settled_after_the_job_resumes() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    for (role, calls) in [(json!({ "seconds_max": 3 }), 0), (json!({}), 3)] {
+        let job = worker.submit(&role, &json!({ "work": { "steps_per_task_max": 3 } }));
+        let task = worker.lease(NONE);
+        let mut write = step("refund", "a", "write");
+        let id = task.say(&write)["run"]["id"].as_str().expect("an id").to_owned();
+        let within =
+            |number: u32| json!({ "ask": { "prompt": number.to_string(), "within": format!("{id}/") } });
+        for number in 0..calls {
+            task.send(&within(number));
+        }
+        served.wait_until(&job, "paused");
+        let ended = worker.post("/v1/worker/heartbeat", &json!({ "tokens": [task.token] }));
+        assert_eq!(ended["suspended"][0], task.token);
+        worker.post_with(
+            &format!("/v1/jobs/{job}/resume"),
+            "",
+            &json!({ "budget": { "steps": 9 } }),
+        );
+        let task = worker.lease(NONE);
+        task.say(&json!({ "resume": { "replies": calls.saturating_sub(1) } }));
+        write["step"]["started"] = id.as_str().into();
+        let order = task.say(&write);
+        task.say(&within(9));
+        task.done(&order, "paid");
+        task.say(&finish());
+        assert_eq!(served.wait_until(&job, "succeeded")["effects"]["done"], 1);
+    }
+}
+
+#[test]
+fn a_running_task_gets_a_higher_step_limit() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    let job = worker.submit(NONE, &json!({ "work": { "steps_per_task_max": 1 } }));
+    let task = worker.lease(NONE);
+    task.say(&ask("One"));
+    served
+        .place
+        .run(["job", "budget", &job, "--budget", "steps=2"])
+        .ok();
+    assert_eq!(task.say(&ask("Two"))["reply"]["text"], "Hello.");
+}

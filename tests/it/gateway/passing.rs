@@ -23,7 +23,7 @@ fn a_request_and_its_response_pass_through_as_written() {
             Protocol::Openai,
             CHAT,
             "messages",
-            r#""object":"chat.completion","created":1,"model":"m","choices":[{"index":0,"message":{"role":"assistant","content":null,"refusal":"No."},"finish_reason":"x_new"}],"usage":{"prompt_tokens":9,"completion_tokens":7}"#,
+            r#""object":"chat.completion","created":1,"model":"m","choices":[{"index":0,"message":{"role":"assistant","content":null,"refusal":"No."},"finish_reason":"x_new"}],"usage":{"prompt_tokens":9,"completion_tokens":7,"total_tokens":16}"#,
         ),
         (
             Protocol::Responses,
@@ -174,13 +174,30 @@ fn a_cut_at_a_stop_sequence_keeps_earlier_calls_and_refusals_and_names_the_seque
 }
 
 #[test]
+fn a_name_that_several_providers_fit_goes_to_the_vendor_of_its_protocol() {
+    let model = model();
+    let vendor = |name: &str, protocol| model.config(protocol, "").replace("fake", name);
+    let openai = vendor("openai", Protocol::Openai).replace("[models.prices]\n", "");
+    let (price, provider) = openai.split_once('\n').expect("two tables");
+    let both = vendor("anthropic", Protocol::Anthropic).replacen('\n', &format!("\n{price}\n"), 1) + provider;
+    let served = Served::start(&format!(
+        "[serve.tenants.web]\nmodels = [\"openai/*\", \"anthropic/*\"]\n{both}"
+    ));
+    let client = Worker::of(&served, "web");
+    for path in [CHAT, "/v1/messages"] {
+        client.post(path, &chat(&json!({ "max_tokens": 99 })));
+        assert_eq!(model.calls().last().expect("a call").target(), path);
+    }
+}
+
+#[test]
 fn required_fields_that_a_server_omits_are_added() {
     let model = ModelServer::start(|call| {
         let calls = json!({ "tool_calls": [{ "function": { "name": "look", "arguments": "{}" } }] });
         if call.body()["stream"] != true {
             return Response::json(
                 200,
-                &json!({ "choices": [{ "message": calls, "finish_reason": "stop" }] }),
+                &json!({ "choices": [{ "message": calls, "finish_reason": "stop" }], "usage": { "prompt_tokens": 1, "completion_tokens": 2 } }),
             );
         }
         let asked = json!({ "choices": [{ "delta": calls }] });
@@ -198,6 +215,7 @@ fn required_fields_that_a_server_omits_are_added() {
         "/object",
         "/created",
         "/model",
+        "/usage/total_tokens",
         "/choices/0/index",
         "/choices/0/message/role",
         "/choices/0/message/tool_calls/0/id",

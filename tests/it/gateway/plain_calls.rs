@@ -151,6 +151,30 @@ fn a_call_that_is_cancelled_or_cut_off_in_flight_is_charged_its_bound() {
 }
 
 #[test]
+fn a_call_that_is_cancelled_before_it_is_sent_costs_nothing() {
+    let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
+    let served = Served::start(&model.config(Protocol::Openai, "concurrency_max = 1"));
+    let client = Worker::of(&served, "web");
+    let running = || rows(&served, "/v1/jobs?state=running");
+    let spent = std::thread::scope(|scope| {
+        for count in 1..=2 {
+            scope.spawn(|| client.post_with(CHAT, "", &chat(NONE)));
+            wait_for("the call", || {
+                (running().len() == count && model.calls().len() == 1).then_some(())
+            });
+        }
+        let cancel = |job: &Value| {
+            let job = job["job_id"].as_str().expect("an id");
+            let _ = served.place.run(["job", "budget", job, "--budget", "usd=1"]);
+            served.place.run(["job", "cancel", job]).ok();
+            served.wait_until(job, "cancelled")["spent"]["tokens_out"].clone()
+        };
+        running().iter().map(cancel).collect::<Vec<_>>()
+    });
+    assert_eq!(spent, [0, 16_000]);
+}
+
+#[test]
 fn each_paid_try_of_a_call_is_a_step_and_a_fallback_ends_them() {
     let model = ModelServer::start(|call| match call.body()["model"].as_str() {
         Some("m") => Response::stream(events(&[chunk(&json!({ "content": "Hel" }), NONE, NONE)])),

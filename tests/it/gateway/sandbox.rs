@@ -26,6 +26,25 @@ else:
     print(said)
 "#;
 
+/// Runs a job whose one role is this program.
+fn run_agent(place: &Workplace, run: &str, program: &str) {
+    place.write("own/bundle.toml", "name = \"own\"\n");
+    place.write("own/programs/agent.py", program);
+    place.write(
+        "own/roles/agent.md",
+        format!("---\ndescription: Helps.\nanthill:\n  run: {run}\n---\n"),
+    );
+    place.write(
+        "own/plans/default.toml",
+        "[[nodes]]\nid = \"a\"\nkind = \"agent\"\nrole = \"agent\"\n",
+    );
+    place.write(
+        "job.toml",
+        "name = \"a\"\ngoal = \"Help.\"\nbundle = \"own\"\nmodel = \"fake/m\"\n",
+    );
+    place.run(["--config", "anthill.toml", "run", "job.toml"]).ok();
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn its_calls_are_steps_whether_it_speaks_json_or_text() {
@@ -42,21 +61,7 @@ fn its_calls_are_steps_whether_it_speaks_json_or_text() {
             "{{program: [python3, programs/agent.py, '{}', {speaks}], speaks: {speaks}, may: {{network: [model-endpoint]}}}}",
             model.url()
         );
-        place.write("own/bundle.toml", "name = \"own\"\n");
-        place.write("own/programs/agent.py", AGENT);
-        place.write(
-            "own/roles/agent.md",
-            format!("---\ndescription: Helps.\nanthill:\n  run: {run}\n---\n"),
-        );
-        place.write(
-            "own/plans/default.toml",
-            "[[nodes]]\nid = \"a\"\nkind = \"agent\"\nrole = \"agent\"\n",
-        );
-        place.write(
-            "job.toml",
-            "name = \"a\"\ngoal = \"Help.\"\nbundle = \"own\"\nmodel = \"fake/m\"\n",
-        );
-        place.run(["--config", "anthill.toml", "run", "job.toml"]).ok();
+        run_agent(&place, &run, AGENT);
         let output = place.read("anthill-out/a/a.md");
         assert!(output.contains(expected), "{output}");
         let job = place.run(["job", "list", "--json"]).json();
@@ -65,4 +70,26 @@ fn its_calls_are_steps_whether_it_speaks_json_or_text() {
             (calls, &json!(calls))
         );
     }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn its_beta_header_reaches_the_provider() {
+    const PROGRAM: &str = r#"
+import json, os, urllib.request
+body = json.dumps({"model": "any", "max_tokens": 9, "messages": [{"role": "user", "content": "Hi"}]}).encode()
+request = urllib.request.Request(os.environ["OPENAI_BASE_URL"] + "/messages", body, {"anthropic-beta": "new-feature"})
+print(urllib.request.urlopen(request).status)
+"#;
+    if !crate::bundles::programs::has_python() {
+        return;
+    }
+    let (model, place) = (model(), Workplace::default());
+    model.configure(&place, Protocol::Anthropic, "");
+    run_agent(
+        &place,
+        "{program: [python3, programs/agent.py], speaks: text, may: {network: [model-endpoint]}}",
+        PROGRAM,
+    );
+    assert_eq!(model.calls()[0].header("anthropic-beta"), Some("new-feature"));
 }

@@ -17,6 +17,9 @@ pub const POST_ARTIFACT: &str = "post_artifact";
 /// The words in the detail of a pause that come before the error of a provider whose failed tries have used up the budget.
 pub const FAILED_TRIES: &str = "failed tries were charged";
 
+/// The words with which the detail of a pause at a task's step limit begins.
+pub const TASK_AT_STEP_LIMIT: &str = "a task has reached `work.steps_per_task_max`";
+
 /// The phase of a task that a step belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -428,6 +428,11 @@ pub type DeltaSink = Arc<dyn Fn(ModelDelta) + Send + Sync>;
 /// before each try, since it alone knows when one may go out: what waits for its model holds no place. With them it hears for
 /// which step of a job it works.
 pub trait RequestTurns: Send + Sync {
+    /// Returns the reply to record, if the request was dropped while its provider had it.
+    fn lost(&self) -> Option<Box<ModelReply>> {
+        None
+    }
+
     /// Waits until the request is the next one of its node to go out to its model. The others wait until the answer is
     /// dropped.
     fn next(&self) -> BoxFuture<'_, RequestTurn>;

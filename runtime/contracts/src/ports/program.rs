@@ -83,8 +83,9 @@ pub const ENDPOINT_HOST: &str = "model-endpoint";
 /// Maximum size of a request to the model endpoint, which may hold images.
 pub const ENDPOINT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// Answers a program's request to the model endpoint, given its path and its body.
-pub type ModelEndpoint = Arc<dyn Fn(&str, &[u8]) -> BoxFuture<'static, EndpointResponse> + Send + Sync>;
+/// Answers a program's request to the model endpoint, given its path, its `anthropic-beta` and its body.
+pub type ModelEndpoint =
+    Arc<dyn Fn(&str, String, &[u8]) -> BoxFuture<'static, EndpointResponse> + Send + Sync>;
 
 /// An HTTP response of the model endpoint.
 pub enum EndpointResponse {

@@ -215,11 +215,14 @@ impl Gateway for Desk {
     fn ask(&self, call: PlainCall, deltas: DeltaSink) -> Answer<'_, (JobId, PendingReply)> {
         Box::pin(async move {
             let (shared, caller) = (Arc::clone(&self.service.shared), self.caller.clone());
-            let job_id = shared.submit_call(&caller, &call).await?;
-            Ok((
-                job_id,
-                shared.make_call((caller, job_id), Box::new(call.question), deltas),
-            ))
+            let jobs = shared.parts.jobs.clone();
+            // A client that leaves between these two steps must not leave a job without its call.
+            let starting = async move {
+                let job_id = shared.submit_call(&caller, &call).await?;
+                let reply = shared.make_call((caller, job_id), Box::new(call.question), deltas);
+                Ok(((job_id, reply), std::future::ready(())))
+            };
+            jobs.carry_out(starting).await
         })
     }
 }

@@ -182,6 +182,15 @@ pub(super) fn completed(data: &str, delivery: &Delivery, calls: &mut Vec<Streame
         "chat.completion.chunk"
     };
     fill(&mut response, head(delivery).with("object", kind));
+    let mut usage = response.object("usage");
+    let counts: [Option<u64>; 2] = ["prompt_tokens", "completion_tokens"].map(|name| usage.read(name));
+    if let [Some(prompt), Some(completion)] = counts {
+        fill(
+            &mut usage,
+            object! { "total_tokens" => prompt.saturating_add(completion) },
+        );
+        response.set("usage", &usage);
+    }
     has_changed.then(|| response.with("choices", &choices).to_string())
 }
 

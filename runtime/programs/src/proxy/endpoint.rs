@@ -55,8 +55,10 @@ impl Endpoint {
         let Ok(body) = Limited::new(body, ENDPOINT_BYTES_MAX).collect().await else {
             return refusal(413, &format!("the request exceeds {ENDPOINT_BYTES_MAX} bytes"));
         };
+        let betas = head.headers.get_all("anthropic-beta").iter();
+        let betas: Vec<_> = betas.filter_map(|value| value.to_str().ok()).collect();
         match timeout(CONNECT_WAIT, self.0.wait()).await {
-            Ok(models) => models(head.uri.path(), &body.to_bytes()).await,
+            Ok(models) => models(head.uri.path(), betas.join(","), &body.to_bytes()).await,
             Err(_) => refusal(403, "only the program of a role can call a model"),
         }
     }

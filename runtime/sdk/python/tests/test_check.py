@@ -8,34 +8,32 @@ from anthill import Worker
 LESSON = "Name the number of the order."
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-def test_a_check_scores_each_result_and_its_text_becomes_a_lesson(client, start, submit, is_async):
-    def check(value, result):
-        return (
-            True if LESSON in result else {"half": 0.5, "none": None}.get(value, LESSON) if value != "raise" else 1 / 0
-        )
+def check(value, result):
+    if value == "raise":
+        raise KeyError(value)
+    return LESSON in result or {"half": 0.5, "none": None}.get(value, LESSON + " Really." * 100)
 
-    def handler(task, value) -> str:
-        return " ".join(task.description["lessons"])
 
-    async def async_handler(task, value) -> str:
-        return handler(task, value)
+def handler(task, value) -> str:
+    return " ".join(task.description["lessons"])
 
+
+async def async_handler(task, value) -> str:
+    return handler(task, value)
+
+
+@pytest.mark.parametrize("function", [handler, async_handler])
+def test_a_check_scores_each_result_and_its_text_becomes_a_lesson(client, start, submit, caplog, function):
     worker = Worker()
-    worker.role("checked", check=check)(async_handler if is_async else handler)
+    worker.role("checked", check=check)(function)
     start(worker)
 
-    def score(job):
-        client.wait(job)
-        return client.tasks(job)[0]["score"]["score_milli"]
+    def score(goal, learns=False):
+        client.result(job := submit("checked", goal, knowledge={"use": learns}))
+        return (client.tasks(job)[0]["score"] or {}).get("score_milli")
 
-    assert score(submit("checked", "half")) == 500
-    unscored = client.wait(submit("checked", "raise"))
-    assert (unscored["status"], unscored["score"]) == ("succeeded", None)
-    assert "invalid result None of a check" in client.wait(submit("checked", "none"))["detail"]
-
-    def learn():
-        return score(submit("checked", "Refund the order of a saddle.", knowledge={"use": True}))
-
-    assert learn() == 0
-    until(lambda: learn() == 1000)
+    assert [score(goal) for goal in ("half", "raise", "none")] == [500, None, None]
+    assert "invalid result None of a check" in caplog.text
+    assert score("Refund the order of a saddle.", learns=True) == 0
+    assert "cut to 600 bytes" in caplog.text
+    until(lambda: score("Refund the order of a saddle.", learns=True) == 1000)

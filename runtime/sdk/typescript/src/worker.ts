@@ -194,7 +194,7 @@ export class Worker {
       if (this.#runs.get(id) === run) this.#runs.delete(id);
     });
     const { handler, options } = this.#roles.get(role)!;
-    void Task.run(run, handler, options.check, (problem) => this.#log(`the check of role \`${role}\` failed, so its task has no score: ${problem}`))
+    void Task.run(run, handler, options.check, (problem) => this.#log(`the check of role \`${role}\`: ${problem}`))
       .catch((error) => this.#log(`a task of role \`${role}\` failed: ${(error instanceof Error && error.stack) || messageOf(error)}`))
       .finally(() => run.end());
     return run;

@@ -30,7 +30,7 @@ describe("a role's check", { concurrency: 4 }, () => {
 
   it("gives its lesson to later tasks", async (t) => {
     const lesson = "Name the order in each reply.";
-    await world.serve(t, "learns", (task) => task.info.lessons.join() || "none", { check: (_, output) => output.includes(lesson) || lesson });
+    await world.serve(t, "learns", (task) => task.info.lessons.join() || "none", { check: (_, output) => output.includes(lesson) || lesson + " Really.".repeat(100) });
     assert.deepEqual(await outcomeOf("learns"), ["none\n", 0]);
     await until(async () => (await outcomeOf("learns"))[1] === 1);
   });
@@ -65,12 +65,16 @@ describe("a role's check", { concurrency: 4 }, () => {
     const lines = [];
     await world.serve(t, "throws", () => "work", { check: (input, _, task) => task.ask(input).then(() => assert.fail("no judge")), log: (line) => lines.push(line) });
     assert.deepEqual(await outcomeOf("throws"), ["work\n", null]);
-    assert.match(lines.at(-1), /the check of role `throws` failed.*no judge/);
+    assert.match(lines.at(-1), /the check of role `throws`: it failed.*no judge/);
   });
 
-  it("fails the task with any other value", async (t) => {
+  it("leaves the work without a score after any other value", async (t) => {
+    const lines = [];
     let value;
-    await world.serve(t, "invalid", () => "work", { check: () => value });
-    for (value of [undefined, "", 2, -1, NaN, { score: 1 }]) await assert.rejects(outcomeOf("invalid"), /the check returned .*; return a boolean/);
+    await world.serve(t, "invalid", () => "work", { check: () => value, log: (line) => lines.push(line) });
+    for (value of [undefined, "", 2, -1, NaN, { score: 1 }]) {
+      assert.deepEqual(await outcomeOf("invalid"), ["work\n", null]);
+      assert.match(lines.pop(), /it returned .*; return a boolean/);
+    }
   });
 });

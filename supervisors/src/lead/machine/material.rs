@@ -126,11 +126,17 @@ impl<'a> Material<'a> {
                 covered(self.job, Some(node))
             },
             receipt: self.receipt_of(key),
-            own_check: task.steps.iter().rev().find_map(|step| {
-                let is_check =
-                    matches!(&step.kind, StepKind::Tool { tool, ok: true, .. } if tool == CHECK_STEP);
-                (is_check && step.round == round).then_some(step.answer)
-            }),
+            own_check: task
+                .steps
+                .iter()
+                .rev()
+                .find_map(|step| match &step.kind {
+                    StepKind::Tool { tool, ok, .. } if tool == CHECK_STEP && step.round == round => {
+                        Some(ok.then_some(step.answer))
+                    }
+                    _ => None,
+                })
+                .flatten(),
             past: self.past(key, task, |step| {
                 step.phase == Phase::Review && step.round == round
             }),

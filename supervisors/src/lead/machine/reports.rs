@@ -10,7 +10,7 @@ use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
-use anthill_contracts::job::step::StepRecord;
+use anthill_contracts::job::step::{StepRecord, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::ReasonCode;
 use anthill_contracts::job::workspace::EDITS;
 
@@ -269,9 +269,7 @@ impl<B: Bugs> Lead<B> {
             .filter(|_| is_of_worker && has_default && is_at_limit)
         {
             Some(limit) => AgentFailure {
-                detail: format!(
-                    "a task has reached its limit of {limit} steps (`work.steps_per_task_max`): resume the job with a higher limit on steps"
-                ),
+                detail: format!("{TASK_AT_STEP_LIMIT}, its limit of {limit} steps"),
                 concerns_job: true,
                 ..failure
             },

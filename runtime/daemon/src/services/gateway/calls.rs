@@ -38,6 +38,14 @@ const ATTEMPTS_OF_KEY_MAX: u32 = 20;
 /// Characters of the prompt that become the job's goal.
 const GOAL_CHARS_MAX: usize = 200;
 
+/// Returns the provider whose own protocol a request has.
+const fn vendor_of(request: &RawRequest) -> &'static str {
+    match request.api {
+        ModelApi::Messages | ModelApi::TokenCount => "anthropic",
+        _ => "openai",
+    }
+}
+
 impl Shared {
     /// Submits the job of a call. With a key, that is the job of an earlier request unless that one has failed.
     pub(super) async fn submit_call(&self, caller: &Caller, call: &PlainCall) -> Result<JobId, UserError> {
@@ -54,7 +62,7 @@ impl Shared {
                 .key
                 .as_ref()
                 .map_or_else(|| prompt.to_owned(), |(_, body)| format!("{prompt} ({body})")),
-            model: self.model_named(caller, &call.model, None)?,
+            model: self.model_named(caller, &call.model, call.question.raw.as_deref().map(vendor_of))?,
             trace: call.trace,
             ..CALL_SPEC.clone()
         };
@@ -92,11 +100,7 @@ impl Shared {
 
     /// Returns the model that a task's request names, or why the task cannot use it.
     pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
-        let vendor = match request.api {
-            ModelApi::Messages | ModelApi::TokenCount => "anthropic",
-            _ => "openai",
-        };
-        let model = self.model_named(caller, &request.delivery.model, Some(vendor));
+        let model = self.model_named(caller, &request.delivery.model, Some(vendor_of(request)));
         let model = model.map_err(|error| error.message)?;
         let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
         if !tenant.allows(&model) {

@@ -133,7 +133,7 @@ impl Control {
             of_role = of_role.or((name == scope.as_str()).then_some(kind));
         }
         let warning = format!(
-            "no run has reported an outcome in `{scope}`, and no built-in, pushed or declared role reads it; \
+            "no run has reported an outcome in `{scope}`, and no role of the tenant `{tenant}` is known to read it; \
              by default a role reads `work/ROLE`"
         );
         let warning = of_role.is_none().then_some(warning);

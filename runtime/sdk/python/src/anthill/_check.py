@@ -5,7 +5,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from ._errors import PermanentError, StepFailed
+from ._errors import NoEffect, StepFailed
 from ._steps import Args, log
 from ._task import AsyncTask, Task, value_of
 from ._threads import in_thread
@@ -15,6 +15,7 @@ Verdict = bool | float | str
 Check = Callable[[Any, Any], Verdict | Awaitable[Verdict]]
 
 _STEP = "anthill-check"
+_LESSON_BYTES_MAX = 600
 
 
 def score(task: Task, check: Check, work: Any) -> str | None:
@@ -42,10 +43,12 @@ def _args(work: Any) -> Args:
 
 def _record(verdict: object) -> Args:
     if isinstance(verdict, str) and verdict.strip():
-        return {"score": 0, "lesson": verdict}
+        if len(encoded := verdict.encode(errors="replace")) > _LESSON_BYTES_MAX:
+            log.warning("the check's lesson is cut to %d bytes", _LESSON_BYTES_MAX)
+        return {"score": 0, "lesson": encoded[:_LESSON_BYTES_MAX].decode(errors="ignore")}
     if isinstance(verdict, int | float) and 0 <= verdict <= 1:
         return {"score": float(verdict)}
-    raise PermanentError(f"invalid result {verdict!r:.80} of a check: expected a bool, a score from 0 to 1 or a lesson")
+    raise NoEffect(f"invalid result {verdict!r:.80} of a check: expected a bool, a score from 0 to 1 or a lesson")
 
 
 def _lesson(record: Args) -> str | None:
@@ -54,7 +57,5 @@ def _lesson(record: Args) -> str | None:
 
 def _without_score(error: StepFailed) -> str | None:
     """The agent has already acted, so a check that fails does not fail its task."""
-    if isinstance(error.__cause__, PermanentError):
-        raise error.__cause__
     log.warning("the check failed, so the result has no score: %s", error)
     return None

@@ -12,7 +12,7 @@ use anthill_contracts::id::{ModelName, TenantId};
 use anthill_contracts::job::obstacle::{Obstacle, Shortfall};
 use anthill_contracts::job::plan::Plan;
 use anthill_contracts::job::state::PLANNING;
-use anthill_contracts::job::step::FAILED_TRIES;
+use anthill_contracts::job::step::{FAILED_TRIES, TASK_AT_STEP_LIMIT};
 use anthill_contracts::job::task::{ReasonCode, TaskStatus};
 use anthill_contracts::job::why::{Kind, Reason, Why};
 use anthill_contracts::ports::clock::Timestamp;
@@ -173,12 +173,16 @@ impl Facts {
     fn end(&self) -> Reason {
         let text = match self.job.status {
             JobStatus::Succeeded => "the job succeeded".to_owned(),
+            JobStatus::Cancelled if self.job.job_id.is_call() && self.job.detail.is_some() => {
+                format!("the call was refused: {}", self.detail())
+            }
             JobStatus::Cancelled => "the job was cancelled".to_owned(),
             _ => format!("the job failed: {}", self.detail()),
         };
         Reason {
             since: Some(self.job.updated_at),
-            remedy: self.remedy_of_code(),
+            // The client of a call has had its error.
+            remedy: self.remedy_of_code().filter(|_| !self.job.job_id.is_call()),
             ..told(Kind::Ended, text)
         }
     }
@@ -312,16 +316,15 @@ impl Facts {
                 let remedy = format!(
                     "{first}resume with a higher limit: `anthill job resume JOB --budget {dimension}=LIMIT`"
                 );
+                let text = if self.detail().starts_with(TASK_AT_STEP_LIMIT) {
+                    self.detail()
+                } else {
+                    format!("the job reached its {dimension} limit: it has spent {spent}{}", tries.unwrap_or_default())
+                };
                 vec![Reason {
                     since,
                     remedy: Some(self.command(&remedy)),
-                    ..told(
-                        Kind::JobBudget,
-                        format!(
-                            "the job reached its {dimension} limit: it has spent {spent}{}",
-                            tries.unwrap_or_default()
-                        ),
-                    )
+                    ..told(Kind::JobBudget, text)
                 }]
             }
             Some(ReasonCode::Diverged) => vec![Reason {
