@@ -22,7 +22,7 @@ use serde::Serialize;
 use super::mismatch::{body_of, without_state};
 use super::own_steps::call_of_tool;
 use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
-use super::{AgentArguments, Composed, StartedProgram};
+use super::{Composed, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::DeclaredStep;
 use crate::inbox::{Loss, NOT_UTF8, filtered};
@@ -51,11 +51,6 @@ impl Running {
         self.has_reply = true;
         self.states
             .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
-    }
-
-    /// Whether it has taken a step that no earlier attempt had recorded.
-    fn has_new_steps(&self, arguments: &AgentArguments) -> bool {
-        self.machine.next_id() != StepId::derive(arguments.key.task_id, arguments.next_seq)
     }
 
     /// What went wrong, with what the program has complained of.
@@ -253,7 +248,8 @@ impl AgentState {
         // Its end is told with its complaint, and nothing more is to be heard of it.
         running.process = (!matches!(heard, Heard::Ended(_))).then_some(process);
         running.time_left = running.time_left.saturating_sub(took);
-        let has_steps = running.has_new_steps(&self.arguments);
+        let has_steps =
+            running.machine.next_id() != StepId::derive(self.arguments.key.task_id, self.arguments.next_seq);
         let line = match (heard, running.inbox.as_ref().and_then(|inbox| inbox.loss())) {
             // Only a task that loses worker after worker without getting on may be what kills them.
             (_, Some(Loss::AtWork)) if !has_steps => return Err("its worker died or went silent".into()),
@@ -563,7 +559,7 @@ impl AgentState {
         self.tell(Some(&Answer::Rejected(violations)))
     }
 
-    /// Ends a program whose time is over. A worker's task that was making progress pauses its job instead of failing.
+    /// Ends a program whose time is over. A worker's task that has work to lose pauses its job instead of failing.
     pub(super) fn on_out_of_time(
         &mut self,
         reason: ReasonCode,
@@ -572,9 +568,9 @@ impl AgentState {
         let role = self.arguments.origin.role.as_ref();
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
-        if !is_of_worker
-            || !matches!(&self.stage, Stage::Running(running) if running.has_new_steps(&self.arguments) || !running.own.exclusive.is_empty())
-        {
+        let has_work = matches!(&self.stage, Stage::Running(running)
+            if running.machine.next_seq() > 0 || !running.own.exclusive.is_empty());
+        if !is_of_worker || !has_work {
             return self.end(reason, detail);
         }
         let failure = AgentFailure {

@@ -40,6 +40,11 @@ fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
     task.say(&ask("Hi"));
     let detail = served.wait_until(&job, "paused")["detail"].to_string();
     assert!(detail.contains("`seconds_max`") && task.is_lost(), "{detail}");
+    // A replay that uses up its time does not lose the job either.
+    worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
+    worker.lease(NONE);
+    served.wait_until(&job, "paused");
+    assert!(!served.place.run(["job", "why", &job]).ok().contains("AH0507"));
     worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
     let task = worker.lease(NONE);
     task.say(&ask("Hi"));

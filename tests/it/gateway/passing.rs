@@ -176,7 +176,7 @@ fn a_cut_at_a_stop_sequence_keeps_earlier_calls_and_refusals_and_names_the_seque
 #[test]
 fn a_name_that_several_providers_fit_goes_to_the_vendor_of_its_protocol() {
     let model = model();
-    let vendor = |name: &str, protocol| model.config(protocol, "").replace("fake", name);
+    let vendor = |name: &str, protocol| model.config(protocol, "key_env = \"\"\n").replace("fake", name);
     let openai = vendor("openai", Protocol::Openai).replace("[models.prices]\n", "");
     let (price, provider) = openai.split_once('\n').expect("two tables");
     let both = vendor("anthropic", Protocol::Anthropic).replacen('\n', &format!("\n{price}\n"), 1) + provider;

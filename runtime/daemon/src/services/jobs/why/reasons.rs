@@ -327,6 +327,11 @@ impl Facts {
                     ..told(Kind::JobBudget, text)
                 }]
             }
+            Some(ReasonCode::ProgramFailed) if self.detail().contains("`seconds_max`") => vec![Reason {
+                since,
+                remedy: Some(self.command("run `anthill job resume JOB`")),
+                ..told(Kind::Fault, self.detail())
+            }],
             Some(ReasonCode::Diverged) => vec![Reason {
                 since,
                 remedy: Some(self.command(
