@@ -29,6 +29,8 @@ pub struct CallIntent {
     pub question: Option<String>,
     /// The declaration, if the agent's program runs the call itself.
     pub own_step: Option<DeclaredStep>,
+    /// For a delegation: those that directly follow it in the same response, which may start with it.
+    pub following: Vec<(ToolCallId, ToolCall)>,
 }
 
 /// What a program has declared about a call that it runs itself.

@@ -1,7 +1,7 @@
 //! Merges: what comes of a proposal to an artifact that others have changed since the version that it is based on.
 //!
-//! JSON is merged field by field, and text line by line, also where it stands in a field. What both sides have changed
-//! in the same place is a conflict, which is told and never guessed. The choice rejected was to merge JSON as text: a
+//! JSON is merged field by field, a list entry by entry, and text line by line, also within a field. Additions in the same
+//! place are all kept. Other changes to the same place are a conflict. The choice rejected was to merge JSON as text: a
 //! script in a field is one line to it, and two fields that stand side by side would be a conflict.
 
 use std::sync::Arc;
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use anthill_contracts::digest::Digest;
 use anthill_contracts::job::artifact::{ArtifactVersion, body_of};
 use anthill_contracts::job::bundle::TEXT;
+use anthill_contracts::ports::tool::canonical_json;
 use serde_json::{Map, Value};
-use similar::TextMerge;
+use similar::{DiffableStr as _, MergeResolution, TextMerge};
 
 /// Most versions that may have followed the one that a proposal is based on.
 pub(crate) const VERSIONS_BEHIND_MAX: usize = 100;
@@ -92,7 +93,7 @@ fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usi
 /// Merges one value, which may be missing on any side. `at` is its JSON pointer.
 fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> Result<Option<Value>, String> {
     let [newest, proposed] = sides;
-    if newest == proposed || proposed == base {
+    if proposed == base {
         return Ok(newest.cloned());
     }
     if newest == base {
@@ -110,7 +111,16 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
             }
             Ok(Some(Value::Object(fields)))
         }
-        (Some(Value::String(base)), Some(Value::String(newest)), Some(Value::String(proposed))) => {
+        (Some(Value::Array(base)), Some(Value::Array(newest)), Some(Value::Array(proposed)))
+            if let Some(merged) = merge_lists(base, [newest, proposed]) =>
+        {
+            Ok(Some(Value::Array(merged)))
+        }
+        _ if newest == proposed => Ok(newest.cloned()),
+        // Two values for an empty field are not two additions.
+        (Some(Value::String(base)), Some(Value::String(newest)), Some(Value::String(proposed)))
+            if !base.is_empty() =>
+        {
             merge_lines(base, [newest, proposed], at).map(|text| Some(Value::String(text)))
         }
         _ if at.is_empty() => Err("as a whole".to_owned()),
@@ -118,16 +128,78 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
     }
 }
 
-fn merge_lines(base: &str, [newest, proposed]: [&str; 2], at: &str) -> Result<String, String> {
-    let merge = TextMerge::from_lines(base, newest, proposed);
-    let Some(conflict) = merge.conflicts().next() else {
-        return Ok(merge.to_string());
+/// Merges a list to which at least one side has only added. Any other may be a tuple, whose entries belong together.
+fn merge_lists(base: &[Value], [newest, proposed]: [&[Value]; 2]) -> Option<Vec<Value>> {
+    let only_adds = |side: &[Value]| {
+        let mut entries = side.iter();
+        base.iter().all(|kept| entries.any(|entry| entry == kept))
     };
-    let line = conflict.ours_range().start + 1;
-    Err(match at {
+    if !only_adds(newest) && !only_adds(proposed) {
+        return None;
+    }
+    let lines = [base, newest, proposed].map(|list| {
+        list.iter()
+            .map(|entry| canonical_json(entry) + "\n")
+            .collect::<String>()
+    });
+    // A proposal that has others' entries beside its own may have copied them from a newer version.
+    merge_entries(&lines, [newest, proposed], |earlier, later| {
+        let shared = later.iter().filter(|entry| earlier.contains(entry)).count();
+        (shared == 0 || shared == later.len()).then(|| [earlier, later].concat())
+    })
+    .ok()
+}
+
+fn merge_lines(base: &str, [newest, proposed]: [&str; 2], at: &str) -> Result<String, String> {
+    // Without its line break, the last line would be changed by every addition.
+    let is_open = |text: &str| !text.is_empty() && !text.ends_with('\n');
+    let texts = [base, newest, proposed].map(|text| text.to_owned() + if is_open(text) { "\n" } else { "" });
+    let sides = [&texts[1], &texts[2]].map(|text| text.as_str().tokenize_lines());
+    let merged = merge_entries(&texts, [&sides[0], &sides[1]], |earlier, later| {
+        let contains =
+            |all: &[&str], part: &[&str]| all.windows(part.len().max(1)).any(|lines| lines == part);
+        Some(match () {
+            () if contains(earlier, later) => earlier.to_vec(),
+            () if contains(later, earlier) => later.to_vec(),
+            () => [earlier, later].concat(),
+        })
+    });
+    let mut text = merged.map(|lines| lines.concat()).map_err(|line| match at {
         "" => format!("in line {line}"),
         at => format!("in line {line} of `{at}`"),
-    })
+    })?;
+    if is_open(if is_open(newest) == is_open(base) {
+        proposed
+    } else {
+        newest
+    }) {
+        text.pop();
+    }
+    Ok(text)
+}
+
+/// Merges the entries of two sides, or returns the number of the first in conflict. `texts` has the base and both sides with an entry
+/// per line, and `join` combines what both have added in one place.
+fn merge_entries<T: Clone>(
+    texts: &[String; 3],
+    [newest, proposed]: [&[T]; 2],
+    join: impl Fn(&[T], &[T]) -> Option<Vec<T>>,
+) -> Result<Vec<T>, usize> {
+    let mut merged = Vec::new();
+    for region in TextMerge::from_lines(&*texts[0], &*texts[1], &*texts[2]).regions() {
+        let earlier = &newest[region.ours_range()];
+        let later = &proposed[region.theirs_range()];
+        let entries = match region.resolution() {
+            MergeResolution::Both | MergeResolution::Conflict if region.base_range().is_empty() => {
+                join(earlier, later)
+            }
+            MergeResolution::Conflict => None,
+            MergeResolution::Theirs => Some(later.to_vec()),
+            _ => Some(earlier.to_vec()),
+        };
+        merged.extend(entries.ok_or(region.ours_range().start + 1)?);
+    }
+    Ok(merged)
 }
 
 #[cfg(test)]

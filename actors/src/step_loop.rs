@@ -312,6 +312,20 @@ impl<P: Asks> StepLoop<P> {
         texts.find(|text| !text.is_empty()).unwrap_or_default()
     }
 
+    /// Returns the calls of a tool that directly follow the current step, with the ids that they will have.
+    pub fn following(&self, tool: &str) -> Vec<(ToolCallId, ToolCall)> {
+        let calls = self.talk.calls.iter().take_while(|call| call.tool == tool);
+        (self.next_seq + 1..)
+            .zip(calls)
+            .map(|(seq, call)| {
+                (
+                    id_of_call(StepId::derive(self.talk.task_id, seq), call),
+                    call.clone(),
+                )
+            })
+            .collect()
+    }
+
     /// What words its questions.
     pub const fn prompts(&self) -> &P {
         &self.talk.prompts
@@ -512,8 +526,7 @@ impl<P: Asks> Talk<P> {
                 Action::Ask(Arc::new(request))
             }
             Some(call) => {
-                // The key of a call is the same for every attempt, epoch and node.
-                let call_id = ToolCallId::derive(step_id, &call.tool, &canonical_json(&call.args));
+                let call_id = id_of_call(step_id, &call);
                 Action::Run(Arc::new(call), call_id)
             }
         };
@@ -530,6 +543,11 @@ impl Answer {
             ending: Ending::Whole,
         }
     }
+}
+
+/// Returns the id of a call, which is the same for every attempt, epoch and node.
+fn id_of_call(step_id: StepId, call: &ToolCall) -> ToolCallId {
+    ToolCallId::derive(step_id, &call.tool, &canonical_json(&call.args))
 }
 
 fn posted_text(call: &ToolCall) -> String {

@@ -16,6 +16,7 @@ mod context;
 mod coordination;
 mod debate;
 mod reuse;
+mod teams;
 mod width;
 
 const RUN: [&str; 4] = ["run", "job.toml", "--config", "anthill.toml"];

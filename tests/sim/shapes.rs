@@ -21,7 +21,7 @@ mod world;
 const SEEDS: (u64, u64) = (400, 20_000);
 
 /// Situations that a run must reach.
-const REQUIRED: [&str; 21] = [
+const REQUIRED: [&str; 22] = [
     "calls in flight together",
     "a call waits for its own task",
     "FirstValid",
@@ -38,6 +38,7 @@ const REQUIRED: [&str; 21] = [
     "refused by a budget",
     "job out of budget",
     "subtask ended",
+    "subtasks at once",
     "subtask cancelled",
     "lock expired",
     "wait timed out",

@@ -84,6 +84,32 @@ fn fields_are_merged_by_their_names() {
 }
 
 #[test]
+fn additions_in_the_same_place_are_all_kept() {
+    for [base, newest, proposed, expected] in [
+        [json!([]), json!([1, 2]), json!([3]), json!([1, 2, 3])],
+        [
+            json!(["no"]),
+            json!(["no", "yes"]),
+            json!(["no", "yes"]),
+            json!(["no", "yes", "yes"]),
+        ],
+        [json!([1, 2]), json!([2, 3]), json!([1, 2, 4]), json!([2, 3, 4])],
+        [json!([1]), json!([2]), json!([2]), json!([2])],
+        [json!("a"), json!("a\nb"), json!("a\nc"), json!("a\nb\nc")],
+        [
+            json!("a\r\n"),
+            json!("a\r\nb\r\nc\r\n"),
+            json!("a\r\nb\r\n"),
+            json!("a\r\nb\r\nc\r\n"),
+        ],
+    ] {
+        let sides = [base, newest, proposed].map(|side| json!({ "field": side }));
+        assert_eq!(merged_data(sides), Ok(json!({ "field": expected })));
+    }
+    assert_eq!(merged(TEXT, ["", "a", "b"]), Merge::Merged(b"a\nb".to_vec()));
+}
+
+#[test]
 fn what_both_have_changed_is_told_and_not_guessed() {
     let line = merged(TEXT, ["a\nb\nc\n", "a\nX\nc\n", "a\nY\nc\n"]);
     assert_eq!(line, Merge::Conflict("in line 2".to_owned()));
@@ -95,6 +121,12 @@ fn what_both_have_changed_is_told_and_not_guessed() {
             "in line 1 of `/a`",
         ),
         ([json!([1]), json!([2]), json!([3])], "as a whole"),
+        ([json!([1, 2]), json!([2, 3]), json!([2, 4])], "as a whole"),
+        ([json!([]), json!([1]), json!([1, 2])], "as a whole"),
+        (
+            [json!({"a": ""}), json!({"a": "yes"}), json!({"a": "no"})],
+            "at `/a`",
+        ),
     ] {
         assert_eq!(merged_data(sides), Err(Merge::Conflict(place.to_owned())));
     }
@@ -158,15 +190,18 @@ proptest! {
         }
     }
 
-    /// Which of two proposals is merged first does not matter.
+    /// Which of two proposals is merged first decides only the order of their additions.
     #[test]
-    fn the_order_of_proposals_changes_nothing(base in fields(), one in fields(), other in fields()) {
+    fn the_order_of_proposals_loses_nothing(base in fields(), one in fields(), other in fields()) {
         let first = merged_data([base.clone(), one.clone(), other.clone()]);
         let second = merged_data([base, other, one]);
         prop_assert_eq!(first.is_ok(), second.is_ok());
-        if first.is_ok() {
-            prop_assert_eq!(first, second);
-        }
+        let letters = |merged: Value| {
+            let mut letters = merged.to_string().into_bytes();
+            letters.sort_unstable();
+            letters
+        };
+        prop_assert_eq!(first.ok().map(letters), second.ok().map(letters));
     }
 
     /// Whatever others have changed in a field, a change of another field comes through.

@@ -10,7 +10,7 @@ use anthill_contracts::id::{StepId, ToolCallId};
 use anthill_contracts::job::bundle::CLAIM_TOOL;
 use anthill_contracts::job::obstacle::Obstacle;
 use anthill_contracts::job::protocol::StepEffect;
-use anthill_contracts::job::wait::LEAD_TOOLS;
+use anthill_contracts::job::wait::{DELEGATE, LEAD_TOOLS};
 use anthill_contracts::ports::mcp::{ANSWER_PREFIX, has_answers};
 use anthill_contracts::ports::tool::{ToolCall, ToolContext, ToolOutput, ToolRun, WriteOutcome};
 use anthill_otp::mailbox::Mail;
@@ -99,6 +99,10 @@ impl AgentState {
             self.spawn(span, reading);
             return Ok(());
         }
+        let following = match &self.stage {
+            Stage::Working(machine) if is_for_lead && call.tool == DELEGATE => machine.following(DELEGATE),
+            _ => Vec::new(),
+        };
         let intent = Arc::new(CallIntent {
             call_id,
             call,
@@ -106,6 +110,7 @@ impl AgentState {
             refusal: refusal.map(|refusal| refusal.text),
             question: None,
             own_step,
+            following,
         });
         self.follow_lead(span, caller, intent);
         Ok(())

@@ -139,9 +139,9 @@ pub struct Own {
     pub user: Option<String>,
     /// The capability card, by which nodes with `needs` find the role.
     pub card: Option<Card>,
-    /// The roles to which the tool `delegate` may give subtasks. Default: this role.
+    /// The roles to which the tool `delegate` may give subtasks; listing any grants that tool. Default: this role.
     pub delegates: Vec<String>,
-    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 2.
+    /// Maximum depth of subtasks below this role's task, 1 to 8. Default: 8, or 2 where a role would work below itself.
     pub depth_max: Option<u32>,
     /// Tokens of turns after which the model summarizes its conversation and continues from the summary; at least 500.
     /// Default: never.

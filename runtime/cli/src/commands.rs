@@ -572,7 +572,7 @@ pub struct PlanArguments {
 /// What `run` and `plan` share.
 #[derive(Debug, Args)]
 pub struct JobArguments {
-    /// Job file (TOML or JSON), or an agent file (Markdown) with `--goal`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
+    /// Job file (TOML or JSON), or an agent file (Markdown) or a directory of roles with `--goal`; if omitted, `--input` and `--goal` define a job for the built-in `brief` bundle
     #[arg(value_name = "JOB")]
     pub job: Option<PathBuf>,
     /// File or directory to read instead of the job's inputs; can be repeated

@@ -38,6 +38,12 @@ pub struct JobFlags {
 /// The steps of an agent file in a workspace: the job's budget, at which it pauses, and the most that a task can have, at which it fails.
 const WORKSPACE_STEPS: (u64, u32) = (200, 1000);
 
+/// The steps of a team that has no job file: the job's budget, at which it pauses.
+const TEAM_STEPS: u64 = 2000;
+
+/// The most steps of each of its tasks. A lead takes one for each delegation.
+const TEAM_STEPS_PER_TASK: u32 = 200;
+
 /// The documents that a plan is checked for before anybody has counted them.
 const DOCUMENTS: usize = 2;
 
@@ -129,6 +135,7 @@ pub fn raised_limits(flags: &[BudgetFlag]) -> Result<Option<Limits>, UserError> 
 pub fn load_or_make(path: Option<&Path>, flags: JobFlags) -> Result<JobSpec, UserError> {
     match path {
         Some(path) if path.extension().is_some_and(|ending| ending == "md") => return of_agent(path, flags),
+        Some(path) if path.is_dir() => return of_team(path, flags),
         Some(path) => return load(path, flags),
         None => {}
     }
@@ -170,6 +177,35 @@ fn of_agent(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     spec.bundle = Some(BundleRef::Folder(path.to_owned()));
     if flags.workspace.is_some() {
         (spec.budget.steps, spec.work.steps_per_task_max) = (Some(WORKSPACE_STEPS.0), WORKSPACE_STEPS.1);
+    }
+    ready(spec, (Path::new(""), "the command line"), flags)
+}
+
+/// Makes the job that runs a directory of roles.
+fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
+    let shown = path.display();
+    let Some(goal) = &flags.goal else {
+        let message =
+            format!("`{shown}` is a directory: add `--goal TEXT` to run its roles, or name a job file");
+        return Err(UserError::new(&codes::USAGE, message));
+    };
+    // Ignoring it would ignore its budget.
+    let job_file = path.join("job.toml");
+    if job_file.is_file() {
+        return load(&job_file, flags);
+    }
+    let mut spec: JobSpec = serde_json::from_value(json!({ "name": name_after(path), "goal": goal }))
+        .map_err(|error| UserError::new(&codes::DEFECT, error))?;
+    spec.bundle = Some(BundleRef::Folder(path.to_owned()));
+    spec.budget.steps = Some(TEAM_STEPS);
+    spec.work.steps_per_task_max = TEAM_STEPS_PER_TASK;
+    let roles = bundles::of_job(&spec)?;
+    let bundle = roles.bundle();
+    if !bundle.plans.contains_key(bundle.usual_plan(0)) {
+        let message = format!(
+            "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself"
+        );
+        return Err(UserError::new(&codes::USAGE, message));
     }
     ready(spec, (Path::new(""), "the command line"), flags)
 }

@@ -208,7 +208,7 @@ case $answer in *'did not succeed'*) echo '{"finish": "survived"}' ;; esac
 }
 
 /// Returns a team with the irreversible tool `send`, which runs this script, and a helper that calls it once.
-fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
+pub(super) fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
     let team = Team::new(move |call| match () {
         () if is(call, "solver") => solver(call),
         () => script(call, &[("send", json!({}))]),

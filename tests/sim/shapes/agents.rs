@@ -45,8 +45,15 @@ impl Agent {
     }
 
     fn call(&self) -> Option<(ToolCallId, ToolCall)> {
-        let call = self.script.get(self.seq as usize)?.clone()?;
-        Some((ToolCallId::derive(self.step_id(), &call.tool, ""), call))
+        self.call_at(self.seq)
+    }
+
+    fn call_at(&self, seq: u32) -> Option<(ToolCallId, ToolCall)> {
+        let call = self.script.get(seq as usize)?.clone()?;
+        Some((
+            ToolCallId::derive(StepId::derive(self.key.task_id, seq), &call.tool, ""),
+            call,
+        ))
     }
 }
 
@@ -59,6 +66,7 @@ pub(super) const fn model_call(tokens_out: u64) -> Amount {
 }
 
 fn script_of(role: &str, dice: &mut Dice) -> Vec<Option<ToolCall>> {
+    let parts = dice.between(1, 3);
     let mut call = |tool: &str, mut args: Value| {
         if tool != "leader" {
             args["wait_seconds"] = dice.pick(&[0.2, 600.0, 600.0]).into();
@@ -67,7 +75,10 @@ fn script_of(role: &str, dice: &mut Dice) -> Vec<Option<ToolCall>> {
         Some(ToolCall { call, tool, args })
     };
     match role {
-        "parent" => vec![None, call("delegate", json!({ "task": "a part" })), None],
+        "parent" => {
+            let calls = (0..parts).map(|_| call("delegate", json!({ "task": "a part" })));
+            [None].into_iter().chain(calls).chain([None]).collect()
+        }
         "watcher" => vec![call("subscribe", json!({ "node": "n0", "item": "a" })), None],
         "peer" => vec![
             call("lock", json!({ "name": "door", "hold_seconds": 0.3 })),
@@ -176,7 +187,10 @@ impl World {
         }
         match (order, agent.call()) {
             (AgentCommand::Granted(_), Some((call_id, call))) => {
+                let following = (agent.seq + 1..)
+                    .map_while(|seq| agent.call_at(seq).filter(|(_, call)| call.tool == "delegate"));
                 let intent = CallIntent {
+                    following: following.collect(),
                     call_id,
                     call: Arc::new(call),
                     own_step: None,

@@ -127,7 +127,14 @@ impl Oracle {
                 })?;
             }
             (Wanted::Subtask { .. }, _) => {
+                let has_more = self.job.waits.queued(&self.job.tasks).next().is_some();
+                self.note_if(has_more, "subtasks at once");
                 self.note_if(outcome.is_granted, "subtask ended");
+                ensure(
+                    !outcome.text.contains("no longer waits"),
+                    "an awaited subtask is no orphan",
+                    || outcome.text.clone(),
+                )?;
                 self.note_if(outcome.text.contains("deadline"), "subtask cancelled");
             }
             (Wanted::Version { .. }, _) => self.note_if(outcome.is_granted, "version delivered"),

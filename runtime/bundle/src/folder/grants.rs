@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use anthill_contracts::job::bundle::EVERY_TOOL;
 use anthill_contracts::job::tool_names::{ALIASES, DEFAULTS, SKILL, aliased};
+use anthill_contracts::job::wait::DELEGATE;
 use anthill_contracts::job::workspace::BASH;
 use anthill_contracts::ports::tool::ToolRun;
 use serde_json::Value;
@@ -46,6 +47,15 @@ impl Reader<'_> {
     /// Returns the tools that a role may call.
     pub(super) fn grants(&mut self, file: &RoleFile<'_>) -> Vec<String> {
         let mut granted = self.listed(file);
+        if file
+            .front
+            .anthill
+            .as_ref()
+            .is_some_and(|own| !own.delegates.is_empty())
+            && !self.is_own_tool(DELEGATE)
+        {
+            granted.insert(DELEGATE.to_owned());
+        }
         self.wildcard(
             &granted.iter().cloned().collect::<Vec<_>>(),
             file.line_of("tools"),

@@ -60,6 +60,9 @@ impl Reader<'_> {
         if let Some(plan) = only_plan(roles).filter(|plan| is_classic || plan.nodes.len() > 1) {
             return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
         }
+        if let Some(plan) = team_plan(&self.reading.bundle).filter(|_| is_classic) {
+            return BTreeMap::from([(ONLY_PLAN.to_owned(), plan)]);
+        }
         let workers = || roles.iter().filter(|(_, role)| works(role));
         if is_classic && !workers().all(|(name, _)| self.agent_files.contains(name)) {
             return BTreeMap::new();
@@ -78,10 +81,19 @@ impl Reader<'_> {
     }
 }
 
+/// Returns the plan in which the lead of a team works on the goal.
+fn team_plan(bundle: &Bundle) -> Option<Plan> {
+    let (name, role) = bundle.roles.get_key_value(bundle.lead()?)?;
+    only_plan(&BTreeMap::from([(name.clone(), Arc::clone(role))])).filter(|_| role.input != RoleInput::Item)
+}
+
 /// Returns the default plan of a bundle whose manifest names none.
 pub(super) fn usual(bundle: &Bundle) -> UsualPlan {
     let only = bundle.plans.keys().next().filter(|_| bundle.plans.len() == 1);
-    let name = only.map_or(ONLY_PLAN, String::as_str);
+    let of_lead = bundle
+        .lead()
+        .filter(|lead| bundle.plans.contains_key(*lead) && !bundle.plans.contains_key(ONLY_PLAN));
+    let name = only.map(String::as_str).or(of_lead).unwrap_or(ONLY_PLAN);
     UsualPlan {
         one: name.to_owned(),
         many: name.to_owned(),

@@ -170,7 +170,7 @@ impl Reader<'_> {
             self.flaw(
                 at("delegates"),
                 "`delegates` has no effect without the tool `delegate`",
-                "add it to `tools`",
+                "remove `delegates`, or what withholds or replaces that tool",
             );
         }
         if role

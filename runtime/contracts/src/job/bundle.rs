@@ -39,7 +39,7 @@ pub const JSON: &str = "json";
 /// The contract that the `params` of a job are held to, where the bundle has one of this name.
 pub const PARAMS: &str = "params";
 
-/// Default depth of subtasks.
+/// Default depth of subtasks, for a role that already works above the new one.
 pub const DEPTH_USUAL: u32 = 2;
 
 /// Maximum depth of subtasks.
@@ -165,6 +165,19 @@ impl Bundle {
             Some(role) if role.delegates.is_empty() => vec![name],
             Some(role) => role.delegates.iter().map(String::as_str).collect(),
         }
+    }
+
+    /// Returns the lead of a team: the only role that delegates to others, and to which no other delegates.
+    pub fn lead(&self) -> Option<&str> {
+        let names = || self.roles.keys().map(String::as_str);
+        let others = |name| {
+            self.delegates_of(name)
+                .into_iter()
+                .filter(move |other| *other != name)
+        };
+        let members: BTreeSet<&str> = names().flat_map(others).collect();
+        let mut leads = names().filter(|name| others(name).next().is_some() && !members.contains(name));
+        leads.next().filter(|_| leads.next().is_none())
     }
 
     /// Returns these roles and all that their subtasks may have.

@@ -30,6 +30,16 @@ pub struct Wait {
     pub until: Option<Timestamp>,
 }
 
+impl Wait {
+    /// Returns the node of the subtask that it waits for.
+    pub fn subtask(&self) -> Option<&str> {
+        match &self.wanted {
+            Wanted::Subtask { node } => Some(node),
+            _ => None,
+        }
+    }
+}
+
 /// The request of a waiting call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

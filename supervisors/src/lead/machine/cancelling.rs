@@ -16,6 +16,9 @@ use super::{Bugs, Lead};
 impl<B: Bugs> Lead<B> {
     /// Drops these nodes with their open subtasks, stops their agents, and releases their reservations.
     pub(super) fn cancel_parts(&mut self, nodes: Vec<usize>, grace_ms: u64, reason: &str) {
+        if nodes.is_empty() {
+            return;
+        }
         let job = &self.record.job;
         let mut nodes = with_subtasks(job, nodes);
         nodes.retain(|index| !job.nodes[*index].is_complete() || job.nodes[*index].is_outdated());

@@ -189,13 +189,30 @@ fn name_of(job: &JobState, task_id: TaskId) -> String {
     item.map_or_else(|| node.to_owned(), |item| format!("{node}: {}", item.name()))
 }
 
+/// Returns the calls without an outcome, queued delegations included.
+pub(super) fn open_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
+    job.waits
+        .open(&job.tasks)
+        .into_iter()
+        .chain(job.waits.queued(&job.tasks))
+}
+
+/// Returns those of them that can still time out.
+pub(super) fn timed_waits(job: &JobState) -> impl Iterator<Item = &Wait> {
+    open_waits(job)
+        .filter(|wait| wait.until.is_some())
+        .filter(|wait| {
+            let subtask = wait.subtask().and_then(|name| job.node_index(name));
+            subtask.is_none_or(|index| !job.nodes[index].is_complete())
+        })
+}
+
 /// Returns the earliest time at which a wait ends without any event: at its deadline, or when its lock expires.
 pub(super) fn next_deadline(job: &JobState) -> Option<Timestamp> {
     // A subtask with a write in doubt outlives its deadline, until a person resolves that.
     let has_doubt = job.calls.counts().in_doubt > 0;
-    let mut open = job.waits.open(&job.tasks);
-    open.retain(|wait| !(has_doubt && matches!(wait.wanted, Wanted::Subtask { .. })));
-    open.into_iter()
+    timed_waits(job)
+        .filter(|wait| !(has_doubt && wait.subtask().is_some()))
         .flat_map(|wait| [wait.until, job.waits.grant(&wait.wanted).map(|grant| grant.until)])
         .flatten()
         .min()

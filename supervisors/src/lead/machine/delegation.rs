@@ -3,25 +3,31 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use anthill_actors::agent::AgentKey;
+use anthill_actors::dispatch::CallIntent;
+use anthill_actors::lead_tools::LeadCall;
 use anthill_actors::planner::free_name;
 use anthill_actors::worker::standing_of;
 use anthill_contracts::id::{TaskId, ToolCallId};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
-use anthill_contracts::job::bundle::DEPTH_USUAL;
-use anthill_contracts::job::call::CallState;
+use anthill_contracts::job::bundle::{DEPTH_MAX, DEPTH_USUAL};
+use anthill_contracts::job::call::{CallState, Decision};
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::{NodeKind, PlanNode, PlanPatch};
 use anthill_contracts::job::shape::Part;
 use anthill_contracts::job::state::TaskState;
 use anthill_contracts::job::step::{Phase, StepRecord};
 use anthill_contracts::job::task::TaskStatus;
-use anthill_contracts::job::wait::{WaitOutcome, Wanted};
+use anthill_contracts::job::wait::{Wait, WaitOutcome};
+use anthill_contracts::ports::policy::PolicyRuling;
 
+use super::coordination::{open_waits, timed_waits};
+use super::dispatch::Pending;
 use super::parts::{PARTS_AUTHOR, calls_below, lineage, nodes_where, tasks_of, with_subtasks};
 use super::{Bugs, Lead};
 
 /// Maximum number of subtasks of a job.
-const SUBTASKS_MAX: usize = 256;
+const SUBTASKS_MAX: usize = 1024;
 
 impl<B: Bugs> Lead<B> {
     /// Adds a subtask and returns its node's name, or the reason why the task may not delegate it.
@@ -30,6 +36,7 @@ impl<B: Bugs> Lead<B> {
         (parent, call_id): (TaskId, ToolCallId),
         role: Option<&str>,
         task: &str,
+        budget: Limits,
     ) -> Result<String, String> {
         let job = &self.record.job;
         let (index, node) = job
@@ -48,10 +55,13 @@ impl<B: Bugs> Lead<B> {
                 "a subtask would edit another copy of the workspace than yours: do this yourself".to_owned(),
             );
         }
+        let is_recursive = lineage(job, parent)
+            .filter_map(|above| self.role_of(above))
+            .any(|above| above.name == role.name);
         let depth_max = |task_id| {
             self.role_of(task_id)
                 .and_then(|role| role.spec.depth_max)
-                .unwrap_or(DEPTH_USUAL)
+                .unwrap_or(if is_recursive { DEPTH_USUAL } else { DEPTH_MAX })
         };
         if (1..)
             .zip(lineage(job, parent))
@@ -64,7 +74,6 @@ impl<B: Bugs> Lead<B> {
                 "the job has its maximum of {SUBTASKS_MAX} subtasks: do this yourself"
             ));
         }
-        let budget = self.budget_for_subtask(parent, node);
         if budget.steps == Some(0) {
             return Err("too little of your budget is left for a subtask: finish by yourself".to_owned());
         }
@@ -107,31 +116,75 @@ impl<B: Bugs> Lead<B> {
         Ok(name)
     }
 
-    /// Returns four fifths of what a task has left. It keeps at least enough to read the conclusion and to answer.
-    fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> Limits {
+    /// Returns the delegations that start with a call: those that follow it, up to the first that is invalid, that the policy
+    /// does not simply allow, or for which the task's steps do not suffice.
+    pub(super) fn delegations_beside(
+        &self,
+        from: AgentKey,
+        first: &CallIntent,
+    ) -> Vec<(CallIntent, LeadCall, PolicyRuling)> {
+        let steps_left = self.record.job.ledger.task_left(from.task_id, Dimension::Steps);
+        let allowed = (2..).zip(&first.following).map_while(|(count, (call_id, call))| {
+            let intent = CallIntent {
+                call_id: *call_id,
+                call: Arc::new(call.clone()),
+                reason: first.reason.clone(),
+                refusal: None,
+                question: None,
+                own_step: None,
+                following: Vec::new(),
+            };
+            let call = LeadCall::read(call).ok()?;
+            let ruling = self.ruling(&Pending {
+                from,
+                intent: &intent,
+                tool: None,
+            });
+            let fits = steps_left.is_none_or(|left| left >= count as u64)
+                && self.share_of_subtasks(from.task_id, count).steps != Some(0);
+            (fits && ruling.decision == Decision::Allow).then_some((intent, call, ruling))
+        });
+        allowed.collect()
+    }
+
+    /// Divides four fifths of what a task has left among subtasks. It keeps at least enough to read their conclusions and to answer.
+    pub(super) fn share_of_subtasks(&self, parent: TaskId, count: usize) -> Limits {
         let job = &self.record.job;
+        let count = count as u64;
         let own = job
             .tasks
             .get(&parent)
             .map_or(Amount::ZERO, |task| task.spent.minus(task.base().spent));
         let spent = own.plus(job.waits.delegated(parent, &job.tasks));
         Limits::from_fn(|dimension| {
-            let left = node.budget.get(dimension)?.saturating_sub(spent.get(dimension));
+            let left = job
+                .node_of(parent)?
+                .1
+                .budget
+                .get(dimension)?
+                .saturating_sub(spent.get(dimension));
             let kept = match dimension {
                 Dimension::Agents => return None,
-                Dimension::Steps => 2,
+                Dimension::Steps => count + 1,
                 _ => 1,
             };
-            Some(left.saturating_sub((left / 5).max(kept)))
+            Some(left.saturating_sub((left / 5).max(kept)) / count)
         })
     }
 
-    /// Returns the outcome of a subtask that has ended. One that is overdue is cancelled, unless a write of its is under way or in doubt.
-    pub(super) fn end_of_subtask(&mut self, name: &str, is_overdue: bool) -> Option<WaitOutcome> {
+    /// Cancels the subtasks whose deadline has passed, unless a write of theirs is in flight or in doubt.
+    pub(super) fn cancel_overdue(&mut self) {
+        let job = &self.record.job;
+        let overdue =
+            timed_waits(job).filter(|wait| wait.until.is_some_and(|until| until <= self.record.now));
+        let nodes = overdue.filter_map(|wait| job.node_index(wait.subtask()?));
+        let nodes = nodes.filter(|index| !self.is_writing(*index)).collect();
+        self.cancel_parts(nodes, 0, "its deadline has passed");
+    }
+
+    /// Returns the outcome of a subtask that has ended.
+    pub(super) fn end_of_subtask(&self, name: &str) -> Option<WaitOutcome> {
         let index = self.record.job.node_index(name)?;
-        if is_overdue && !self.is_writing(index) {
-            self.cancel_parts(vec![index], 0, "its deadline has passed");
-        }
         let job = &self.record.job;
         let task_id = *job.nodes[index].tasks.first()?;
         let task = job.tasks.get(&task_id).filter(|task| task.status.is_terminal())?;
@@ -180,12 +233,9 @@ impl<B: Bugs> Lead<B> {
     /// Cancels the open subtasks for which no task waits.
     pub(super) fn cancel_orphans(&mut self) {
         let job = &self.record.job;
-        let is_awaited = |parent: TaskId, name: &str| {
-            let wanted = job.waits.of(parent, &job.tasks).map(|state| &state.wait.wanted);
-            matches!(wanted, Some(Wanted::Subtask { node }) if node == name)
-        };
+        let awaited: BTreeSet<&str> = open_waits(job).filter_map(Wait::subtask).collect();
         let mut orphans = nodes_where(job, |node| {
-            node.parent().is_some_and(|parent| !is_awaited(parent, &node.id))
+            node.parent().is_some() && !awaited.contains(node.id.as_str())
         });
         orphans.retain(|index| !job.nodes[*index].is_complete() && !self.is_writing(*index));
         self.cancel_parts(orphans, 0, "the task that delegated it no longer waits for it");

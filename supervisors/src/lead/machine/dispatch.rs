@@ -238,14 +238,11 @@ impl<B: Bugs> Lead<B> {
         }
         if is_permitted && call.is_for_lead() {
             let args = edit.map_or_else(|| call.intent.call.args.clone(), Arc::unwrap_or_clone);
-            return self.on_lead_call(
-                from,
-                call_id,
-                &ToolCall {
-                    args,
-                    ..ToolCall::clone(&call.intent.call)
-                },
-            );
+            let edited = ToolCall {
+                args,
+                ..ToolCall::clone(&call.intent.call)
+            };
+            return self.on_lead_call(from, call.intent, &edited);
         }
         if is_permitted && !writes {
             return self.order(from, CallOrder::Read { edit });
@@ -259,7 +256,7 @@ impl<B: Bugs> Lead<B> {
         self.order_by_state(from, call_id);
     }
 
-    fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
+    pub(super) fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
         let (job, task_id) = (&self.record.job, call.from.task_id);
         let Some(spec) = &job.spec else {
             return PolicyRuling::without_rule(Decision::Deny, "the job has no specification");

@@ -86,18 +86,18 @@ impl<B: Bugs> Lead<B> {
         let Pending { from, intent, .. } = *call;
         let calls = &self.record.job.calls;
         let own = calls.get(intent.call_id);
-        let Some(once) = self
-            .once_of(call)
-            .filter(|_| own.is_none_or(|own| own.state != CallState::Prepared))
-        else {
+        if own.is_some_and(|own| own.state == CallState::Prepared) {
             return false;
+        }
+        let other = match self.once_of(call) {
+            Some(once) => {
+                let mut others = calls
+                    .with_once(once)
+                    .chain(self.record.inheritance.with_once(once));
+                others.find(|other| has_outcome(other) || is_unsettled(other))
+            }
+            None => self.concurrent_twin(call),
         };
-        let other = calls
-            .with_once(once)
-            .chain(self.record.inheritance.with_once(once))
-            .find(|other| {
-                has_outcome(other) || matches!(other.state, CallState::Prepared | CallState::InDoubt)
-            });
         let Some(other) = other else {
             return false;
         };
@@ -118,6 +118,21 @@ impl<B: Bugs> Lead<B> {
             self.order_by_state(from, intent.call_id);
         }
         true
+    }
+
+    /// Returns an equal write of another subtask of the same tree that is unsettled, or was made while this one awaited approval.
+    fn concurrent_twin(&self, call: &Pending<'_>) -> Option<&LedgerEntry> {
+        let Pending { from, intent, .. } = *call;
+        let job = &*self.record.job;
+        let own = job.calls.get(intent.call_id);
+        job.node_of(from.task_id)?.1.parent()?;
+        if own.is_some_and(|own| own.edit.is_some()) {
+            return None;
+        }
+        let recorded = own.and_then(|_| self.equal_write(from.task_id, intent));
+        let is_equal = equal_to(intent);
+        calls_beside(job, from.task_id)
+            .find(|other| Some(other.call_id) == recorded || is_unsettled(other) && is_equal(other))
     }
 
     /// Answers a call with the outcome of another one, of this job or inherited.
@@ -262,6 +277,10 @@ impl<B: Bugs> Lead<B> {
         later.dedup_by_key(|entry| entry.call_id);
         later
     }
+}
+
+const fn is_unsettled(entry: &LedgerEntry) -> bool {
+    matches!(entry.state, CallState::Prepared | CallState::InDoubt)
 }
 
 /// Whether a value has a number beyond 64 bits, which parsing has rounded.

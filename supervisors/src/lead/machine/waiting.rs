@@ -6,15 +6,17 @@
 use std::collections::BTreeMap;
 
 use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind};
-use anthill_actors::dispatch::CallOrder;
+use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_actors::lead_tools::{LeadCall, Seconds};
 use anthill_contracts::id::{TaskId, ToolCallId};
+use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::tool::{ToolCall, ToolOutput};
 
 use super::coordination::{self, next_deadline};
+use super::dispatch::Pending;
 use super::ending::LeadState;
 use super::messages::LeadStep;
 use super::{Bugs, Lead};
@@ -27,7 +29,7 @@ const HOLD_MS: u64 = 300_000;
 
 impl<B: Bugs> Lead<B> {
     /// Handles a permitted call that is new.
-    pub(super) fn on_lead_call(&mut self, from: AgentKey, call_id: ToolCallId, call: &ToolCall) {
+    pub(super) fn on_lead_call(&mut self, from: AgentKey, intent: &CallIntent, call: &ToolCall) {
         if self.state != LeadState::Working {
             return self.stop(from, None);
         }
@@ -37,7 +39,7 @@ impl<B: Bugs> Lead<B> {
                 .steps_to_expand(from.task_id, subtask.as_deref())
                 .map(CallOrder::Page),
             read => read
-                .and_then(|read| self.start_wait((from.task_id, call_id), read))
+                .and_then(|read| self.start_waits(from, intent, read))
                 .map(|()| self.order_of_wait(from.task_id)),
         };
         let failure = |problem| CallOrder::Return {
@@ -58,6 +60,9 @@ impl<B: Bugs> Lead<B> {
             .of(from.task_id, &job.tasks)
             .is_some_and(|state| state.wait.call_id == call_id);
         if is_known {
+            // A queued delegation may have ended before its task reached it.
+            self.record.may_end_waits = true;
+            self.settle_waits();
             let order = self.order_of_wait(from.task_id);
             self.record.hold(LeadStep::Tell(from, AgentCommand::Call(order)));
         }
@@ -87,11 +92,12 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan.
+    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan, with `share` as its budget.
     fn wanted(
         &mut self,
         (task_id, call_id): (TaskId, ToolCallId),
         call: LeadCall,
+        share: Limits,
     ) -> Result<(Wanted, Option<u64>), String> {
         let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
         let wait = |given| Some(or(given, WAIT_MS));
@@ -101,7 +107,7 @@ impl<B: Bugs> Lead<B> {
                 role,
                 wait_seconds,
             } => {
-                let node = self.delegate((task_id, call_id), role.as_deref(), &task)?;
+                let node = self.delegate((task_id, call_id), role.as_deref(), &task, share)?;
                 (Wanted::Subtask { node }, wait_seconds.map(|given| given.ms))
             }
             LeadCall::Lock {
@@ -171,9 +177,46 @@ impl<B: Bugs> Lead<B> {
         })
     }
 
-    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
-        let (wanted, wait_ms) = self.wanted((task_id, call_id), call)?;
-        let is_subtask = matches!(wanted, Wanted::Subtask { .. });
+    /// Starts the wait of a call, and those of the delegations that run beside it.
+    fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
+        let is_subtask = matches!(call, LeadCall::Delegate { .. });
+        let beside = self.delegations_beside(from, intent);
+        let share = self.share_of_subtasks(from.task_id, beside.len() + 1);
+        self.start_wait((from.task_id, intent.call_id), call, share)?;
+        for (intent, call, ruling) in beside {
+            // The agent gets the error when it reaches this call.
+            if self
+                .start_wait((from.task_id, intent.call_id), call, share)
+                .is_err()
+            {
+                break;
+            }
+            if ruling.rule.is_some() {
+                self.record_decision(
+                    &Pending {
+                        from,
+                        intent: &intent,
+                        tool: None,
+                    },
+                    ruling,
+                    None,
+                );
+            }
+        }
+        if is_subtask {
+            self.advance_nodes();
+        }
+        self.settle_waits();
+        Ok(())
+    }
+
+    fn start_wait(
+        &mut self,
+        (task_id, call_id): (TaskId, ToolCallId),
+        call: LeadCall,
+        share: Limits,
+    ) -> Result<(), String> {
+        let (wanted, wait_ms) = self.wanted((task_id, call_id), call, share)?;
         let until = wait_ms.map(|wait_ms| Timestamp(self.record.now.0.saturating_add(wait_ms)));
         self.record.emit(JobEvent::WaitStarted {
             wait: Box::new(Wait {
@@ -183,10 +226,6 @@ impl<B: Bugs> Lead<B> {
                 until,
             }),
         });
-        if is_subtask {
-            self.advance_nodes();
-        }
-        self.settle_waits();
         Ok(())
     }
 
@@ -201,6 +240,7 @@ impl<B: Bugs> Lead<B> {
         {
             let version = self.record.job.plan_version;
             self.cancel_orphans();
+            self.cancel_overdue();
             self.end_waits();
             if self.record.job.plan_version != version {
                 self.advance_nodes();
@@ -244,9 +284,7 @@ impl<B: Bugs> Lead<B> {
             }
             let (now, planted) = (self.record.now, self.bugs.planted());
             let outcome = match &wait.wanted {
-                Wanted::Subtask { node } => {
-                    self.end_of_subtask(node, wait.until.is_some_and(|until| until <= now))
-                }
+                Wanted::Subtask { node } => self.end_of_subtask(node),
                 _ => coordination::outcome(job, &self.roles, wait, (now, planted)),
             };
             if let Some(outcome) = outcome {

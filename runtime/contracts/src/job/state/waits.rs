@@ -3,7 +3,7 @@
 //! All of them belong to one conversation of a task. A crash keeps that conversation, so it changes nothing here. A task that ends
 //! or starts over loses its waits and its locks without an event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,9 @@ pub struct Waits {
     votes: BTreeMap<String, Ballots>,
     /// The cost of each task's subtasks, and how often the task had been reopened then.
     delegated: BTreeMap<TaskId, (u32, Amount)>,
+    /// The delegations that follow each task's current one. Their subtasks run already.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    queued: BTreeMap<TaskId, VecDeque<WaitState>>,
 }
 
 /// A call and its outcome.
@@ -98,6 +101,14 @@ impl Waits {
         open.into_iter().map(|state| &state.wait).collect()
     }
 
+    /// Returns the delegations whose tasks have not reached them yet.
+    pub fn queued<'a>(&'a self, tasks: &'a Tasks) -> impl Iterator<Item = &'a Wait> {
+        let states = self.queued.values().flatten();
+        states
+            .filter(|state| Conversation::of(state.wait.task_id, tasks) == Some(state.by))
+            .map(|state| &state.wait)
+    }
+
     /// Returns the latest grant of the lock or leadership that a call is about.
     pub fn grant(&self, wanted: &Wanted) -> Option<&Grant> {
         match wanted {
@@ -143,15 +154,19 @@ impl Waits {
             }
         }
         self.arrivals += 1;
-        self.calls.insert(
-            wait.task_id,
-            WaitState {
-                wait: wait.clone(),
-                outcome: None,
-                arrival: self.arrivals,
-                by,
-            },
-        );
+        let state = WaitState {
+            wait: wait.clone(),
+            outcome: None,
+            arrival: self.arrivals,
+            by,
+        };
+        let current = self.of(wait.task_id, tasks);
+        if current.is_some_and(|current| current.outcome.is_none() && current.wait.subtask().is_some()) {
+            self.queued.entry(wait.task_id).or_default().push_back(state);
+        } else {
+            self.queued.remove(&wait.task_id);
+            self.calls.insert(wait.task_id, state);
+        }
     }
 
     pub(super) fn end(&mut self, task_id: TaskId, outcome: &WaitOutcome, tasks: &Tasks) {
@@ -180,12 +195,15 @@ impl Waits {
         self.calls.insert(task_id, state);
     }
 
-    /// Forgets a call whose step is recorded.
+    /// Forgets a call whose step is recorded. The next queued one takes its place.
     pub(super) fn forget(&mut self, task_id: TaskId, step: &StepRecord) {
         if let (Some(state), StepKind::Tool { call_id, .. }) = (self.calls.get(&task_id), &step.kind)
             && state.wait.call_id == *call_id
         {
-            self.calls.remove(&task_id);
+            match self.queued.get_mut(&task_id).and_then(VecDeque::pop_front) {
+                Some(next) => self.calls.insert(task_id, next),
+                None => self.calls.remove(&task_id),
+            };
         }
     }
 }
