@@ -3,6 +3,7 @@ import functools
 import json
 import os
 import pkgutil
+import types
 
 import agents
 import openai
@@ -274,6 +275,86 @@ def test_langchain_replays_commands(client, run, world):
     world.script = lambda _: [[("note", {})]]
     approve(client, job := run(handler, waits=False))
     assert (client.result(job, through_pauses=True), calls, len(world.log)) == ("noted", [1], 2)
+
+
+def test_langchain_passes_on_a_tools_own_error_unchanged(client, run, world):
+    def read(runtime: ToolRuntime):
+        """Reads a file."""
+        return ToolMessage("No such file", tool_call_id=runtime.tool_call_id, status="error")
+
+    def handler(task, prompt):
+        state = task.wrap(LangChain.agent(world.url, [read])).invoke({"messages": [("user", prompt)]})
+        task.step("restart", lambda: None, effect="ask")
+        return [state["messages"][-2].status, state["messages"][-1].text]
+
+    world.script = lambda _: [[("read", {})]]
+    approve(client, job := run(handler, waits=False))
+    assert (json.loads(client.result(job, through_pauses=True)), len(world.log)) == (["error", "No such file"], 2)
+
+
+class TestShellAndPatchTools:
+    @pytest.fixture
+    def anthill_config(self, anthill_config, world):
+        """Only Responses has these tools. The model calls the shell, then the editor, and then answers."""
+        items = [
+            {"type": "shell_call", "call_id": "a", "action": {"commands": ["make"]}},
+            {"type": "apply_patch_call", "call_id": "b", "operation": {"type": "delete_file", "path": "old"}},
+            {"type": "message", "role": "assistant", "content": [{"type": "output_text", "text": "done"}]},
+        ]
+
+        class Handler(world.RequestHandlerClass):
+            def do_POST(self):
+                body = json.loads(self.rfile.read(int(self.headers["content-length"])))
+                world.arrive(None, self.path, body)
+                head = {"id": f"id{len(world.log)}", "status": "completed"}
+                output = [{**head, **items[len(body["input"]) // 2]}]
+                usage = {"input_tokens": 1, "output_tokens": 100, "total_tokens": 101}
+                response = {**head, "object": "response", "output": output, "usage": usage}
+                self._respond("application/json", json.dumps(response))
+
+        world.RequestHandlerClass = Handler
+        return anthill_config.replace('"openai"', '"responses"')
+
+    @pytest.mark.parametrize("decision", ["approve", "edit", "deny"])
+    def test_they_are_steps(self, decision, client, run, world):
+        calls = []
+
+        async def execute(request):
+            calls.extend(request.data.action.commands)
+            return agents.ShellResult([agents.ShellCommandOutput("", "no rule", agents.ShellCallOutcome("exit", 2))])
+
+        def delete_file(operation):
+            calls.append(operation.path)
+            return agents.ApplyPatchResult(output=f"deleted {operation.path}")
+
+        tools = [agents.ShellTool(execute), agents.ApplyPatchTool(types.SimpleNamespace(delete_file=delete_file))]
+        job = run(handler_of(OpenAIAgents, OpenAIAgents.agent(world.url, tools), apply_patch="ask"), waits=False)
+        assert (client.wait(job)["status"], calls) == ("paused", ["make"])
+        if decision == "deny":
+            client.deny(client.approvals(job_id=job)[0]["approval"]["approval_id"], "still needed")
+        else:
+            approve(client, job, arguments={"type": "delete_file", "path": "older"} if decision == "edit" else None)
+        assert client.result(job, through_pauses=True) == "done"
+        paths, status, text = {
+            "approve": (["old"], "completed", "deleted old"),
+            "edit": (["older"], "completed", "deleted older"),
+            "deny": ([], "failed", "still needed"),
+        }[decision]
+        _, _, last = world.bodies("/v1/responses")
+        _, shell, patch = last["input"][::2]
+        assert shell["output"] == [{"stdout": "", "stderr": "no rule", "outcome": {"type": "exit", "exit_code": 2}}]
+        assert (calls, patch["status"]) == (["make", *paths], status) and text in patch["output"]
+
+    def test_the_shell_gets_only_the_edited_commands(self, client, run, world):
+        calls = []
+        agent = OpenAIAgents.agent(world.url, [agents.ShellTool(lambda request: calls.append(request.data))])
+        approve(client, run(handler_of(OpenAIAgents, agent, shell="ask"), work=ONCE), arguments={"commands": ["ls"]})
+        assert until(lambda: calls)[0].action.commands == ["ls"] and "make" not in str(calls)
+
+    def test_the_daemon_decides_on_a_hosted_shell(self, client, run, world):
+        agent = OpenAIAgents.agent(world.url, [agents.ShellTool(environment={"type": "container_auto"})])
+        with pytest.raises(JobError, match="`shell` may change the price"):
+            client.result(run(handler_of(OpenAIAgents, agent), work=ONCE))
 
 
 INTERNALS = {

@@ -37,6 +37,7 @@ TOOL_CLASSES.append(BaseTool)
 _PACKED = "langgraph/msgpack"
 _OWNER = "__anthill_run"
 _INTERRUPT = "the tool interrupted its graph: "
+_ERROR = "the tool returned an error: "
 
 # The tool whose call a ToolNode has made a step.
 _node_tool: ContextVar[object] = ContextVar("anthill_node_tool", default=None)
@@ -227,7 +228,7 @@ def _unpack(text: str) -> Any:
 
 def _stored(result: Any) -> Any:
     if isinstance(result, ToolMessage) and result.status == "error":
-        raise NoEffect(result.text)
+        raise NoEffect(_ERROR + result.text)
     if isinstance(result, ToolMessage) and result.artifact is None:
         return result.content
     # A Command, a message with an artifact, or the value of a direct call.
@@ -251,6 +252,8 @@ def _message(outcome: Outcome, call: Args) -> Any:
     if (value := _unpacked(outcome)) is not None:
         return value
     content: Any = msg_content_output(for_model(outcome))
+    if not outcome.ok:
+        content = content.split(_ERROR, 1)[-1]
     return ToolMessage(content, name=call["name"], tool_call_id=call["id"], status="success" if outcome.ok else "error")
 
 

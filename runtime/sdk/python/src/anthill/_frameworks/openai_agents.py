@@ -1,32 +1,38 @@
 """The adapter for openai-agents."""
 
 import copy
+import inspect
 import json
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import agents
 from agents import FunctionTool, ModelBehaviorError, OpenAIChatCompletionsModel, OpenAIResponsesModel
+from agents.editor import ApplyPatchOperationType
 from agents.models import _openai_shared
 from agents.run import AgentRunner
 from agents.run_internal import agent_runner_helpers, run_loop, turn_preparation
+from agents.run_internal.tool_execution import normalize_shell_output
 from agents.tool import maybe_invoke_function_tool_failure_error_function, set_function_tool_failure_error_function
 from agents.tool_context import ToolContext
 from agents.tracing.provider import DefaultTraceProvider
 from openai import AsyncOpenAI
+from pydantic import TypeAdapter, ValidationError
 from pydantic_core import to_jsonable_python
 
 from .._errors import NoEffect, PermanentError, StepFailed
 from .._run import Run
-from .._steps import Args
+from .._steps import Args, Step, present
 from . import sessions
 from .hooks import entry, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
 from .transport import NO_KEY, NO_URL
 
-TOOL_CLASSES.append(FunctionTool)
+TOOL_CLASSES.extend([FunctionTool, agents.ShellTool, agents.ApplyPatchTool])
 
-# Tools that the framework runs in this process, but not as functions.
-_LOCAL_TOOLS = ("ApplyPatchTool", "ComputerTool", "CustomTool", "LocalShellTool", "ShellTool")
+# Tools that the framework runs in this process, and whose calls cannot be made steps.
+_LOCAL_TOOLS = ("ComputerTool", "CustomTool", "LocalShellTool")
 _RICH_OUTPUTS = (agents.ToolOutputText, agents.ToolOutputImage, agents.ToolOutputFileContent)
 
 
@@ -82,17 +88,81 @@ async def _get_all_tools(tools: Tools, original: Any, *args: Any, **kwargs: Any)
 
 
 def _recorded(tools: Tools, tool: Any) -> Any:
-    """Returns a copy of a function tool whose calls are steps. The daemon decides on hosted tools."""
+    """Returns a copy of a tool whose calls are steps. The daemon decides on hosted tools."""
     if any(base.__name__ in _LOCAL_TOOLS for base in type(tool).__mro__):
         raise PermanentError(f"cannot record the calls of the {type(tool).__name__} `{tool.name}`; use a function tool")
-    if not isinstance(tool, FunctionTool):
+    if isinstance(tool, FunctionTool):
+        member = "on_invoke_tool"
+    elif isinstance(tool, agents.ShellTool) and tool.executor:
+        member = "executor"
+    elif isinstance(tool, agents.ApplyPatchTool):
+        member = "editor"
+    else:
         return tool
     # The original stays referenced, so that its `id` is not reused.
     if id(tool) not in tools.state:
         clone = copy.copy(tool)
-        clone.on_invoke_tool = _Invoker(tools, tool)
+        setattr(clone, member, _Invoker(tools, tool) if isinstance(tool, FunctionTool) else _Host(tools, tool))
         tools.state[id(tool)] = tool, clone
     return tools.state[id(tool)][1]
+
+
+class _Host:
+    """The executor of a shell tool, or the editor of a patch tool."""
+
+    def __init__(self, tools: Tools, tool: Any) -> None:
+        self._tools = tools
+        self._tool = tool
+
+    async def __call__(self, request: agents.ShellCommandRequest) -> Any:
+        def execute(args: Args) -> Any:
+            if args == step.args:
+                return self._tool.executor(request)
+            # `raw` has the commands as they were before the approver's edit.
+            data = replace(request.data, raw=None, action=_validated(agents.ShellActionRequest, args))
+            return self._tool.executor(replace(request, data=data))
+
+        step = self._tools.step(self._tool.name, request.data.call_id, present(**asdict(request.data.action)))
+        value = await self._run(step, request.ctx_wrapper, execute)
+        if isinstance(value, dict) and value.keys() == asdict(agents.ShellResult([])).keys():
+            return replace(agents.ShellResult(**value), output=list(map(normalize_shell_output, value["output"])))
+        return value
+
+    async def _edit(self, operation: agents.ApplyPatchOperation) -> Any:
+        def edit(args: Args) -> Any:
+            edited = replace(operation, **asdict(_validated(_Patch, args)))
+            return getattr(self._tool.editor, edited.type)(edited)
+
+        patch = _Patch(operation.type, operation.path, operation.diff, operation.move_to)
+        step = self._tools.step(self._tool.name, getattr(operation, "call_id", None), present(**asdict(patch)))
+        return await self._run(step, operation.ctx_wrapper, edit)
+
+    create_file = update_file = delete_file = _edit
+
+    async def _run(self, step: Step, wrapper: Any, function: Callable[[Args], Any]) -> Any:
+        async def call(args: Args) -> Any:
+            value = function(args)
+            return to_jsonable_python(await value if inspect.isawaitable(value) else value, fallback=str)
+
+        outcome = await self._tools.acall(step, wrapper.context, call)
+        # The framework reports an exception to the model as a failed call, and any text as a success.
+        outcome.checked_text()
+        return for_model(outcome)
+
+
+@dataclass
+class _Patch:
+    type: ApplyPatchOperationType
+    path: str
+    diff: str | None = None
+    move_to: str | None = None
+
+
+def _validated(kind: type, args: Args) -> Any:
+    try:
+        return TypeAdapter(kind).validate_python(args)
+    except ValidationError as error:
+        raise NoEffect(f"the edited arguments are invalid: {error}") from error
 
 
 class _Invoker:
