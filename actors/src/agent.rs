@@ -78,7 +78,7 @@ pub enum AgentEvent {
     /// It wants to take a step that costs at most this much.
     Reserve(Reservation),
     /// The same for a step that only reads the job's documents within this process. It has no effect and no price, so it may be
-    /// granted before its reservation is durable.
+    /// granted before its reservation is durable. So may a call of the model endpoint, whose [`Self::Asks`] makes that durable before it is sent.
     ReserveRead(Reservation),
     /// The same for a model call beside others of its task. If it does not fit whole and at once, it is refused without further effect.
     ReserveBeside(Reservation),

@@ -65,6 +65,9 @@ pub use crate::step_loop::{Answer, POST_ARTIFACT};
 pub use recording::Recording;
 pub use transcript::{Past, replay};
 
+/// The words with which the detail of a pause at a worker's time limit ends.
+pub const MORE_TIME: &str = ": resume the job to double the `seconds_max` of its workers";
+
 /// What every agent of a job needs.
 #[derive(Clone)]
 pub struct AgentPorts {

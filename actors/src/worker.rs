@@ -104,6 +104,8 @@ pub struct WorkerTask {
     pub span: TraceParent,
     /// What it reads of its peers, if it is a speaker or a judge.
     pub peers: Peers,
+    /// How often its job has paused at the time limit of a worker, which doubles each time.
+    pub time_pauses: u32,
 }
 
 /// A write that has taken effect.

@@ -59,7 +59,7 @@ impl AgentState {
         Ok(worst)
     }
 
-    /// Sends the request of a step whose reservation is durable.
+    /// Sends the request of a step whose reservation is granted.
     pub(super) fn take_ask(
         &mut self,
         step_id: StepId,

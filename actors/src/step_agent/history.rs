@@ -55,8 +55,8 @@ async fn load<T: DeserializeOwned>(store: &dyn Store, digest: Digest) -> Result<
 pub(super) struct History {
     pub(super) store: Arc<dyn Store>,
     pub(super) tenant: TenantId,
-    /// The reasoning of the asking task's own calls, by their names.
-    pub(super) own_states: BTreeMap<Digest, ProviderState>,
+    /// The reasoning of the asking task's own calls, by their names. These need no lookup, with or without it.
+    pub(super) own_states: BTreeMap<Digest, Option<ProviderState>>,
 }
 
 /// The reply that tells a client why its request cannot be completed.
@@ -112,7 +112,7 @@ impl History {
                 break;
             }
             let state = match self.own_states.remove(&name) {
-                Some(state) => Some(state),
+                Some(state) => state,
                 None => self.find(name).await?.and_then(|reply| reply.state),
             };
             request.resolved.states.extend(state.map(|state| (name, state)));

@@ -52,11 +52,13 @@ impl AgentState {
             let action = Action::Ask(Arc::clone(&call.request));
             let step_id = running.machine.begin(action.clone());
             let is_beside = !running.calls.reserved.is_empty();
+            let is_remote = call.request.raw.is_some();
             call.is_beside = is_beside;
             self.previous_try.clone_from(&call.previous);
             running.calls.reserved.insert(step_id, call);
             match self.worst_case(step_id, &action) {
                 Ok(wanted) if is_beside => self.say(AgentEvent::ReserveBeside(wanted))?,
+                Ok(wanted) if is_remote => self.say(AgentEvent::ReserveRead(wanted))?,
                 Ok(wanted) => self.say(AgentEvent::Reserve(wanted))?,
                 Err(failure) => {
                     self.withdraw_call(step_id);

@@ -15,6 +15,7 @@ use anthill_contracts::knowledge::signal::{CHECK_SOURCE, PROPOSALS_PER_RUN_MAX, 
 use anthill_contracts::ports::model::ModelDelta;
 use anthill_contracts::ports::program::{Exit, Heard, Process, Told, essence};
 use anthill_contracts::ports::tool::ToolOutput;
+use anthill_endpoint::references::name_of_call;
 use anthill_otp::mailbox::Mail;
 use ractor::ActorProcessingErr;
 use serde::Serialize;
@@ -22,7 +23,7 @@ use serde::Serialize;
 use super::mismatch::{body_of, without_state};
 use super::own_steps::call_of_tool;
 use super::state::{AgentMessage, AgentState, Listened, OpenCalls, OwnSteps, Running, Stage, json_blob};
-use super::{Composed, StartedProgram};
+use super::{Composed, MORE_TIME, StartedProgram};
 use crate::agent::{AgentEvent, AgentFailure};
 use crate::dispatch::DeclaredStep;
 use crate::inbox::{Loss, NOT_UTF8, filtered};
@@ -49,6 +50,9 @@ impl Running {
     pub(super) fn note(&mut self, answer: &Answer) {
         let Answer::Reply(reply) = answer else { return };
         self.has_reply = true;
+        let call = reply.calls.first().filter(|_| reply.state.is_none());
+        self.stateless
+            .extend(call.map(|call| name_of_call(&call.id, &call.name, &call.args)));
         self.states
             .extend(reply.state.clone().map(|state| (reply.calls.clone(), state)));
     }
@@ -87,6 +91,7 @@ impl AgentState {
             inbox,
             told_lessons: begin.lessons.clone(),
             states: Vec::new(),
+            stateless: Vec::new(),
             calls: OpenCalls::default(),
             own: OwnSteps::default(),
             mismatch: None,
@@ -292,7 +297,11 @@ impl AgentState {
             open.has_inner_requests = true;
         }
         running.own.declared = None;
-        running.is_checked |= is_check(&word);
+        if is_check(&word) {
+            running.is_checked = true;
+            // A judge must not read the lessons that its score decides on.
+            running.told_lessons.clear();
+        }
         match word {
             Word::Ask(question) => {
                 running.own.within.clone_from(&question.within);
@@ -381,12 +390,16 @@ impl AgentState {
 
     /// Replays a request, or starts it.
     pub(super) fn want(&mut self, wanted: Wanted) -> Result<(), ActorProcessingErr> {
-        let request = body_of(&wanted)?;
         let Stage::Running(running) = &mut self.stage else {
             return Ok(());
         };
-        let recorded = running.machine.recorded_body(request.digest());
-        match running.machine.want(&wanted, request.digest()) {
+        // A long conversation is costly to hash, and only a replay looks for it.
+        let request = match wanted {
+            Wanted::Model(_) if !running.machine.has_past() => Digest::of(&[]),
+            _ => body_of(&wanted)?.digest(),
+        };
+        let recorded = running.machine.recorded_body(request);
+        match running.machine.want(&wanted, request) {
             Reaction::Tell(answer) => {
                 running.note(&answer);
                 if let (Wanted::Model(request), Some(body)) = (&wanted, recorded) {
@@ -401,6 +414,7 @@ impl AgentState {
                 self.reserve(&action, is_free)
             }
             Reaction::Mismatch(mismatch) => {
+                let request = body_of(&wanted)?;
                 self.on_mismatch(wanted, request, mismatch);
                 Ok(())
             }
@@ -569,15 +583,13 @@ impl AgentState {
         let role = role.and_then(|name| self.arguments.ports.roles.get(name));
         let is_of_worker = role.is_some_and(|role| matches!(role.spec.run, Run::Worker(_)));
         let has_work = matches!(&self.stage, Stage::Running(running)
-            if running.machine.next_seq() > 0 || !running.own.exclusive.is_empty());
+            if running.machine.next_seq() > 0 || !running.own.exclusive.is_empty() || !running.own.reads.is_empty());
         if !is_of_worker || !has_work {
             return self.end(reason, detail);
         }
         let failure = AgentFailure {
             reason,
-            detail: format!(
-                "{detail}, its role's `seconds_max`: resume the job to give it as much time again"
-            ),
+            detail: format!("{detail}{MORE_TIME}"),
             concerns_job: true,
         };
         self.say_last(AgentEvent::Failed { failure })

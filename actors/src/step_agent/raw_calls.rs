@@ -95,12 +95,20 @@ impl AgentState {
     fn history(&self, running: &Running) -> History {
         let states = running.states.iter().filter_map(|(calls, state)| {
             let call = calls.first()?;
-            Some((name_of_call(&call.id, &call.name, &call.args), state.clone()))
+            Some((
+                name_of_call(&call.id, &call.name, &call.args),
+                Some(state.clone()),
+            ))
         });
         History {
             store: Arc::clone(&self.arguments.ports.store),
             tenant: self.arguments.spec.tenant.clone(),
-            own_states: states.collect(),
+            own_states: running
+                .stateless
+                .iter()
+                .map(|name| (*name, None))
+                .chain(states)
+                .collect(),
         }
     }
 

@@ -158,6 +158,8 @@ pub(super) enum Stage {
 /// A program at work.
 pub(super) struct Running {
     pub(super) machine: ProgramLoop,
+    /// The name of the first tool call of each reply that has no reasoning.
+    pub(super) stateless: Vec<Digest>,
     /// Whether its check has begun. Lessons that it proposes after that are the check's.
     pub(super) is_checked: bool,
     /// It, while no task listens to it.

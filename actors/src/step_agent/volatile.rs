@@ -19,20 +19,57 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// How long ago a program may have read the clock, in minutes.
 const AGE_MINUTES_MAX: u64 = 5;
 
-/// A date in ISO 8601, with or without a time.
+const MONTHS: &str = "january february march april may june july august september october november december";
+
+/// A Unix time, or a date in numbers or in English, with or without a weekday and a time.
 static MOMENT: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[T ][0-9]{2}:([0-9]{2})(?::[0-9]{2}(?:\.[0-9]+)?)?)?";
-    Regex::new(pattern).expect("it is a valid pattern")
+    let months: Vec<_> = MONTHS.split(' ').flat_map(|name| [name, &name[..3]]).collect();
+    let month = format!("(?:{})", months.join("|"));
+    let weekday = "(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?,? ";
+    let day = r"\d\d?(?:st|nd|rd|th)?";
+    let dates = format!(
+        r"\d{{4}}[-/]\d\d[-/]\d\d|\d\d?[./]\d\d?[./]\d{{4}}|(?:{month} +{day}|{day} {month})(?: {CLOCK})?,? \d{{4}}"
+    );
+    let pattern = format!(
+        r"(?i-u)(?:{weekday})?(?:{dates})(?:(?:T|,? (?:at )?){CLOCK})?|(?<unix>\d{{10}})\d*(?:\.\d+)?"
+    );
+    Regex::new(&pattern).expect("it is a valid pattern")
 });
+
+const CLOCK: &str = r"\d\d?:(\d\d)(?::\d\d(?:\.\d+)?)?(?: ?[ap]m\b)?";
+
+/// The parts of a moment: its time, numbers and words.
+static PART: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(&format!(r"(?i-u){CLOCK}|\d+|[a-z]{{3,}}")).expect("it is a valid pattern"));
+
+/// Returns the year, month and day of a moment, in their order as written.
+fn date_of(moment: &str) -> Vec<u32> {
+    let numbers = PART.find_iter(moment).filter_map(|part| {
+        let part = part.as_str().to_ascii_lowercase();
+        let month = (1..)
+            .zip(MONTHS.split(' '))
+            .find(|(_, name)| name.starts_with(&part));
+        month.map(|(number, _)| number).or_else(|| part.parse().ok())
+    });
+    numbers.collect()
+}
 
 /// Whether a moment is the present in some time zone. Zones differ by quarters of an hour.
 fn is_now(moment: &Captures<'_>, now: Timestamp) -> bool {
-    let days = [now.0.saturating_sub(DAY_MS / 2), now.0, now.0 + DAY_MS * 14 / 24];
-    let minute = moment
-        .get(2)
-        .and_then(|minute| minute.as_str().parse::<u64>().ok());
-    days.iter()
-        .any(|day| Timestamp(*day).to_string().starts_with(&moment[1]))
+    if let Some(seconds) = moment.name("unix").and_then(|unix| unix.as_str().parse().ok()) {
+        return (now.0 / 1000).abs_diff(seconds) <= AGE_MINUTES_MAX * 60;
+    }
+    let date = date_of(&moment[0]);
+    let is_day = |at: u64| {
+        matches!(date_of(&Timestamp(at).to_string())[..], [year, month, day, ..]
+            if date == [year, month, day] || date == [month, day, year] || date == [day, month, year])
+    };
+    let minute = PART
+        .captures_iter(&moment[0])
+        .find_map(|part| part.get(1)?.as_str().parse::<u64>().ok());
+    [now.0.saturating_sub(DAY_MS / 2), now.0, now.0 + DAY_MS * 14 / 24]
+        .into_iter()
+        .any(is_day)
         && minute.is_none_or(|minute| (now.0 / MINUTE_MS + 15 - minute % 15) % 15 <= AGE_MINUTES_MAX)
 }
 

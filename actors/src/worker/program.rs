@@ -71,6 +71,7 @@ pub(super) async fn hand_to_worker(
     (seconds_max, material): (u32, &Material),
 ) -> Result<Prepared, AgentFailure> {
     let task = &craft.task;
+    let seconds_max = seconds_max.saturating_mul(2_u32.saturating_pow(task.time_pauses));
     let is_call = ports.roles.bundle().name == CALL_BUNDLE;
     // A command may continue the job of a daemon or an application that has stopped.
     let can_wait = !is_call && task.spec.submitter.is_some();

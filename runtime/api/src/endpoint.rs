@@ -30,6 +30,9 @@ use crate::problem::{PROBLEM_JSON, Problem, outwards};
 use crate::route::Route;
 use crate::wire::{EVENT_STREAM, IDEMPOTENCY_KEY};
 
+/// The header that names the provider which a task's agent has addressed.
+const PROVIDER_HEADER: &str = "anthill-provider";
+
 /// The request header that asks for lessons.
 const LESSONS_HEADER: &str = "anthill-lessons";
 
@@ -74,6 +77,7 @@ pub(crate) fn routes() -> Vec<Route> {
                 WITHIN_HEADER,
                 "The ids of that task's open steps that make the call, each followed by `/`.",
             )
+            .header(PROVIDER_HEADER, "The name or the host of the provider that the task's agent has addressed.")
             .header(
                 LESSONS_HEADER,
                 "A kind of task, whose lessons are added. The response's id is then their receipt.",
@@ -152,6 +156,7 @@ async fn call(
     });
     let (responder, job_id, reply) = if let Some(token) = header(TASK_HEADER)? {
         call.lessons = true;
+        call.request.delivery.addressee = header(PROVIDER_HEADER)?.unwrap_or_default().to_ascii_lowercase();
         let responder = call.responder();
         let question = Question {
             within: header(WITHIN_HEADER)?.unwrap_or_default().to_owned(),

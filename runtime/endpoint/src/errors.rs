@@ -82,8 +82,21 @@ impl CallError {
             500.. => "api_error",
             _ => "invalid_request_error",
         };
-        object! { "message" => self.error.to_string(), "type" => kind, "code" => code, "param" => () }
-            .overlaid(&self.object)
+        let message = self
+            .error
+            .to_string()
+            .replace(self.error.code.remedy, self.remedy());
+        object! { "message" => message, "type" => kind, "code" => code, "param" => () }.overlaid(&self.object)
+    }
+
+    /// Returns the remedy of its code. After a provider's error, a client has no job to resume.
+    fn remedy(&self) -> &'static str {
+        match self.error.code {
+            code if code.exit == 5 && code.remedy.contains("job resume") => {
+                "check the provider, then send the request again"
+            }
+            code => code.remedy,
+        }
     }
 
     /// Returns the response.
@@ -101,7 +114,7 @@ impl CallError {
             },
             "code" => code.id,
             "detail" => self.error.message,
-            "remedy" => code.remedy,
+            "remedy" => self.remedy(),
         };
         EndpointResponse::Json(self.status, body.to_string())
     }

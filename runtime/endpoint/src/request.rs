@@ -63,6 +63,7 @@ pub(crate) fn read(api: ModelApi, body: &[u8], now: Timestamp) -> Read<Call> {
         model: fields.take("model")?.unwrap_or_default(),
         created: now.0 / 1000,
         own_model: None,
+        addressee: String::new(),
     };
     let mut limit = (!api.generates()).then_some(1);
     for name in LIMITS {

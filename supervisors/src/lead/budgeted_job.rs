@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 
+use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::id::{JobId, TaskId};
 use anthill_contracts::job::budget::{Amount, Dimension, Limits};
 use anthill_contracts::job::event::JobEvent;
@@ -23,6 +24,9 @@ pub struct BudgetedJob {
     /// Whether its latest pause was over a task's limit on steps.
     #[serde(default)]
     has_paused_over_steps: bool,
+    /// The number of its pauses at the time limit of a worker.
+    #[serde(default)]
+    pub(super) time_pauses: u32,
 }
 
 impl Deref for BudgetedJob {
@@ -41,6 +45,7 @@ impl BudgetedJob {
             ledger: Ledger::new(Limits::default()),
             raised_steps: 0,
             has_paused_over_steps: false,
+            time_pauses: 0,
         }
     }
 
@@ -51,6 +56,7 @@ impl BudgetedJob {
             && *reason != ReasonCode::Interrupted
         {
             self.has_paused_over_steps = detail.starts_with(TASK_AT_STEP_LIMIT);
+            self.time_pauses += u32::from(detail.ends_with(MORE_TIME));
         }
         match event {
             JobEvent::JobSubmitted { spec } => self.ledger = Ledger::new(spec.budget),
@@ -104,10 +110,15 @@ impl BudgetedJob {
         Some(self.raised_steps.max(spec.work.steps_per_task_max.into()))
     }
 
-    /// Raises the job's limits. The one on steps raises that of its tasks too, if the job has none or has paused over theirs.
+    /// Raises the job's limits. The one on steps raises that of its tasks too, if the job has none or the same, or has paused over theirs.
     fn top_up(&mut self, limits: Limits) {
+        let are_equal = self
+            .spec
+            .as_ref()
+            .is_some_and(|spec| spec.budget.steps == Some(spec.work.steps_per_task_max.into()));
         self.ledger.set_limits(limits);
-        let is_for_tasks = self.has_paused_over_steps || self.ledger.left(Dimension::Steps).is_none();
+        let is_for_tasks =
+            are_equal || self.has_paused_over_steps || self.ledger.left(Dimension::Steps).is_none();
         let steps = limits
             .steps
             .filter(|steps| is_for_tasks && Some(*steps) > self.steps_per_task_max());

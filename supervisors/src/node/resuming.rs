@@ -36,6 +36,7 @@ impl Node {
         topup: Option<Limits>,
         wrong: (TaskId, String),
     ) -> Result<JobRun, UserError> {
+        reject_call(job_id)?;
         let row = self.row(job_id).await?;
         if row.status == JobStatus::Cancelled {
             return Err(has_ended(&row));
@@ -59,10 +60,7 @@ impl Node {
     /// Has the lead that works on a job do what a person asks, and waits until that is durable. False where no lead works
     /// on it, or the run ends first.
     pub async fn tell(&self, job_id: JobId, request: JobRequest) -> Result<bool, UserError> {
-        if job_id.is_call() {
-            let message = format!("{job_id} is a model call, which can only be cancelled");
-            return Err(UserError::new(&codes::REQUEST_INVALID, message));
-        }
+        reject_call(job_id)?;
         let run = self.runs.get(job_id);
         let Some(run) = run.filter(|run| run.job_progress.end_now().is_none()) else {
             return Ok(false);
@@ -201,6 +199,16 @@ impl Node {
         let row = self.arguments.store.job(job_id).await?;
         row.ok_or_else(|| UserError::new(&codes::JOB_NOT_FOUND, format!("no such job {job_id}")))
     }
+}
+
+fn reject_call(job_id: JobId) -> Result<(), UserError> {
+    if job_id.is_call() {
+        let message = format!(
+            "{job_id} is a model call, which can only be cancelled; to repeat it, send its request again"
+        );
+        return Err(UserError::new(&codes::REQUEST_INVALID, message));
+    }
+    Ok(())
 }
 
 fn has_ended(row: &JobRow) -> UserError {

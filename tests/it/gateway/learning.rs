@@ -14,6 +14,7 @@ fn a_workers_check_scores_its_job_and_teaches_the_next_one() {
         );
         let task = worker.lease(NONE);
         let check = task.say(&step("anthill-check", "a", "read"));
+        task.say(&json!({ "ask": { "prompt": "Judge it.", "lessons": true } }));
         task.done(&check, &json!({ "score": score }).to_string());
         task.say(&json!({ "propose": { "polarity": "do", "text": "Name the number of the order." } }));
         task.say(&finish());
@@ -25,6 +26,12 @@ fn a_workers_check_scores_its_job_and_teaches_the_next_one() {
     wait_for("the lesson", || {
         run(0.0).1.contains("Name the number").then_some(())
     });
+    assert!(
+        !model
+            .calls()
+            .iter()
+            .any(|call| call.body().to_string().contains("Name the number"))
+    );
     let detail = served.wait_until(&run(7.0).0, "failed")["detail"].to_string();
     assert!(detail.contains("from 0 to 1"), "{detail}");
 }

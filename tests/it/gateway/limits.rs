@@ -42,7 +42,7 @@ fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
     assert!(detail.contains("`seconds_max`") && task.is_lost(), "{detail}");
     // A replay that uses up its time does not lose the job either.
     worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
-    worker.lease(NONE);
+    assert_eq!(worker.lease(NONE).begin["limits"]["seconds_max"], 6);
     served.wait_until(&job, "paused");
     assert!(!served.place.run(["job", "why", &job]).ok().contains("AH0507"));
     worker.post_with(&format!("/v1/jobs/{job}/resume"), "", &json!({}));
@@ -51,6 +51,34 @@ fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
     task.say(&finish());
     served.wait_until(&job, "succeeded");
     assert_eq!(model.calls().len(), 1);
+}
+
+#[test]
+fn an_optional_item_fails_at_either_limit_and_its_job_continues() {
+    let model = model();
+    let served = daemon(&model, "");
+    let worker = Worker::of(&served, "web");
+    served.place.write("b/bundle.toml", "name = \"items\"");
+    served.place.write(
+        "b/roles/support.md",
+        "---\nanthill: {input: item, run: {worker: {seconds_max: 3}}}\n---\n",
+    );
+    served.place.write(
+        "b/plans/default.toml",
+        r#"nodes = [{ id = "each", kind = "map", role = "support", items = ["a", "b", "c"], optional = true },
+            { id = "all", kind = "reduce", role = "join", deps = ["each"] }]"#,
+    );
+    served.place.run(["bundle", "push", "b", "--tenant", "web"]).ok();
+    let job = worker.submit(
+        NONE,
+        &json!({ "bundle": "items", "work": { "steps_per_task_max": 1 } }),
+    );
+    worker.lease(NONE).say(&finish());
+    let looping = worker.lease(NONE);
+    looping.say(&ask("One"));
+    looping.send(&ask("Two"));
+    worker.lease(NONE).say(&ask("Then it hangs"));
+    served.wait_until(&job, "succeeded");
 }
 
 #[test]
@@ -113,7 +141,10 @@ fn a_running_task_gets_a_higher_step_limit() {
     let model = model();
     let served = daemon(&model, "");
     let worker = Worker::of(&served, "web");
-    let job = worker.submit(NONE, &json!({ "work": { "steps_per_task_max": 1 } }));
+    let job = worker.submit(
+        NONE,
+        &json!({ "budget": { "steps": 1 }, "work": { "steps_per_task_max": 1 } }),
+    );
     let task = worker.lease(NONE);
     task.say(&ask("One"));
     served

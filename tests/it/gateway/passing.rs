@@ -188,6 +188,21 @@ fn a_name_that_several_providers_fit_goes_to_the_vendor_of_its_protocol() {
         client.post(path, &chat(&json!({ "max_tokens": 99 })));
         assert_eq!(model.calls().last().expect("a call").target(), path);
     }
+    // An agent that has addressed another provider gets that one.
+    client.post("/v1/worker/roles", &json!({ "name": "support" }));
+    client.post(
+        "/v1/jobs",
+        &json!({ "name": "own", "goal": "Help.", "bundle": "support" }),
+    );
+    let token = client.lease(NONE).token;
+    for (host, path) in [("api.unknown.com", CHAT), ("api.anthropic.com", "/v1/messages")] {
+        client.post_with(
+            CHAT,
+            &format!("anthill-task: {token}\r\nanthill-provider: {host}\r\n"),
+            &chat(NONE),
+        );
+        assert_eq!(model.calls().last().expect("a call").target(), path);
+    }
 }
 
 #[test]

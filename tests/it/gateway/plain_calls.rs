@@ -224,6 +224,29 @@ fn a_drained_node_has_another_make_its_calls_once_for_each_key() {
 }
 
 #[test]
+fn requests_with_one_key_share_a_refusal_and_its_job_cannot_be_redone() {
+    let model = ModelServer::start(|_| {
+        Response::raw("HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n")
+            .then_pause(Duration::from_secs(1))
+            .then(
+                json!({ "error": { "message": "Too much.", "code": "context_length_exceeded" } }).to_string(),
+            )
+    });
+    let served = daemon(&model, "");
+    let client = Worker::of(&served, "web");
+    let call = || {
+        let reply = client.post_with(CHAT, "Idempotency-Key: a\r\n", &chat(NONE));
+        assert_eq!(reply.json()["error"]["code"], "context_length_exceeded");
+        reply
+    };
+    let reply = std::thread::scope(|scope| (scope.spawn(call), call()).1);
+    let redone = served
+        .place
+        .run(["job", "invalidate", job_of(&reply), "call", "--because", "wrong"]);
+    assert!(redone.stderr().contains("is a model call"), "{}", redone.stderr());
+}
+
+#[test]
 fn a_job_that_names_the_bundle_of_calls_is_no_call() {
     let model = ModelServer::start(|_| Response::raw("").then_pause(Duration::from_mins(1)));
     let served = daemon(&model, "");

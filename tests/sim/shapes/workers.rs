@@ -103,6 +103,8 @@ impl World {
                 no,
                 if is_beside {
                     AgentEvent::ReserveBeside(wanted)
+                } else if no.is_multiple_of(2) {
+                    AgentEvent::ReserveRead(wanted)
                 } else {
                     AgentEvent::Reserve(wanted)
                 },

@@ -37,3 +37,10 @@ def test_a_check_scores_each_result_and_its_text_becomes_a_lesson(client, start,
     assert score("Refund the order of a saddle.", learns=True) == 0
     assert "cut to 600 bytes" in caplog.text
     until(lambda: score("Refund the order of a saddle.", learns=True) == 1000)
+
+
+def test_a_check_cannot_change_the_result(client, start, submit):
+    worker = Worker()
+    worker.role("listed", check=lambda _, result: result.pop() == 3)(lambda task: [1, 2, 3])
+    start(worker)
+    assert "".join(client.result(submit("listed", "Count.")).split()) == "[1,2,3]"

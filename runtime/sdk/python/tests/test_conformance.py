@@ -53,6 +53,7 @@ class Attempts:
 def _crash_after(lease, units):
     started = itertools.count()
     call_model = lease.call_model
+    acall_model = lease.acall_model
     asend = lease.asend
 
     def count():
@@ -65,6 +66,7 @@ def _crash_after(lease, units):
         return await asend(message, room, **options)
 
     lease.call_model = lambda *request, **options: count() or call_model(*request, **options)
+    lease.acall_model = lambda *request: count() or acall_model(*request)
     lease.asend = counted_asend
 
 

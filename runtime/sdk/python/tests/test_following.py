@@ -22,8 +22,12 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 from mock_world import approve, call_shop, until
+from pydantic_ai.direct import model_request
+from pydantic_ai.models.function import FunctionModel
+from pydantic_ai.models.wrapper import WrapperModel
 
 from anthill import LeaseLost
+from anthill._lease import Lease
 
 each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=FRAMEWORKS)
 each_way = pytest.mark.parametrize("waits", [True, False], ids=["in place", "replayed"])
@@ -393,3 +397,71 @@ def test_the_tools_of_an_mcp_server_are_steps(client, run, world):
     world.script = lambda order: [refund_of(order)]
     approve(client, job := run(handler), arguments={"order": "order", "amount": 2})
     assert "refunded 2" in client.result(job, through_pauses=True)
+
+
+def test_a_store_that_rewrites_itself_is_replayed(client, run, world, tmp_path):
+    class Rewriting(agents.SQLiteSession):
+        async def add_items(self, items):
+            kept = await super().get_items() + items
+            await super().clear_session()
+            await super().add_items(kept)
+
+    agent = OpenAIAgents.agent(world.url, shop_tools(world.url))
+    session = Rewriting("chat", tmp_path / "chat")
+
+    async def handler(task, prompt) -> str:
+        durable = task.wrap(agent, effects={"refund": "ask"})
+        return (await agents.Runner.run(durable, prompt, session=session)).final_output
+
+    world.script = lambda order: [refund_of(order)]
+    approve(client, job := run(handler, waits=False))
+    assert client.result(job, through_pauses=True) == "refunded 3"
+    assert len(asyncio.run(session.get_items())) == 4
+
+
+def test_the_code_of_a_model_that_extends_or_wraps_openais_runs(client, run, world):
+    seen = []
+
+    class Extending(agents.OpenAIChatCompletionsModel):
+        async def get_response(self, **request):
+            seen.append("extending")
+            return await super().get_response(**request)
+
+    class Wrapping(agents.Model):
+        stream_response = None
+
+        def __init__(self):
+            self.inner = Extending("own", openai.AsyncOpenAI(base_url=f"{world.url}/own", api_key="own"))
+
+        async def get_response(self, **request):
+            seen.append("wrapping")
+            return await self.inner.get_response(**request)
+
+    world.script = lambda order: []
+    client.result(job := run(handler_of(OpenAIAgents, agents.Agent("own", model=Wrapping()))))
+    assert seen == ["wrapping", "extending"]
+    assert_all_recorded(client, job, world, 1)
+
+
+def test_a_direct_request_to_a_foreign_model_keeps_its_wrapper_and_names_its_provider(client, run, world, monkeypatch):
+    seen = []
+    call_model = Lease.acall_model
+    monkeypatch.setattr(
+        Lease, "acall_model", lambda *args: seen.append(args[3]["anthill-provider"]) or call_model(*args)
+    )
+
+    class Wrapping(WrapperModel):
+        async def request(self, *args):
+            seen.append("wrapping")
+            return await super().request(*args)
+
+    async def handler(task, prompt) -> str:
+        task.wrap(PydanticAI.agent(world.url, []))
+        for model in "groq:llama", Wrapping(FunctionModel(lambda *_: pytest.fail("it was not recorded"))):
+            await model_request(model, [pydantic_ai.ModelRequest.user_text_prompt(prompt)])
+        return "done"
+
+    world.script = lambda order: []
+    client.result(job := run(handler))
+    assert seen[:2] == ["groq.anthill.invalid", "wrapping"]
+    assert_all_recorded(client, job, world, 2)

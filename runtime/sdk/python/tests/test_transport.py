@@ -1,4 +1,5 @@
 import contextlib
+import asyncio
 import datetime
 import io
 import ipaddress
@@ -14,7 +15,7 @@ from mock_world import until
 from anthill import AnthillError, Client, Worker
 from anthill._http import Transport
 from anthill._threads import spawn
-from anthill._wire import Response
+from anthill._wire import Response, receive
 
 
 def serve_tls(daemon):
@@ -140,6 +141,13 @@ def respond(raw):
     return Response(io.BufferedReader(io.BytesIO(raw)))
 
 
+async def receive_body(raw):
+    reader = asyncio.StreamReader()
+    reader.feed_data(raw)
+    reader.feed_eof()
+    return (await receive(reader))[2]
+
+
 OK = b"HTTP/1.1 200 OK\r\n"
 CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 
@@ -156,6 +164,7 @@ CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 def test_each_framing_of_a_response(raw, is_reusable):
     assert ((response := respond(raw)).read(), response.is_reusable) == (b"a\nb\n", is_reusable)
     assert list(respond(raw).lines()) == [b"a", b"b"]
+    assert asyncio.run(receive_body(raw)) == b"a\nb\n"
 
 
 @pytest.mark.parametrize(

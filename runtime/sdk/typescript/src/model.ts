@@ -6,6 +6,7 @@ import type { Run } from "./run.js";
 const ROUTES = ["/chat/completions", "/responses", "/messages", "/messages/count_tokens", "/embeddings"];
 
 export interface ModelRequest {
+  host: string;
   path: string;
   body: string;
   fields: { stream?: boolean; tools?: { name?: string }[] };
@@ -19,14 +20,15 @@ export const checks = new WeakMap<Run, (request: ModelRequest) => void>();
 export function modelRequest(url: unknown, init: RequestInit = {}): ModelRequest | undefined {
   const { body } = init;
   const path = ROUTES.find((route) => String(url).split("?")[0]!.endsWith(route));
-  return path && typeof body === "string" ? { path, body, fields: JSON.parse(body), init } : undefined;
+  return path && typeof body === "string" ? { host: /\/\/([\w.-]+)[:\d]*\//.exec(String(url))?.[1] ?? "", path, body, fields: JSON.parse(body), init } : undefined;
 }
 
 /** Makes a request a model call of the run. The client's address and key are not used, and it never sees the worker's. */
 export async function callModel(run: Run, request: ModelRequest): Promise<Response> {
   checks.get(run)?.(request);
-  const { path, body, fields, init: { headers, signal } } = request;
+  const { host, path, body, fields, init: { headers, signal } } = request;
   const beta = new Headers(headers).get("anthropic-beta");
+  const passed = { "anthill-provider": host, ...(beta && { "anthropic-beta": beta }) };
   return new Promise((resolve, reject) => {
     // The response is read to its end even if the client stops, because a later lease needs the number of replies.
     let reader: ReadableStreamDefaultController | undefined;
@@ -43,7 +45,7 @@ export async function callModel(run: Run, request: ModelRequest): Promise<Respon
       reader?.enqueue(Buffer.from(text));
       if (fields.stream) resolve(response);
     };
-    run.call(() => run.abortable(signal, run.callModel({ path, body, headers: beta ? { "anthropic-beta": beta } : {} }, onText, signal)))
+    run.call(() => run.abortable(signal, run.callModel({ path, body, headers: passed }, onText, signal)))
       .then(() => (reader?.close(), resolve(response)))
       .catch((error) => (error instanceof AnthillError ? resolve(new Response(error.body, { status: error.status, headers: { "content-type": "application/json" } })) : fail(error)))
       .finally(() => signal?.removeEventListener("abort", abort));

@@ -163,6 +163,7 @@ impl<'a> Material<'a> {
         WorkerTask {
             spec: Arc::clone(spec),
             node: told,
+            time_pauses: self.job.time_pauses,
             task_id: key.task_id,
             open_calls: BTreeSet::new(),
             level: task.level,

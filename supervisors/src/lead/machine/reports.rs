@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use anthill_actors::agent::{AgentCommand, AgentEvent, AgentFailure, AgentKey, AgentKind, AgentReport};
+use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::{StepId, TaskId};
 use anthill_contracts::job::artifact::{ArtifactVersion, Review};
 use anthill_contracts::job::budget::Dimension;
 use anthill_contracts::job::bundle::Run;
+use anthill_contracts::job::call::CallState;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::plan::NodeKind;
 use anthill_contracts::job::step::{StepRecord, TASK_AT_STEP_LIMIT};
@@ -229,7 +231,12 @@ impl<B: Bugs> Lead<B> {
         if exhausted && self.state != LeadState::Working {
             return;
         }
-        let failure = self.ladder().judged(from, failure);
+        let mut failure = self.ladder().judged(from, failure);
+        let is_out_of_time = failure.concerns_job && failure.detail.ends_with(MORE_TIME);
+        if is_out_of_time && !self.has_open_write(from.task_id) {
+            failure.detail.truncate(failure.detail.len() - MORE_TIME.len());
+            failure.concerns_job = false;
+        }
         let may_climb = from.kind == AgentKind::Worker && !failure.concerns_job;
         if may_climb && self.hand_on(from.task_id, failure.reason, &failure.detail) {
             return;
@@ -243,7 +250,14 @@ impl<B: Bugs> Lead<B> {
         if stalls.begin_anew(from, &failure) {
             return;
         }
-        let failure = self.resumable(from.task_id, failure);
+        if !failure.concerns_job && (self.has_open_write(from.task_id) || !self.handles_failure(from.task_id))
+        {
+            failure = self.resumable(from.task_id, failure);
+            if is_out_of_time {
+                failure.detail += MORE_TIME;
+                failure.concerns_job = true;
+            }
+        }
         if failure.concerns_job {
             self.record.release_all(from.task_id);
             self.pause_for(from, failure);
@@ -251,6 +265,17 @@ impl<B: Bugs> Lead<B> {
         }
         let AgentFailure { reason, detail, .. } = cause(&self.record.job, from.task_id, failure);
         self.fail(from.task_id, reason, detail);
+    }
+
+    fn has_open_write(&self, task_id: TaskId) -> bool {
+        let mut calls = self.record.job.calls.of_task(task_id);
+        calls.any(|entry| entry.state == CallState::Prepared)
+    }
+
+    /// Whether the plan provides for a task's failure, so that its job need not pause at the task's limits.
+    fn handles_failure(&self, task_id: TaskId) -> bool {
+        let node = self.record.job.node_of(task_id);
+        node.is_some_and(|(_, node)| node.optional || node.part.is_some()) || self.compensates_on_failure()
     }
 
     /// Makes the step limit of a worker's task a reason to pause. A limit that its plan has set stays a failure.

@@ -106,7 +106,8 @@ impl Shares<'_> {
         let (Some(plan), Some((_, node))) = (&self.job.plan, self.job.node_of(from.task_id)) else {
             return Room::Enough;
         };
-        if node.within.is_none() || self.job.ledger.covers(step_id, amount) {
+        // While its agent was gone, others may have used the room of a step. A tool call continues, because it may have had its effect.
+        if node.within.is_none() || amount.tool_calls > 0 && self.job.ledger.covers(step_id, amount) {
             return Room::Enough;
         }
         let mut room = Room::Enough;

@@ -56,6 +56,9 @@ pub struct Delivery {
     /// In a worker's call, the model that `model` stands for, or why the task cannot use it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_model: Option<Result<ModelName, String>>,
+    /// The name or the host of the provider that the worker's agent has addressed.
+    #[serde(skip)]
+    pub addressee: String,
 }
 
 /// Facts about a request that its agent establishes before it is reserved.

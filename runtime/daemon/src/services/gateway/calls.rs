@@ -100,7 +100,11 @@ impl Shared {
 
     /// Returns the model that a task's request names, or why the task cannot use it.
     pub(super) fn own_model(&self, caller: &Caller, request: &RawRequest) -> Result<ModelName, String> {
-        let model = self.model_named(caller, &request.delivery.model, Some(vendor_of(request)));
+        let name = &request.delivery.model;
+        let name = self
+            .addressed(request)
+            .map_or_else(|| name.clone(), |provider| format!("{provider}/{name}"));
+        let model = self.model_named(caller, &name, Some(vendor_of(request)));
         let model = model.map_err(|error| error.message)?;
         let tenant = self.parts.serve.now().tenant(&caller.acting_tenant());
         if !tenant.allows(&model) {
@@ -110,6 +114,25 @@ impl Shared {
             ));
         }
         Ok(model)
+    }
+
+    /// Returns the provider that an agent has chosen, if the daemon can use it. A protocol's vendor is its clients' default, and no choice.
+    fn addressed<'a>(&self, request: &'a RawRequest) -> Option<&'a str> {
+        let models = &self.parts.models;
+        let labels = request.delivery.addressee.rsplit('.').map(|label| {
+            if label.starts_with("google") {
+                "gemini"
+            } else {
+                label
+            }
+        });
+        // `local` ends the names of many hosts.
+        labels
+            .filter(|label| *label != vendor_of(request) && *label != "local")
+            .find(|label| {
+                models.configured_providers().iter().any(|name| name == label)
+                    || models.providers_with_keys().iter().any(|name| name == label)
+            })
     }
 
     /// Returns the model that a client means. Clients of `OpenAI` name no provider. Of several that fit, `preferred` is taken.
@@ -196,8 +219,12 @@ impl Shared {
                     _ => {}
                 }
             }
-            self.wait_for_success(&caller, job_id).await?;
-            self.recorded_reply(&caller, job_id).await
+            let end = self.wait_for_success(&caller, job_id).await;
+            match self.recorded_reply(&caller, job_id).await {
+                // A provider's refusal fails the job, and is the reply to each of its requests.
+                Ok(reply) if reply.is_refusal() => Ok(Reply::from(&reply)),
+                recorded => end.and(recorded).map(|reply| Reply::from(&reply)),
+            }
         })
     }
 
@@ -212,7 +239,7 @@ impl Shared {
     }
 
     /// Returns the reply that a call's job has recorded.
-    async fn recorded_reply(&self, caller: &Caller, job_id: JobId) -> Result<Reply, UserError> {
+    async fn recorded_reply(&self, caller: &Caller, job_id: JobId) -> Result<ModelReply, UserError> {
         let reads = self.parts.jobs.reads(caller);
         let damaged = |detail: String| {
             UserError::new(
@@ -226,7 +253,7 @@ impl Shared {
             .pop()
             .ok_or_else(|| damaged("it has no step".to_owned()))?;
         let reply = serde_json::from_slice::<ModelReply>(reads.body(job_id, step.answer).await?.bytes());
-        Ok(Reply::from(&reply.map_err(|error| damaged(error.to_string()))?))
+        reply.map_err(|error| damaged(error.to_string()))
     }
 
     /// Waits until a job has ended, and fails unless it has succeeded.

@@ -62,8 +62,8 @@ class AsyncClient:
 
     async def result(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> str:
         """Waits like `wait` and returns the job's output as text. Raises JobError unless the job has succeeded."""
-        await self.wait(job_id, timeout=timeout, through_pauses=through_pauses)
-        return await in_thread(lambda: self._client.result(job_id, timeout=timeout))
+        job = await self.wait(job_id, timeout=timeout, through_pauses=through_pauses)
+        return await in_thread(lambda: self._client._output(job_id, job))
 
     async def events(self, job_id: str, *, after: str | None = None) -> AsyncIterator[Event]:
         """Yields a job's events after the ID `after`, up to `end`. Reconnects without repeating or losing a frame."""

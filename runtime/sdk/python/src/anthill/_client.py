@@ -79,7 +79,9 @@ class Client:
 
     def result(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> str:
         """Waits like `wait` and returns the job's output as text. Raises JobError unless the job has succeeded."""
-        job = self.wait(job_id, timeout=timeout, through_pauses=through_pauses)
+        return self._output(job_id, self.wait(job_id, timeout=timeout, through_pauses=through_pauses))
+
+    def _output(self, job_id: str, job: Row) -> str:
         if job["status"] != "succeeded":
             raise JobError(job)
         if not job.get("output"):
@@ -215,10 +217,10 @@ def is_pending(job: Row, through_pauses: bool) -> bool:
 
 def poll_delays(job_id: str, timeout: float | None) -> Iterator[float]:
     deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
-    seconds = 0.01
+    seconds = 0.025
     while (left := deadline - time.monotonic()) > 0:
         yield min(seconds, left)
-        seconds = min(seconds * 1.3, 1)
+        seconds = min(seconds * 1.5, 1)
     raise TimeoutError(f"job {job_id} has not ended after {timeout} s")
 
 

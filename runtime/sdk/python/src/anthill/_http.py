@@ -19,7 +19,7 @@ from typing import Any
 from urllib.parse import SplitResult, quote, unquote, urlsplit
 
 from ._errors import AnthillError
-from ._wire import Response, decode, encode, parse_head
+from ._wire import Response, decode, encode, receive
 
 UNREACHABLE = "AH0703"
 _IDLE_SECONDS_MAX = 10
@@ -103,8 +103,7 @@ class Transport:
             detail = f"the certificate of {self.server} is not trusted: {error.verify_message}"
             raise AnthillError("AH0720", detail, "set SSL_CERT_FILE to the certificate of its authority") from error
         except OSError as error:
-            detail = f"cannot reach the daemon at {self.server}: {error}"
-            raise AnthillError(UNREACHABLE, detail, "start `anthill serve`, or correct ANTHILL_SERVER") from error
+            raise self._unreachable(error) from error
         finally:
             if connection:
                 with self._lock:
@@ -122,7 +121,7 @@ class Transport:
 
     @contextlib.contextmanager
     def on_running_loop(self) -> Iterator[None]:
-        """Lets `try_post` keep connections on the running event loop."""
+        """Lets `apost` keep connections on the running event loop."""
         self.loop = asyncio.get_running_loop()
         try:
             yield
@@ -131,30 +130,38 @@ class Transport:
             while self._streams:
                 self._streams.pop()[1].transport.abort()
 
-    async def try_post(self, path: str, body: bytes, timeout: float = 60) -> Any:
-        """Sends a repeatable request without a thread. Returns the JSON of a plain success, and otherwise None."""
-        if (loop := asyncio.get_running_loop()) is not self.loop or self._proxy:
-            return None
+    def is_on_its_loop(self) -> bool:
+        """Whether the caller can use `apost`."""
+        return asyncio.get_running_loop() is self.loop and not self._proxy
+
+    async def apost(self, path: str, body: bytes, headers: Mapping[str, str], timeout: float | None) -> bytes:
+        """Sends one request without a thread, and returns the body of its successful response."""
         writer = deadline = None
         try:
             reader, writer = await self._stream()
-            deadline = loop.call_later(timeout, writer.transport.abort)
-            writer.write(self._request("POST", path, body, {}))
-            status, headers = parse_head(await reader.readuntil(b"\r\n\r\n"))
-            if status != 200:
-                return None
-            response = decode(await reader.readexactly(int(headers["content-length"])))
-            self._streams.append((reader, writer, time.monotonic()))
-            writer = None
-            return response
-        except Exception:
-            # The caller repeats the request with `open`, which reports the cause.
-            return None
+            if timeout:
+                deadline = asyncio.get_running_loop().call_later(timeout, writer.transport.abort)
+            writer.write(self._request("POST", path, body, headers))
+            status, fields, content = await receive(reader)
+            if status >= 300:
+                raise _error(status, fields, content)
+            if fields.get("connection") != "close":
+                self._streams.append((reader, writer, time.monotonic()))
+                writer = None
+            return content
+        except (OSError, EOFError, asyncio.LimitOverrunError, asyncio.TimeoutError) as error:
+            raise self._unreachable(error) from error
         finally:
             if deadline:
                 deadline.cancel()
             if writer:
                 writer.transport.abort()
+
+    async def try_post(self, path: str, body: bytes, timeout: float = 60) -> Any:
+        """Sends a repeatable request without a thread. Returns the JSON of a plain success, and otherwise None."""
+        # The caller repeats the request with `open`, which reports the cause.
+        with contextlib.suppress(AnthillError):
+            return decode(await self.apost(path, body, {}, timeout)) if self.is_on_its_loop() else None
 
     def interrupt(self) -> None:
         """Ends the requests in flight, and fails later ones. A response that was already sent is still read."""
@@ -169,6 +176,10 @@ class Transport:
         with self._lock:
             while self._idle:
                 self._idle.pop().close()
+
+    def _unreachable(self, error: Exception) -> AnthillError:
+        detail = f"cannot reach the daemon at {self.server}: {error}"
+        return AnthillError(UNREACHABLE, detail, "start `anthill serve`, or correct ANTHILL_SERVER")
 
     def _request(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
         head = f"{method} {self._prefix}/v1{path} HTTP/1.1\r\n{self._headers}content-length: {len(body)}\r\n"
@@ -231,17 +242,20 @@ def _header(name: str, value: str) -> str:
 
 
 def _problem(response: Response) -> AnthillError:
-    body = response.read()
+    return _error(response.status, response.headers, response.read())
+
+
+def _error(status: int, headers: Mapping[str, str], body: bytes) -> AnthillError:
     try:
         problem = json.loads(body)
         # The model endpoint has OpenAI's format.
         problem = problem.get("error", problem)
         fields = problem["code"], problem.get("detail") or problem["message"], problem.get("remedy", "")
     except (ValueError, KeyError, AttributeError, TypeError):
-        fields = "AH0706", f"unexpected response with status {response.status}", "check ANTHILL_SERVER"
-    error = AnthillError(*fields, response.status)
+        fields = "AH0706", f"unexpected response with status {status}", "check ANTHILL_SERVER"
+    error = AnthillError(*fields, status)
     error.body = body
-    if (seconds := response.headers.get("retry-after", "")).isdecimal():
+    if (seconds := headers.get("retry-after", "")).isdecimal():
         error.retry_after = min(float(seconds), 60)
     return error
 

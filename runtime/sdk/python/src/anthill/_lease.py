@@ -111,16 +111,24 @@ class Lease:
                             yield part
                     return
                 except AnthillError as error:
-                    self._raise_if_ended(error)
-                    if error.status in (429, 503):
-                        self._ended.wait(delay(failures, error))
-                        continue
-                    if not is_transient(error):
-                        raise
-                    while not self.has_ended and not self._ask_daemon():
-                        self._ended.wait(1)
-                    self.fail(f"the response to a model call was lost: {error.detail}", again=True)
-                    raise LeaseLost from error
+                    self.recover(error, failures)
+
+    async def acall_model(self, path: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        """Returns the endpoint's whole response to one try."""
+        return await self.transport.apost(path, body, {**headers, "anthill-task": self.token}, None)
+
+    def recover(self, error: AnthillError, failures: int) -> None:
+        """Returns when a failed model call may be sent again, and raises if it may not."""
+        self._raise_if_ended(error)
+        if error.status in (429, 503):
+            self._ended.wait(delay(failures, error))
+            return
+        if not is_transient(error):
+            raise error
+        while not self.has_ended and not self._ask_daemon():
+            self._ended.wait(1)
+        self.fail(f"the response to a model call was lost: {error.detail}", again=True)
+        raise LeaseLost from error
 
     def fail(self, message: str, **how: bool) -> None:
         try:

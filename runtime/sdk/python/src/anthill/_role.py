@@ -12,6 +12,7 @@ from ._run import Run, Scope, scope
 from ._steps import describe, log
 from ._task import AsyncTask, Task, value_of
 from ._threads import start
+from ._wire import decode, encode
 
 
 class Role:
@@ -42,9 +43,10 @@ class Role:
         try:
             task = Task(run)
             work = self._checked(self._call(task))
+            result = self._snapshot(work)
             if self._check and (lesson := score(task, self._check, work)):
                 task.propose("do", lesson)
-            run.finish(work)
+            run.finish(result)
         except BaseException as error:
             self._fail(run, error)
         finally:
@@ -57,9 +59,10 @@ class Role:
         try:
             task = AsyncTask(run)
             work = self._checked(await self._call(task))
+            result = self._snapshot(work)
             if self._check and (lesson := await ascore(task, self._check, work)):
                 await task.propose("do", lesson)
-            await run.afinish(work)
+            await run.afinish(result)
         except BaseException as error:
             running = None
             start(functools.partial(self._fail, run, error))
@@ -76,6 +79,10 @@ class Role:
         if self.declaration["output"] == "text" and not isinstance(work, str):
             raise PermanentError(f"invalid result of role `{self._name}`: expected str, got {type(work).__name__}")
         return work
+
+    def _snapshot(self, work: Any) -> Any:
+        """Returns the work in a form that the check cannot change."""
+        return decode(encode(work)) if self._check else work
 
     def _fail(self, run: Run, error: BaseException) -> None:
         if run.has_ended:

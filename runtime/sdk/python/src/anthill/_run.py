@@ -17,6 +17,11 @@ from ._wire import decode, encode, to_json
 # The daemon queues 64 messages. The rest is for those within exclusive steps, which the others wait for.
 _IN_FLIGHT_MAX = 48
 _INNER_IN_FLIGHT_MAX = 8
+# A daemon may reject a larger request before it has read it, and asyncio would lose that response.
+_ON_LOOP_BYTES_MAX = 1024 * 1024
+
+# The model calls on an event loop, which keeps no reference to them.
+_model_calls: set[asyncio.Task[bytes]] = set()
 
 
 @dataclass(eq=False)
@@ -240,6 +245,43 @@ class Run:
                         raise
             with self._lock:
                 self._replies.append(steps)
+
+    async def acall_model(self, route: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        """Returns the whole response. The call outlives a cancellation, because its reply has to be counted."""
+        _model_calls.add(call := asyncio.create_task(self._acall_model(route, body, headers)))
+        call.add_done_callback(_model_calls.discard)
+        return await asyncio.shield(call)
+
+    async def _acall_model(self, route: str, body: bytes, headers: Mapping[str, str]) -> bytes:
+        """Makes the first try without a thread, if it need not wait."""
+        lease = self._lease
+        room = self._room_for({}, None)
+        failure = None
+
+        def retry() -> bytes:
+            if lease and failure:
+                with contextlib.suppress(LeaseLost):
+                    lease.recover(failure, 1)
+            return b"".join(self.call_model(route, body, headers))
+
+        with self._model_call():
+            if (
+                lease
+                and lease.transport.is_on_its_loop()
+                and len(body) <= _ON_LOOP_BYTES_MAX
+                and room
+                and room.acquire(False)
+            ):
+                try:
+                    reply = await lease.acall_model(route, body, {**headers, "anthill-within": path()})
+                    with self._lock:
+                        self._replies.append(open_steps())
+                    return reply
+                except AnthillError as error:
+                    failure = error
+                finally:
+                    room.release()
+            return bytes(await self.in_thread(retry))
 
     def finish(self, work: Any) -> None:
         self._check_finished(self.send({"finish": work}))

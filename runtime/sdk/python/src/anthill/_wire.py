@@ -1,5 +1,6 @@
 """JSON, and the reading of HTTP/1.1 responses. `http.client` would cost several times the rest of a step's CPU."""
 
+import asyncio
 import dataclasses
 import json
 from collections.abc import Iterator
@@ -60,6 +61,22 @@ class Response:
         if len(data := self._reader.read(size)) < size:
             raise ConnectionError("the connection was closed")
         return data
+
+
+async def receive(reader: asyncio.StreamReader) -> tuple[int, dict[str, str], bytes]:
+    """Returns the status, the headers and the body of a whole response."""
+    status = 100
+    while status < 200:
+        status, headers = parse_head(await reader.readuntil(b"\r\n\r\n"))
+    if "chunked" not in headers.get("transfer-encoding", ""):
+        length = headers.get("content-length")
+        return status, headers, await (reader.readexactly(_number(length)) if length else reader.read())
+    parts = []
+    while size := _number((await reader.readuntil()).partition(b";")[0], 16):
+        parts.append((await reader.readexactly(size + 2))[:-2])
+    while await reader.readuntil() != b"\r\n":
+        pass
+    return status, headers, b"".join(parts)
 
 
 def parse_head(head: bytes) -> tuple[int, dict[str, str]]:

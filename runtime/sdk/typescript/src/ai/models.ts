@@ -121,8 +121,10 @@ export function interceptRequests(): void {
 /** Returns a model whose calls are recorded: in its own protocol if the daemon serves that, and otherwise as chat completions. */
 export function recordedModel(tools: Tools, given: ai.LanguageModel = "task"): Model {
   const own = typeof given === "string" ? (globalThis.AI_SDK_DEFAULT_PROVIDER?.languageModel(given) ?? given) : given;
+  // This host never gets a request, and tells the daemon which provider was meant.
+  const baseURL = `http://${typeof own === "string" ? "" : own.provider.split(/[^\w-]/)[0] + "."}anthill.invalid/v1`;
   // Under this name, `providerOptions.openai` is translated or rejected by the daemon instead of being dropped.
-  const provider = createOpenAICompatible({ ...tools.task.openai, name: "openai", includeUsage: true, supportsStructuredOutputs: true });
+  const provider = createOpenAICompatible({ ...tools.task.openai, baseURL, name: "openai", includeUsage: true, supportsStructuredOutputs: true });
   // Wrapping gives all models the interface of the installed AI SDK.
   const chat = ai.wrapLanguageModel({ model: provider(typeof own === "string" ? own : own.modelId), middleware: { specificationVersion: "v3" } as never });
   const isServed = typeof own !== "string" && own.specificationVersion !== "v2" && /\.(chat|responses|messages)$/.test(own.provider);

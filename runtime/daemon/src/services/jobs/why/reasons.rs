@@ -6,6 +6,7 @@ use anthill_actors::gate::Outlook;
 use anthill_actors::gate::turns::{Awaited, Limit, TurnWait};
 use anthill_actors::gate::under_way::{Phase, Request};
 use anthill_actors::gate::workers::WorkerWait;
+use anthill_actors::step_agent::MORE_TIME;
 use anthill_contracts::codes;
 use anthill_contracts::fault::UserError;
 use anthill_contracts::id::{ModelName, TenantId};
@@ -327,7 +328,7 @@ impl Facts {
                     ..told(Kind::JobBudget, text)
                 }]
             }
-            Some(ReasonCode::ProgramFailed) if self.detail().contains("`seconds_max`") => vec![Reason {
+            Some(ReasonCode::ProgramFailed) if self.detail().ends_with(MORE_TIME) => vec![Reason {
                 since,
                 remedy: Some(self.command("run `anthill job resume JOB`")),
                 ..told(Kind::Fault, self.detail())

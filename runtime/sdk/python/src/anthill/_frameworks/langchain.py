@@ -30,7 +30,7 @@ from .._run import Run
 from .._steps import Args, Outcome, Step
 from .hooks import entry, hook, own
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, NO_URL
+from .transport import NO_KEY, note_replaced, url_for
 
 TOOL_CLASSES.append(BaseTool)
 
@@ -71,9 +71,10 @@ def _is_native(model: object) -> bool:
 def _recorded(model: Any) -> Any:
     if not isinstance(model, BaseChatModel) or _is_native(model):
         return model
+    note_replaced(type(model).__name__)
     return ChatOpenAI(
         model=str(getattr(model, "model_name", None) or getattr(model, "model", None) or type(model).__name__),
-        base_url=NO_URL,
+        base_url=url_for(model._get_ls_params().get("ls_provider", "")),
         api_key=SecretStr(NO_KEY),
         use_responses_api=False,
         temperature=getattr(model, "temperature", None),

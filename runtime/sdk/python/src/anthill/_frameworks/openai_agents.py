@@ -27,7 +27,7 @@ from .._steps import Args, Step, present
 from . import sessions
 from .hooks import entry, hook, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, NO_URL
+from .transport import NO_KEY, note_replaced, url_for
 
 TOOL_CLASSES.extend([FunctionTool, agents.ShellTool, agents.ApplyPatchTool])
 
@@ -60,13 +60,24 @@ def _get_model(tools: Tools, original: Any, agent: Any, config: Any) -> Any:
     selection: Any = config.model or agent.model
     is_foreign = isinstance(selection, str) and selection.startswith(("litellm/", "any-llm/"))
     model = None if is_foreign else original(agent, config)
-    if type(model) in (OpenAIChatCompletionsModel, OpenAIResponsesModel):
+    if _is_native(model):
         return model
+    note_replaced(selection if is_foreign else type(model).__name__)
     name = selection.partition("/")[2] if is_foreign else str(getattr(model, "model", type(model).__name__))
     if AsyncOpenAI not in tools.state:
-        tools.state[AsyncOpenAI] = AsyncOpenAI(base_url=NO_URL, api_key=NO_KEY)
+        tools.state[AsyncOpenAI] = AsyncOpenAI(base_url=url_for(""), api_key=NO_KEY)
     kind = OpenAIResponsesModel if isinstance(model, OpenAIResponsesModel) else OpenAIChatCompletionsModel
     return kind(name, tools.state[AsyncOpenAI])
+
+
+def _is_native(model: object) -> bool:
+    """Whether the transport sees the requests of a model, or those of all models that it wraps."""
+    if isinstance(model, OpenAIChatCompletionsModel | OpenAIResponsesModel):
+        return not isinstance(model, agents.OpenAIResponsesWSModel)
+    fields = getattr(model, "__dict__", {}).values()
+    members = [each for field in fields for each in (field if isinstance(field, list | tuple) else [field])]
+    wrapped = [each for each in members if isinstance(each, agents.Model)]
+    return bool(wrapped) and all(map(_is_native, wrapped))
 
 
 def _run(tools: Tools, original: Any, *args: Any, **kwargs: Any) -> Any:

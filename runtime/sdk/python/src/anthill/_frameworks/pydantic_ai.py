@@ -5,6 +5,7 @@ pays for them, and `_Toolset` records the tools: `execute` cannot pass on an app
 that have no `id` or that are added to a run.
 """
 
+import copy
 import hashlib
 import json
 from collections import Counter
@@ -15,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from openai import AsyncOpenAI
 from pydantic import TypeAdapter, ValidationError
-from pydantic_ai import Agent, RunContext, Tool, __version__
+from pydantic_ai import Agent, RunContext, Tool, __version__, direct
 from pydantic_ai.agent import AbstractAgent, WrapperAgent
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.durable_exec import (
@@ -39,7 +40,7 @@ from .._run import Run
 from .._steps import Args, Outcome, Step
 from .hooks import entering, hook, note_outside, own, owner_of
 from .tools import TOOL_CLASSES, Tools, for_model
-from .transport import NO_KEY, NO_URL
+from .transport import NO_KEY, note_replaced, url_for
 
 if TYPE_CHECKING or tuple(map(int, __version__.split(".")[:2])) >= (2, 79):
     from pydantic_ai._enqueue import UnitSideEffects, recording_unit_side_effects, unit_bodies_run_here
@@ -96,20 +97,31 @@ async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any,
             yield run
 
 
+@hook(direct, "_prepare_model")
+def _prepare_model(tools: Tools, original: Any, model: Any, *args: Any) -> Any:
+    return original(_recorded(tools, model), *args)
+
+
 def _recorded(tools: Tools, model: Model | str | None) -> Model:
     """Returns a model whose requests the transport sees. Another kind is replaced by one that speaks chat."""
     if isinstance(model, Model) and _is_native(model):
         return model
+    if isinstance(model, WrapperModel):
+        wrapper = copy.copy(model)
+        wrapper.wrapped = _recorded(tools, model.wrapped)
+        return wrapper
     if isinstance(model, str) and model.startswith("anthropic:"):
         from pydantic_ai.providers.anthropic import AnthropicProvider
 
         return infer_model(model, lambda _: AnthropicProvider(api_key=NO_KEY))
-    if OpenAIProvider not in tools.state:
-        tools.state[OpenAIProvider] = OpenAIProvider(openai_client=AsyncOpenAI(base_url=NO_URL, api_key=NO_KEY))
-    provider = tools.state[OpenAIProvider]
+    url = url_for(model.system if isinstance(model, Model) else (model or "").partition(":")[0])
+    if url not in tools.state:
+        tools.state[url] = OpenAIProvider(openai_client=AsyncOpenAI(base_url=url, api_key=NO_KEY))
+    provider = tools.state[url]
     if isinstance(model, str) and model.startswith("openai"):
         return infer_model(model, lambda _: provider)
     if isinstance(model, Model):
+        note_replaced(type(model).__name__)
         return OpenAIChatModel(model.model_name, provider=provider, settings=model.settings)
     return OpenAIChatModel((model or "unnamed").split(":", 1)[-1], provider=provider)
 
@@ -160,6 +172,11 @@ class _Durability(BaseDurabilityCapability[Any]):
 
     async def _ensure_durable_model(self, ctx: RunContext[Any], request_context: Any) -> Any:
         return request_context
+
+    def _validate_runtime_capabilities(self, ctx: RunContext[Any], capabilities: Any) -> None:
+        """Skips the adapter's own, whose classes the framework would scan for each run."""
+        others = [each for each in capabilities if not isinstance(each, _Durability | _RecordTools)]
+        super()._validate_runtime_capabilities(ctx, others)
 
     def _bind_to_agent(self, agent: AbstractAgent[Any, Any]) -> None:
         """Registers no toolsets, which would need an `id` each."""

@@ -58,17 +58,21 @@ def _follow(store: type) -> None:
 
     @hook(store, "pop_item")
     async def pop_item(tools: Tools, original: Any, session: Any, **more: Any) -> Any:
+        if _is_in_store.get():
+            return await original(session, **more)
         if (replay := await _replay_of(tools, session)) and replay.items:
             replay.items.pop()
             replay.cursor -= 1
         return (await _step(tools, session, "pop").arun(lambda _: _stored(original(session, **more)))).value()
 
     @hook(store, "clear_session")
-    async def clear_session(tools: Tools, original: Any, session: Any, **more: Any) -> None:
+    async def clear_session(tools: Tools, original: Any, session: Any, **more: Any) -> Any:
+        if _is_in_store.get():
+            return await original(session, **more)
         if replay := await _replay_of(tools, session):
             replay.items.clear()
             replay.cursor = 0
-        (await _step(tools, session, "clear").arun(lambda _: _stored(original(session, **more)))).value()
+        return (await _step(tools, session, "clear").arun(lambda _: _stored(original(session, **more)))).value()
 
 
 async def _stored(call: Awaitable[Any]) -> Any:

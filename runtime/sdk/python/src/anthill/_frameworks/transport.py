@@ -7,20 +7,33 @@ import contextlib
 import functools
 import importlib
 import json
+import re
 from collections.abc import AsyncIterator, Generator, Iterator
 from typing import Any
 
 from .._errors import AnthillError
+from .._steps import log
 from .._threads import start
 from .hooks import hook
 from .tools import Tools
 
-# The key and the address of a client that a task creates for a model without either. It never connects.
+# The key of a client that a task creates for a model without one.
 NO_KEY = "unused"
-NO_URL = "http://anthill.invalid/v1"
 
 _ROUTES = ("/chat/completions", "/responses", "/messages", "/messages/count_tokens", "/embeddings")
 _UNSUPPORTED = ("/responses/compact", "/completions")
+# The daemon retries, and a repeated request would be another step.
+_HEADERS = {"content-type": "application/json", "x-should-retry": "false"}
+
+
+def url_for(provider: str) -> str:
+    """Returns the address of such a client. It never connects, and tells the daemon which provider was meant."""
+    return f"http://{re.sub('[^a-z0-9]+', '-', provider.lower())[:60] or 'any'}.anthill.invalid/v1"
+
+
+@functools.cache
+def note_replaced(model_class: str) -> None:
+    log.warning("a plain chat model replaces `%s`, whose calls cannot be recorded; its code does not run", model_class)
 
 
 @functools.cache
@@ -34,22 +47,22 @@ def _intercept(httpx: Any) -> None:
     class Stream(_Body, httpx.SyncByteStream, httpx.AsyncByteStream):  # type: ignore[misc]
         pass
 
+    def whole(request: Any, content: bytes, status: int | None = 200) -> Any:
+        return httpx.Response(status or 502, content=content, headers=_HEADERS, request=request)
+
     def respond(tools: Tools, request: Any, route: str, body: dict[str, Any]) -> Any:
-        # The daemon retries, and a repeated request would be another step.
-        headers = {"content-type": "application/json", "x-should-retry": "false"}
         if route in _UNSUPPORTED:
             error = {"message": f"anthill cannot record `{route}`; use a model through Responses, chat or Messages"}
-            return httpx.Response(400, json={"error": error}, headers=headers, request=request)
+            return whole(request, json.dumps({"error": error}).encode(), 400)
         tools.note_offered(body.get("tools"))
-        betas = {name: request.headers[name] for name in ["anthropic-beta"] if name in request.headers}
-        parts = tools.run.call_model(route, request.content, betas)
+        parts = tools.run.call_model(route, request.content, _passed_headers(request))
         try:
             first = next(parts, b"")
             if not body.get("stream"):
-                return httpx.Response(200, content=first + b"".join(parts), headers=headers, request=request)
+                return whole(request, first + b"".join(parts))
         except AnthillError as error:
-            return httpx.Response(error.status or 502, content=error.body, headers=headers, request=request)
-        headers["content-type"] = "text/event-stream"
+            return whole(request, error.body, error.status)
+        headers = {**_HEADERS, "content-type": "text/event-stream"}
         return httpx.Response(200, stream=Stream(tools, first, parts), headers=headers, request=request)
 
     @hook(httpx.Client, "send")
@@ -65,10 +78,22 @@ def _intercept(httpx: Any) -> None:
     async def asend(tools: Tools, original: Any, client: Any, request: Any, **options: Any) -> Any:
         if not (call := _model_call(request, httpx)):
             return await original(client, request, **options)
+        route, body = call
+        if route in _ROUTES and not body.get("stream"):
+            tools.note_offered(body.get("tools"))
+            try:
+                return whole(request, await tools.run.acall_model(route, request.content, _passed_headers(request)))
+            except AnthillError as error:
+                return whole(request, error.body, error.status)
         response = await tools.run.in_thread(lambda: respond(tools, request, *call))
         if not options.get("stream"):
             await response.aread()
         return response
+
+
+def _passed_headers(request: Any) -> dict[str, str]:
+    betas = {name: request.headers[name] for name in ["anthropic-beta"] if name in request.headers}
+    return {**betas, "anthill-provider": request.url.raw_host.decode()}
 
 
 def _model_call(request: Any, httpx: Any) -> tuple[str, dict[str, Any]] | None:
