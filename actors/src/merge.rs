@@ -66,6 +66,12 @@ pub(crate) fn merge(
     let values = [base, newest, proposed].map(serde_json::from_slice::<Value>);
     let merged = match values {
         [Ok(base), Ok(newest), Ok(proposed)] if contract != TEXT => {
+            let is_tally = |at: &[&Value; 3]| at[1].is_number() && at[1] == at[2];
+            let is_list = |at: &[&Value; 3]| at[1].is_array() && at[1] != at[2];
+            let fields = changed_by_both([&base, &newest, &proposed]);
+            if fields.iter().any(is_tally) && fields.iter().any(is_list) {
+                return Merge::Conflict("to a list, and to a number that may count its entries".to_owned());
+            }
             merge_values(Some(&base), [Some(&newest), Some(&proposed)], "").map(|value| body_of(&value))
         }
         _ => {
@@ -90,6 +96,18 @@ fn versions_behind(history: &[Arc<ArtifactVersion>], base: Digest) -> Option<usi
     (own.is_none() && is_first).then_some(present.len())
 }
 
+/// Returns the base and both sides of each field that both sides have changed.
+fn changed_by_both(values: [&Value; 3]) -> Vec<[&Value; 3]> {
+    match values {
+        [base, newest, proposed] if base == newest || base == proposed => Vec::new(),
+        [_, Value::Object(fields), _] => fields
+            .keys()
+            .flat_map(|name| changed_by_both(values.map(|value| &value[name])))
+            .collect(),
+        _ => vec![values],
+    }
+}
+
 /// Merges one value, which may be missing on any side. `at` is its JSON pointer.
 fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> Result<Option<Value>, String> {
     let [newest, proposed] = sides;
@@ -99,6 +117,13 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
     if newest == base {
         return Ok(proposed.cloned());
     }
+    let place = || {
+        if at.is_empty() {
+            "as a whole".to_owned()
+        } else {
+            format!("at `{at}`")
+        }
+    };
     match (base, newest, proposed) {
         (_, Some(Value::Object(newest)), Some(Value::Object(proposed))) => {
             let added = proposed.keys().filter(|name| !newest.contains_key(*name));
@@ -112,9 +137,11 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
             Ok(Some(Value::Object(fields)))
         }
         (Some(Value::Array(base)), Some(Value::Array(newest)), Some(Value::Array(proposed)))
-            if let Some(merged) = merge_lists(base, [newest, proposed]) =>
+            if only_adds(base, newest) || only_adds(base, proposed) =>
         {
-            Ok(Some(Value::Array(merged)))
+            merge_lists(base, [newest, proposed])
+                .map(|list| Some(list.into()))
+                .ok_or_else(place)
         }
         _ if newest == proposed => Ok(newest.cloned()),
         // Two values for an empty field are not two additions.
@@ -123,29 +150,26 @@ fn merge_values(base: Option<&Value>, sides: [Option<&Value>; 2], at: &str) -> R
         {
             merge_lines(base, [newest, proposed], at).map(|text| Some(Value::String(text)))
         }
-        _ if at.is_empty() => Err("as a whole".to_owned()),
-        _ => Err(format!("at `{at}`")),
+        _ => Err(place()),
     }
 }
 
-/// Merges a list to which at least one side has only added. Any other may be a tuple, whose entries belong together.
+/// Whether a list has only gained entries. If neither side's has, it may be a tuple, whose entries belong together.
+fn only_adds(base: &[Value], side: &[Value]) -> bool {
+    let mut entries = side.iter();
+    base.iter().all(|kept| entries.any(|entry| entry == kept))
+}
+
 fn merge_lists(base: &[Value], [newest, proposed]: [&[Value]; 2]) -> Option<Vec<Value>> {
-    let only_adds = |side: &[Value]| {
-        let mut entries = side.iter();
-        base.iter().all(|kept| entries.any(|entry| entry == kept))
-    };
-    if !only_adds(newest) && !only_adds(proposed) {
-        return None;
-    }
     let lines = [base, newest, proposed].map(|list| {
         list.iter()
             .map(|entry| canonical_json(entry) + "\n")
             .collect::<String>()
     });
-    // A proposal that has others' entries beside its own may have copied them from a newer version.
+    // Only its author knows whether an equal entry is a second vote or the same repair.
     merge_entries(&lines, [newest, proposed], |earlier, later| {
-        let shared = later.iter().filter(|entry| earlier.contains(entry)).count();
-        (shared == 0 || shared == later.len()).then(|| [earlier, later].concat())
+        let is_new = !later.iter().any(|entry| earlier.contains(entry));
+        is_new.then(|| [earlier, later].concat())
     })
     .ok()
 }

@@ -87,12 +87,6 @@ fn fields_are_merged_by_their_names() {
 fn additions_in_the_same_place_are_all_kept() {
     for [base, newest, proposed, expected] in [
         [json!([]), json!([1, 2]), json!([3]), json!([1, 2, 3])],
-        [
-            json!(["no"]),
-            json!(["no", "yes"]),
-            json!(["no", "yes"]),
-            json!(["no", "yes", "yes"]),
-        ],
         [json!([1, 2]), json!([2, 3]), json!([1, 2, 4]), json!([2, 3, 4])],
         [json!([1]), json!([2]), json!([2]), json!([2])],
         [json!("a"), json!("a\nb"), json!("a\nc"), json!("a\nb\nc")],
@@ -122,6 +116,15 @@ fn what_both_have_changed_is_told_and_not_guessed() {
         ),
         ([json!([1]), json!([2]), json!([3])], "as a whole"),
         ([json!([1, 2]), json!([2, 3]), json!([2, 4])], "as a whole"),
+        ([json!([]), json!([1]), json!([1])], "as a whole"),
+        (
+            [
+                json!({"l": [], "n": 0}),
+                json!({"l": [1], "n": 1}),
+                json!({"l": [2], "n": 1}),
+            ],
+            "to a list, and to a number that may count its entries",
+        ),
         ([json!([]), json!([1]), json!([1, 2])], "as a whole"),
         (
             [json!({"a": ""}), json!({"a": "yes"}), json!({"a": "no"})],

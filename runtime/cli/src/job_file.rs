@@ -190,9 +190,14 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
         return Err(UserError::new(&codes::USAGE, message));
     };
     // Ignoring it would ignore its budget.
-    let job_file = path.join("job.toml");
-    if job_file.is_file() {
-        return load(&job_file, flags);
+    if let Some(file) = ["job.toml", "job.json"]
+        .map(|name| path.join(name))
+        .iter()
+        .find(|file| file.is_file())
+    {
+        let mut spec: JobSpec = document::load(file, &codes::SPEC_MISSING)?;
+        spec.bundle.get_or_insert_with(|| BundleRef::Folder(".".into()));
+        return ready(spec, (path, &file.display().to_string()), flags);
     }
     let mut spec: JobSpec = serde_json::from_value(json!({ "name": name_after(path), "goal": goal }))
         .map_err(|error| UserError::new(&codes::DEFECT, error))?;
@@ -203,7 +208,7 @@ fn of_team(path: &Path, flags: JobFlags) -> Result<JobSpec, UserError> {
     let bundle = roles.bundle();
     if !bundle.plans.contains_key(bundle.usual_plan(0)) {
         let message = format!(
-            "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself"
+            "`{shown}` has no single lead: exactly one role must list others in `anthill: {{delegates: [..]}}` without being listed itself; `anthill bundle check {shown}` lists ignored keys and files"
         );
         return Err(UserError::new(&codes::USAGE, message));
     }

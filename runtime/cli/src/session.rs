@@ -573,7 +573,7 @@ pub(crate) fn has_ended(row: &JobRow) -> UserError {
         JobStatus::Running | JobStatus::Paused | JobStatus::Succeeded => "has succeeded",
     };
     let way = match row.status {
-        JobStatus::Failed => {
+        JobStatus::Failed if !row.job_id.is_call() => {
             "; `anthill job invalidate JOB TASK --because TEXT` retries the failed work with the job's original bundle"
         }
         _ => "",

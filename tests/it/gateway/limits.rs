@@ -57,7 +57,7 @@ fn a_task_that_runs_out_of_time_after_a_step_gets_more_when_it_is_resumed() {
 fn an_optional_item_fails_at_either_limit_and_its_job_continues() {
     let model = model();
     let served = daemon(&model, "");
-    let worker = Worker::of(&served, "web");
+    let worker = Worker::of(&served, "default");
     served.place.write("b/bundle.toml", "name = \"items\"");
     served.place.write(
         "b/roles/support.md",
@@ -68,7 +68,7 @@ fn an_optional_item_fails_at_either_limit_and_its_job_continues() {
         r#"nodes = [{ id = "each", kind = "map", role = "support", items = ["a", "b", "c"], optional = true },
             { id = "all", kind = "reduce", role = "join", deps = ["each"] }]"#,
     );
-    served.place.run(["bundle", "push", "b", "--tenant", "web"]).ok();
+    served.place.run(["bundle", "push", "b"]).ok();
     let job = worker.submit(
         NONE,
         &json!({ "bundle": "items", "work": { "steps_per_task_max": 1 } }),

@@ -195,7 +195,10 @@ fn a_name_that_several_providers_fit_goes_to_the_vendor_of_its_protocol() {
         &json!({ "name": "own", "goal": "Help.", "bundle": "support" }),
     );
     let token = client.lease(NONE).token;
-    for (host, path) in [("api.unknown.com", CHAT), ("api.anthropic.com", "/v1/messages")] {
+    for (host, path) in [
+        ("gateway.anthropic.example.com", CHAT),
+        ("api.anthropic.com", "/v1/messages"),
+    ] {
         client.post_with(
             CHAT,
             &format!("anthill-task: {token}\r\nanthill-provider: {host}\r\n"),

@@ -211,12 +211,22 @@ case $answer in *'did not succeed'*) echo '{"finish": "survived"}' ;; esac
 pub(super) fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sync + 'static) -> Team {
     let team = Team::new(move |call| match () {
         () if is(call, "solver") => solver(call),
-        () => script(call, &[("send", json!({}))]),
+        () => script(call, &[("send", json!({ "amount": 80 }))]),
     });
+    with_send(&team, send);
+    team
+}
+
+/// Gives a team that tool, and the roles that use it.
+pub(super) fn with_send(team: &Team, send: &str) {
     team.place.write("programs/send", send);
     team.place.write(
+        "contracts/send.json",
+        r#"{"type": "object", "properties": {"amount": {"type": "number"}}}"#,
+    );
+    team.place.write(
         "tools/send.toml",
-        "description = \"Sends.\"\neffect = \"irreversible\"\nprogram = [\"sh\", \"programs/send\"]\n",
+        "description = \"Sends.\"\narguments = \"send\"\neffect = \"irreversible\"\nprogram = [\"sh\", \"programs/send\"]\n",
     );
     team.place.write(
         "operator.toml",
@@ -228,7 +238,6 @@ pub(super) fn sending(send: &str, solver: impl Fn(&Call) -> Response + Send + Sy
     );
     team.role("solver", "delegate, lock", "delegates: [helper]")
         .role("helper", "send", "");
-    team
 }
 
 #[test]

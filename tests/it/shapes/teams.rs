@@ -1,6 +1,6 @@
 //! Teams: a directory of roles whose delegations run at the same time.
 
-use super::context::sending;
+use super::context::{sending, with_send};
 use super::*;
 
 /// Delegates all of these in one response, and then answers with the outcomes.
@@ -44,18 +44,27 @@ fn team_of(subtasks: Vec<Value>, helper: impl Fn(&Call) -> Response + Send + Syn
     team
 }
 
-fn approve_first(team: &Team) -> Finished {
+fn approve_first(team: &Team, flags: &[&str]) -> Finished {
     let listed = team.place.run(["approval", "list", "--json"]).stdout();
     let (_, rest) = listed.split_once("\"approval_id\"").expect("a call waits");
     let id = rest.split('"').nth(1).expect("an id");
-    team.place
-        .run(["approval", "approve", id, "--config", "anthill.toml"])
+    team.place.run(
+        ["approval", "approve", id, "--config", "anthill.toml"]
+            .iter()
+            .chain(flags),
+    )
 }
 
 #[test]
 fn the_guide_and_its_example_run_offline() {
     let place = crate::bundles::programs::workplace();
-    let told = follow(&place, &commands("docs/guides/teams.md"));
+    let script = commands("docs/guides/teams.md");
+    let told = follow(&place, &script);
+    let model = "scripted/examples/team/script.toml";
+    let planned = place
+        .run(["plan", "examples/team", "--goal", "Go.", "--model", model])
+        .ok();
+    assert!(!planned.contains("another plan"), "{planned}");
     assert!(
         told.contains("lead-sub2-sub2") && told.contains("About 4,000 a day."),
         "{told}"
@@ -83,7 +92,8 @@ fn a_directory_needs_a_goal_and_one_lead_and_keeps_to_its_job_file() {
         ])
     };
     assert!(team.place.run(["run", "."]).stderr().contains("--goal"));
-    team.job("budget.steps = 1");
+    team.place
+        .write("job.toml", "name = \"job\"\ngoal = \"Go.\"\nbudget.steps = 1");
     assert_eq!(run().exit(), Some(3));
     std::fs::remove_file(team.place.path("job.toml")).expect("it exists");
     run().ok();
@@ -136,16 +146,36 @@ fn a_deep_tree_finishes_with_one_slot() {
 }
 
 #[test]
-fn subtasks_that_start_together_share_their_parents_budget() {
-    let team = team_of(parts(3), |call| {
-        ask(call, "claim", &json!({ "name": call.number().to_string() }))
+fn delegations_keep_to_the_budgets_of_node_and_job_and_to_rules_on_spending() {
+    let rule = "[[rules]]\nname = \"few\"\ntools = [\"delegate\"]\nwhen = \"spent.tool_calls >= 2\"\ndecision = \"deny\"";
+    for (node, job, policy, expected) in [
+        ("budget = { tokens_out = 4000 }", "", "", 4),
+        ("review = false", "budget.tool_calls = 2", "", 2),
+        ("review = false", "", rule, 2),
+    ] {
+        let team = team_of(parts(4), |call| call.says("done"));
+        team.place.write("policy.toml", policy);
+        team.node(node, job).run();
+        assert_eq!(team.calls_of("helper").len(), expected, "{node} {job} {policy}");
+    }
+}
+
+#[test]
+fn the_write_of_another_subtask_is_no_reason_to_repeat_one() {
+    let gates = [Gate::default(), Gate::default()];
+    let team = team_of(parts(2), move |call| {
+        let is_first = call.user().contains("part-0");
+        match (is_first, call.tool_outcomes().len()) {
+            (true, 1) => (gates[0].open(), gates[1].pass()).0,
+            (false, 0) => gates[0].pass(),
+            (false, _) => gates[1].open(),
+            _ => {}
+        }
+        script(call, &vec![("send", json!({ "amount": u8::from(is_first) })); 2])
     });
-    let result = team.node("budget = { steps = 20 }", "").result();
-    assert_eq!(
-        result.matches("did not succeed (steps: 5)").count(),
-        3,
-        "{result}"
-    );
+    with_send(&team, "echo '{}'");
+    team.run().ok();
+    assert_eq!(team.events("effect_prepared").len(), 2);
 }
 
 #[test]
@@ -181,7 +211,7 @@ fn a_delegation_beside_others_passes_the_policy() {
     team.place
         .write("policy.toml", rule("deny", "part-1") + &rule("ask", "part-3"));
     assert_eq!((team.run().exit(), team.calls_of("helper").len()), (Some(3), 2));
-    approve_first(&team).ok();
+    approve_first(&team, &[]).ok();
     let result = team.output();
     assert!(
         result.contains("the policy denies") && result.contains("invalid `role`"),
@@ -192,13 +222,15 @@ fn a_delegation_beside_others_passes_the_policy() {
 
 #[test]
 fn subtasks_that_ask_for_the_same_write_at_once_send_it_once() {
-    for approvals in [0, 2] {
+    for (approvals, flags) in [(0, &[][..]), (2, &[]), (2, &["--set", "amount=50"])] {
         let team = sending("sleep 1; echo '{}'", |call| delegating(call, &parts(2)));
         if approvals > 0 {
             team.place.write("operator.toml", "");
         }
         let first = team.job("").run();
-        (0..approvals).fold(first, |_, _| approve_first(&team)).ok();
+        (0..approvals)
+            .fold(first, |_, _| approve_first(&team, flags))
+            .ok();
         assert_eq!(
             (
                 team.events("effect_prepared").len(),

@@ -129,10 +129,15 @@ impl Bundle {
         }
     }
 
-    /// Whether another plan has this one as a part; it may not make sense alone.
+    /// Whether another plan has this one as a part, or it is that of a role in a team that another leads. It may not make sense alone.
     pub fn is_part(&self, plan: &str) -> bool {
         let mut nodes = self.plans.values().flat_map(Plan::iter);
+        let usual = self.usual_plan.one.as_str();
         nodes.any(|node| node.plan.as_deref() == Some(plan))
+            || plan != usual
+                && self.roles.contains_key(plan)
+                && self.roles.contains_key(usual)
+                && self.lead() == Some(usual)
     }
 
     /// Adds a tool, with the role in which `tool` nodes call it. `output` is the contract of its result.

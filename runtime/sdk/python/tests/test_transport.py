@@ -1,5 +1,5 @@
-import contextlib
 import asyncio
+import contextlib
 import datetime
 import io
 import ipaddress

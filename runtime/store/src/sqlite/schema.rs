@@ -126,7 +126,7 @@ const JOURNAL_MIGRATIONS: [&str; JOURNAL_FORMAT as usize] = [
     -- Frames may have event format 12, whose steps name chains of blobs, and `removed_costs` holds the cost of knowledge embeddings too.
 ",
     "
-    -- A recorded request may quote the result of a step.
+    -- A recorded request may quote the result of a step, and a task may have several open waits.
 ",
 ];
 

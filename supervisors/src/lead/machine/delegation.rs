@@ -36,7 +36,6 @@ impl<B: Bugs> Lead<B> {
         (parent, call_id): (TaskId, ToolCallId),
         role: Option<&str>,
         task: &str,
-        budget: Limits,
     ) -> Result<String, String> {
         let job = &self.record.job;
         let (index, node) = job
@@ -74,6 +73,7 @@ impl<B: Bugs> Lead<B> {
                 "the job has its maximum of {SUBTASKS_MAX} subtasks: do this yourself"
             ));
         }
+        let budget = self.budget_for_subtask(parent, node);
         if budget.steps == Some(0) {
             return Err("too little of your budget is left for a subtask: finish by yourself".to_owned());
         }
@@ -117,58 +117,72 @@ impl<B: Bugs> Lead<B> {
     }
 
     /// Returns the delegations that start with a call: those that follow it, up to the first that is invalid, that the policy
-    /// does not simply allow, or for which the task's steps do not suffice.
+    /// does not simply allow, or for which the budget does not suffice. A node's own budget goes to one subtask at a time, because a part of it
+    /// might not pay for a single call.
     pub(super) fn delegations_beside(
         &self,
         from: AgentKey,
         first: &CallIntent,
     ) -> Vec<(CallIntent, LeadCall, PolicyRuling)> {
-        let steps_left = self.record.job.ledger.task_left(from.task_id, Dimension::Steps);
-        let allowed = (2..).zip(&first.following).map_while(|(count, (call_id, call))| {
-            let intent = CallIntent {
-                call_id: *call_id,
-                call: Arc::new(call.clone()),
-                reason: first.reason.clone(),
-                refusal: None,
-                question: None,
-                own_step: None,
-                following: Vec::new(),
-            };
-            let call = LeadCall::read(call).ok()?;
-            let ruling = self.ruling(&Pending {
-                from,
-                intent: &intent,
-                tool: None,
+        let job = &self.record.job;
+        if job
+            .node_of(from.task_id)
+            .is_none_or(|(_, node)| node.budget != Limits::default())
+        {
+            return Vec::new();
+        }
+        let promised = job.waits.queued(&job.tasks).count() as u64;
+        let of_job = [Dimension::Steps, Dimension::ToolCalls]
+            .map(|of| Some(job.ledger.left(of)?.saturating_sub(promised)));
+        let of_task = job.ledger.task_left(from.task_id, Dimension::Steps);
+        let room = of_job
+            .into_iter()
+            .chain([of_task])
+            .flatten()
+            .min()
+            .unwrap_or(u64::MAX);
+        let allowed = (1..=room)
+            .zip(&first.following)
+            .map_while(|(before, (call_id, call))| {
+                let intent = CallIntent {
+                    call_id: *call_id,
+                    call: Arc::new(call.clone()),
+                    reason: first.reason.clone(),
+                    refusal: None,
+                    question: None,
+                    own_step: None,
+                    following: Vec::new(),
+                };
+                let call = LeadCall::read(call).ok()?;
+                let ruling = self.ruling_after(
+                    &Pending {
+                        from,
+                        intent: &intent,
+                        tool: None,
+                    },
+                    promised + before,
+                );
+                (ruling.decision == Decision::Allow).then_some((intent, call, ruling))
             });
-            let fits = steps_left.is_none_or(|left| left >= count as u64)
-                && self.share_of_subtasks(from.task_id, count).steps != Some(0);
-            (fits && ruling.decision == Decision::Allow).then_some((intent, call, ruling))
-        });
         allowed.collect()
     }
 
-    /// Divides four fifths of what a task has left among subtasks. It keeps at least enough to read their conclusions and to answer.
-    pub(super) fn share_of_subtasks(&self, parent: TaskId, count: usize) -> Limits {
+    /// Returns four fifths of what a task has left. It keeps at least enough to read the conclusion and to answer.
+    fn budget_for_subtask(&self, parent: TaskId, node: &PlanNode) -> Limits {
         let job = &self.record.job;
-        let count = count as u64;
         let own = job
             .tasks
             .get(&parent)
             .map_or(Amount::ZERO, |task| task.spent.minus(task.base().spent));
         let spent = own.plus(job.waits.delegated(parent, &job.tasks));
         Limits::from_fn(|dimension| {
-            let left = job
-                .node_of(parent)?
-                .1
-                .budget
-                .get(dimension)?
-                .saturating_sub(spent.get(dimension));
+            let left = node.budget.get(dimension)?.saturating_sub(spent.get(dimension));
             let kept = match dimension {
                 Dimension::Agents => return None,
-                Dimension::Steps => count + 1,
+                Dimension::Steps => 2,
                 _ => 1,
             };
-            Some(left.saturating_sub((left / 5).max(kept)) / count)
+            Some(left.saturating_sub((left / 5).max(kept)))
         })
     }
 

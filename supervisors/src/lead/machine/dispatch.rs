@@ -9,6 +9,7 @@ use std::sync::Arc;
 use anthill_actors::agent::{AgentCommand, AgentFailure, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder, DRAFT_RESULT, edit_note};
 use anthill_contracts::digest::{Blob, Digest};
+use anthill_contracts::job::budget::Amount;
 use anthill_contracts::job::bundle::Run;
 use anthill_contracts::job::call::{
     ApprovalTerms, CallDecision, CallState, Decision, NOTE_CHARS_MAX, arguments_blob, excessive_nesting,
@@ -256,7 +257,12 @@ impl<B: Bugs> Lead<B> {
         self.order_by_state(from, call_id);
     }
 
-    pub(super) fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
+    fn ruling(&self, call: &Pending<'_>) -> PolicyRuling {
+        self.ruling_after(call, 0)
+    }
+
+    /// Evaluates the policy as if so many more tool calls had been recorded.
+    pub(super) fn ruling_after(&self, call: &Pending<'_>, calls: u64) -> PolicyRuling {
         let (job, task_id) = (&self.record.job, call.from.task_id);
         let Some(spec) = &job.spec else {
             return PolicyRuling::without_rule(Decision::Deny, "the job has no specification");
@@ -271,7 +277,11 @@ impl<B: Bugs> Lead<B> {
             tool: &call.intent.call.tool,
             effect: call.effect(),
             args: edit.unwrap_or(&call.intent.call.args),
-            spent: job.spent,
+            spent: job.spent.plus(Amount {
+                steps: calls,
+                tool_calls: calls,
+                ..Amount::ZERO
+            }),
             writes: job.calls.writes() - u64::from(is_counted),
             is_untrusted: self.has_read_untrusted(call.from),
             is_draft: spec.draft,

@@ -19,7 +19,7 @@ use super::dispatch::{Pending, order_for};
 use super::history::{calls_beside, equal_to, has_outcome};
 use super::inheritance::InheritedCall;
 use super::messages::Cx;
-use super::parts::{calls_below, root_of};
+use super::parts::{calls_below, lineage, root_of};
 use super::phases::TaskPhase;
 use super::{Bugs, Lead};
 
@@ -37,9 +37,15 @@ impl<B: Bugs> Lead<B> {
                 .filter(|entry| has_outcome(entry) && is_equal(entry))
                 .last()
         {
+            // A subtask that runs beside this one gives it no reason to write again.
+            let root = root_of(job, task_id);
+            let is_own = |write: &&LedgerEntry| {
+                root_of(job, write.task_id) != root
+                    || lineage(job, write.task_id).any(|above| above == task_id)
+            };
             let is_outdated = job.calls.is_before_edit(last)
                 || self.is_before_lost_session(last)
-                || !self.writes_after(task_id, Some(last.call_id)).is_empty();
+                || self.writes_after(task_id, Some(last.call_id)).iter().any(is_own);
             return (!is_outdated).then_some(last.call_id);
         }
         let beside = calls_beside(job, task_id).filter(|entry| has_outcome(entry));
@@ -103,9 +109,10 @@ impl<B: Bugs> Lead<B> {
         };
         let is_in_flight = other.state == CallState::Prepared
             && matches!(self.phases.of(other.task_id), Some(TaskPhase::Working(_)));
+        let is_same_edit = own.is_none_or(|own| own.edit.is_none() || own.edit == other.edit);
         if is_in_flight {
             self.order(from, CallOrder::Wait(POLL_MS));
-        } else if has_outcome(other) && equal_to(intent)(other) && own.is_none_or(|own| own.edit.is_none()) {
+        } else if has_outcome(other) && equal_to(intent)(other) && is_same_edit {
             self.replay(cx, call, other.call_id);
         } else {
             let what = if has_outcome(other) {
@@ -126,9 +133,6 @@ impl<B: Bugs> Lead<B> {
         let job = &*self.record.job;
         let own = job.calls.get(intent.call_id);
         job.node_of(from.task_id)?.1.parent()?;
-        if own.is_some_and(|own| own.edit.is_some()) {
-            return None;
-        }
         let recorded = own.and_then(|_| self.equal_write(from.task_id, intent));
         let is_equal = equal_to(intent);
         calls_beside(job, from.task_id)

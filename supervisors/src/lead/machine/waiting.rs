@@ -9,7 +9,6 @@ use anthill_actors::agent::{AgentCommand, AgentKey, AgentKind};
 use anthill_actors::dispatch::{CallIntent, CallOrder};
 use anthill_actors::lead_tools::{LeadCall, Seconds};
 use anthill_contracts::id::{TaskId, ToolCallId};
-use anthill_contracts::job::budget::Limits;
 use anthill_contracts::job::event::JobEvent;
 use anthill_contracts::job::wait::{Wait, WaitOutcome, Wanted};
 use anthill_contracts::ports::clock::Timestamp;
@@ -92,12 +91,11 @@ impl<B: Bugs> Lead<B> {
         }
     }
 
-    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan, with `share` as its budget.
+    /// Returns what a call waits for, and for how long at most. A subtask is added to the plan.
     fn wanted(
         &mut self,
         (task_id, call_id): (TaskId, ToolCallId),
         call: LeadCall,
-        share: Limits,
     ) -> Result<(Wanted, Option<u64>), String> {
         let or = |given: Option<Seconds>, usual: u64| given.map_or(usual, |given| given.ms);
         let wait = |given| Some(or(given, WAIT_MS));
@@ -107,7 +105,7 @@ impl<B: Bugs> Lead<B> {
                 role,
                 wait_seconds,
             } => {
-                let node = self.delegate((task_id, call_id), role.as_deref(), &task, share)?;
+                let node = self.delegate((task_id, call_id), role.as_deref(), &task)?;
                 (Wanted::Subtask { node }, wait_seconds.map(|given| given.ms))
             }
             LeadCall::Lock {
@@ -181,14 +179,10 @@ impl<B: Bugs> Lead<B> {
     fn start_waits(&mut self, from: AgentKey, intent: &CallIntent, call: LeadCall) -> Result<(), String> {
         let is_subtask = matches!(call, LeadCall::Delegate { .. });
         let beside = self.delegations_beside(from, intent);
-        let share = self.share_of_subtasks(from.task_id, beside.len() + 1);
-        self.start_wait((from.task_id, intent.call_id), call, share)?;
+        self.start_wait((from.task_id, intent.call_id), call)?;
         for (intent, call, ruling) in beside {
             // The agent gets the error when it reaches this call.
-            if self
-                .start_wait((from.task_id, intent.call_id), call, share)
-                .is_err()
-            {
+            if self.start_wait((from.task_id, intent.call_id), call).is_err() {
                 break;
             }
             if ruling.rule.is_some() {
@@ -210,13 +204,8 @@ impl<B: Bugs> Lead<B> {
         Ok(())
     }
 
-    fn start_wait(
-        &mut self,
-        (task_id, call_id): (TaskId, ToolCallId),
-        call: LeadCall,
-        share: Limits,
-    ) -> Result<(), String> {
-        let (wanted, wait_ms) = self.wanted((task_id, call_id), call, share)?;
+    fn start_wait(&mut self, (task_id, call_id): (TaskId, ToolCallId), call: LeadCall) -> Result<(), String> {
+        let (wanted, wait_ms) = self.wanted((task_id, call_id), call)?;
         let until = wait_ms.map(|wait_ms| Timestamp(self.record.now.0.saturating_add(wait_ms)));
         self.record.emit(JobEvent::WaitStarted {
             wait: Box::new(Wait {

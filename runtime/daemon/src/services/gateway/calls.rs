@@ -119,20 +119,22 @@ impl Shared {
     /// Returns the provider that an agent has chosen, if the daemon can use it. A protocol's vendor is its clients' default, and no choice.
     fn addressed<'a>(&self, request: &'a RawRequest) -> Option<&'a str> {
         let models = &self.parts.models;
-        let labels = request.delivery.addressee.rsplit('.').map(|label| {
-            if label.starts_with("google") {
-                "gemini"
-            } else {
-                label
-            }
-        });
-        // `local` ends the names of many hosts.
-        labels
-            .filter(|label| *label != vendor_of(request) && *label != "local")
-            .find(|label| {
-                models.configured_providers().iter().any(|name| name == label)
-                    || models.providers_with_keys().iter().any(|name| name == label)
-            })
+        let labels: Vec<_> = request.delivery.addressee.split('.').collect();
+        let provider = match labels[..] {
+            [_, "openai", "azure", "com"] => "azure",
+            ["generativelanguage", "googleapis", "com"] => "gemini",
+            [name, "anthill", "invalid"] if name.starts_with("google") => "gemini",
+            [name] | [name, "anthill", "invalid"] | ["api", name, _] | [name, "ai"] => name,
+            _ => return None,
+        };
+        let is_usable = models.providers_with_keys().contains(provider)
+            || models.configured_providers().iter().any(|name| name == provider);
+        let is_named = request
+            .delivery
+            .model
+            .split_once('/')
+            .is_some_and(|(prefix, _)| prefix == provider);
+        (is_usable && !is_named && provider != vendor_of(request)).then_some(provider)
     }
 
     /// Returns the model that a client means. Clients of `OpenAI` name no provider. Of several that fit, `preferred` is taken.

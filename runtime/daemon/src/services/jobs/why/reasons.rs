@@ -328,7 +328,7 @@ impl Facts {
                     ..told(Kind::JobBudget, text)
                 }]
             }
-            Some(ReasonCode::ProgramFailed) if self.detail().ends_with(MORE_TIME) => vec![Reason {
+            Some(ReasonCode::ProgramFailed) if self.detail().contains(MORE_TIME) => vec![Reason {
                 since,
                 remedy: Some(self.command("run `anthill job resume JOB`")),
                 ..told(Kind::Fault, self.detail())

@@ -5,7 +5,6 @@ pays for them, and `_Toolset` records the tools: `execute` cannot pass on an app
 that have no `id` or that are added to a run.
 """
 
-import copy
 import hashlib
 import json
 from collections import Counter
@@ -107,8 +106,9 @@ def _recorded(tools: Tools, model: Model | str | None) -> Model:
     if isinstance(model, Model) and _is_native(model):
         return model
     if isinstance(model, WrapperModel):
-        wrapper = copy.copy(model)
-        wrapper.wrapped = _recorded(tools, model.wrapped)
+        # `copy` recurses without end in the `__getattr__` of older versions.
+        wrapper = object.__new__(type(model))
+        vars(wrapper).update(vars(model), wrapped=_recorded(tools, model.wrapped))
         return wrapper
     if isinstance(model, str) and model.startswith("anthropic:"):
         from pydantic_ai.providers.anthropic import AnthropicProvider
