@@ -87,6 +87,8 @@ struct State {
 
 struct Request {
     line: Vec<u8>,
+    /// The conversation of a call of the model endpoint, which is too long to encode into its line and parse again.
+    items: Vec<String>,
     kind: Kind,
     /// The text that names the steps within which it is made.
     path: String,
@@ -153,6 +155,7 @@ impl Inbox {
         let state = State {
             current: Some(Request {
                 line: Vec::new(),
+                items: Vec::new(),
                 kind: Kind::Other,
                 path: String::new(),
                 deltas: None,
@@ -212,13 +215,23 @@ impl Inbox {
 
     /// Queues a request.
     pub fn push(&self, word: &Word, deltas: Option<DeltaSink>) -> Result<Slot, UserError> {
+        self.push_with(word, Vec::new(), deltas)
+    }
+
+    fn push_with(
+        &self,
+        word: &Word,
+        items: Vec<String>,
+        deltas: Option<DeltaSink>,
+    ) -> Result<Slot, UserError> {
         let line = serde_json::to_vec(word).map_err(|error| UserError::new(&codes::DEFECT, error))?;
-        self.push_line(line, Some(word), deltas)
+        self.push_line(line, items, Some(word), deltas)
     }
 
     fn push_line(
         &self,
         line: Vec<u8>,
+        items: Vec<String>,
         word: Option<&Word>,
         deltas: Option<DeltaSink>,
     ) -> Result<Slot, UserError> {
@@ -235,7 +248,11 @@ impl Inbox {
         }
         let path = word.map(Word::path).unwrap_or_default().to_owned();
         let unblocks = !state.exclusive.is_empty() && kind != Kind::Progress && state.admits(&kind, &path);
-        let bytes: usize = state.queue.iter().map(|request| request.line.len()).sum();
+        let bytes: usize = state
+            .queue
+            .iter()
+            .map(|request| request.line.len() + request.items.iter().map(String::len).sum::<usize>())
+            .sum();
         let is_full = state.queue.len() >= QUEUED_MAX + usize::from(unblocks)
             || bytes > QUEUED_BYTES_MAX * (1 + usize::from(unblocks));
         let is_first_fail =
@@ -247,6 +264,7 @@ impl Inbox {
         let slot = Slot::default();
         state.queue.push_back(Request {
             line,
+            items,
             kind,
             path,
             deltas,
@@ -259,8 +277,13 @@ impl Inbox {
     }
 
     /// Queues a call of the task's model.
-    pub fn ask(&self, question: Question, deltas: DeltaSink) -> PendingReply {
-        let slot = self.push(&Word::Ask(Box::new(question)), Some(deltas));
+    pub fn ask(&self, mut question: Question, deltas: DeltaSink) -> PendingReply {
+        let items = question.raw.as_mut().map(|raw| std::mem::take(&mut raw.items));
+        let slot = self.push_with(
+            &Word::Ask(Box::new(question)),
+            items.unwrap_or_default(),
+            Some(deltas),
+        );
         Box::pin(async move { reply_in(slot?.wait().await.clone()?.as_deref()) })
     }
 
@@ -284,12 +307,11 @@ impl Inbox {
         self.lock().current.is_some()
     }
 
-    /// Whether the current request has come through the model endpoint, which has checked its form.
-    pub(crate) fn is_of_endpoint(&self) -> bool {
-        self.lock()
-            .current
-            .as_ref()
-            .is_some_and(|request| request.deltas.is_some())
+    /// Returns the conversation of the current request if that has come through the model endpoint, which has checked its form.
+    pub(crate) fn items_of_endpoint(&self) -> Option<Vec<String>> {
+        let state = self.lock();
+        let request = state.current.as_ref().filter(|request| request.deltas.is_some());
+        request.map(|request| request.items.clone())
     }
 
     /// Takes the current request out of the way of the next ones.

@@ -133,7 +133,7 @@ async fn converse(process: Program, inbox: Arc<Inbox>) -> Heard {
         match heard {
             Heard::Line(line) => {
                 let word = serde_json::from_slice(&line).ok();
-                slot = inbox.push_line(line, word.as_ref(), None);
+                slot = inbox.push_line(line, Vec::new(), word.as_ref(), None);
             }
             end => return end,
         }

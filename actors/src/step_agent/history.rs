@@ -12,7 +12,7 @@ use anthill_contracts::ports::model::{ModelApi, ModelReply, ModelRequest, Provid
 use anthill_contracts::ports::store::Store;
 use anthill_endpoint::json::Object;
 use anthill_endpoint::references::{
-    name_of, output_items, previous_response, reference_in, turns_with_calls,
+    name_of, output_items, previous_response, reference_in, returns_reasoning, turns_with_calls,
 };
 use anthill_endpoint::{own_items, refused};
 use futures::{FutureExt as _, TryFutureExt as _};
@@ -107,16 +107,21 @@ impl History {
                 request.resolved.items = Some(self.filled_in(items).await?);
             }
         }
-        for (count, name) in turns_with_calls(request).into_iter().enumerate() {
-            if count >= MISSES_MAX && request.resolved.states.is_empty() {
+        let mut states = BTreeMap::new();
+        let mut has_reasoning = None;
+        for (count, name) in turns_with_calls(request).enumerate() {
+            if count >= MISSES_MAX && states.is_empty() {
                 break;
             }
             let state = match self.own_states.remove(&name) {
+                Some(None) => continue,
+                _ if *has_reasoning.get_or_insert_with(|| returns_reasoning(request)) => break,
                 Some(state) => state,
                 None => self.find(name).await?.and_then(|reply| reply.state),
             };
-            request.resolved.states.extend(state.map(|state| (name, state)));
+            states.extend(state.map(|state| (name, state)));
         }
+        request.resolved.states = states;
         anthill_endpoint::survey::survey(request);
         Ok(())
     }

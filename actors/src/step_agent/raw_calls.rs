@@ -25,9 +25,10 @@ impl AgentState {
         let Stage::Running(running) = &self.stage else {
             return Ok(());
         };
-        if !running.inbox.as_ref().is_some_and(|inbox| inbox.is_of_endpoint()) {
+        let Some(items) = running.inbox.as_ref().and_then(|inbox| inbox.items_of_endpoint()) else {
             return self.reject_question("invalid `ask`: unknown field `raw`".to_owned());
-        }
+        };
+        raw.items = items;
         let embeds = raw.api == ModelApi::Embeddings;
         let of_task = &self.arguments.spec.model;
         let model = match raw.delivery.own_model.take() {

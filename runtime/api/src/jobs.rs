@@ -2,6 +2,8 @@
 //!
 //! A page of a list is read as such: of a job with a hundred thousand tasks, fifty are read to answer fifty.
 
+use std::time::Duration;
+
 use anthill_contracts::digest::Blob;
 use anthill_contracts::id::TenantId;
 use anthill_contracts::job::budget::Limits;
@@ -18,8 +20,11 @@ use anthill_contracts::trace::{TRACEPARENT, TraceParent};
 use axum::Json;
 use axum::body::Bytes;
 use axum::response::{IntoResponse, Response};
+use futures::StreamExt as _;
 use http::header::{CACHE_CONTROL, ETAG, IF_NONE_MATCH, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::events;
 use crate::extract::{InBody, InPath, InQuery, Session, header};
@@ -46,6 +51,17 @@ const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// What may be kept of a body: it never changes, and only its reader may see it.
 const KEPT: &str = "private, max-age=31536000, immutable";
 
+/// Longest wait of a request for the end of a job's run.
+const WAIT_MS_MAX: u64 = 10_000;
+
+/// Options for showing a job.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+struct ShowQuery {
+    /// Delays the response until the job has ended or paused, for at most this many milliseconds, up to 10,000.
+    wait_ms: u64,
+}
+
 /// The routes.
 pub(crate) fn routes() -> Vec<Route> {
     reading().into_iter().chain(changing()).collect()
@@ -57,7 +73,9 @@ fn reading() -> [Route; 9] {
         Route::get("/v1/jobs", viewer, "List jobs, newest first", list)
             .query::<JobsQuery>()
             .answers::<Page<JobView>>(),
-        Route::get("/v1/jobs/{job_id}", viewer, "Show one job", show).answers::<JobView>(),
+        Route::get("/v1/jobs/{job_id}", viewer, "Show one job", show)
+            .query::<ShowQuery>()
+            .answers::<JobView>(),
         Route::get(
             "/v1/jobs/{job_id}/plan",
             viewer,
@@ -241,7 +259,17 @@ async fn list(session: Session, InQuery(query): InQuery<JobsQuery>) -> Result<Js
     Ok(Json(Page { rows, next }))
 }
 
-async fn show(session: Session, InPath(at): InPath<JobPath>) -> Result<Json<JobView>, Problem> {
+async fn show(
+    session: Session,
+    InPath(at): InPath<JobPath>,
+    InQuery(query): InQuery<ShowQuery>,
+) -> Result<Json<JobView>, Problem> {
+    if query.wait_ms > 0 {
+        let updates = session.colony.jobs.watch(at.job_id, u64::MAX).await?;
+        let wait = Duration::from_millis(query.wait_ms.min(WAIT_MS_MAX));
+        // After a timeout, the response shows a running job.
+        let _ = tokio::time::timeout(wait, updates.count()).await;
+    }
     Ok(Json(session.colony.jobs.show(at.job_id).await?))
 }
 

@@ -125,9 +125,14 @@ impl Object {
 
     /// Sets a field, in its old place if it has one.
     pub fn set(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
+        self.set_raw(name, raw(value));
+    }
+
+    /// Does the same without copying the value.
+    pub(crate) fn set_raw(&mut self, name: &str, value: Raw) {
         match self.0.iter_mut().find(|(own, _)| own == name) {
-            Some((_, old)) => *old = raw(value),
-            None => self.0.push((name.to_owned(), raw(value))),
+            Some((_, old)) => *old = value,
+            None => self.0.push((name.to_owned(), value)),
         }
     }
 

@@ -144,21 +144,22 @@ fn has_reasoning(item: &Object) -> bool {
         || item.text("role") == "assistant" && item.list("content").iter().any(is_signed)
 }
 
-/// Returns the names of the turns whose reasoning may be on record, newest first. A client that returns reasoning itself needs none.
-pub fn turns_with_calls(request: &RawRequest) -> Vec<Digest> {
-    let items: Vec<Object> = request
+/// Whether a client returns the model's reasoning itself, so that none has to be looked up.
+pub fn returns_reasoning(request: &RawRequest) -> bool {
+    request
         .conversation()
         .iter()
-        .map(|item| Object::of(item))
-        .collect();
-    if !request.api.generates() || items.iter().any(has_reasoning) {
-        return Vec::new();
-    }
-    items
+        .any(|item| has_reasoning(&Object::of(item)))
+}
+
+/// Returns the names of the turns whose reasoning may be on record, newest first.
+pub fn turns_with_calls(request: &RawRequest) -> impl Iterator<Item = Digest> + Send {
+    let items = request
+        .conversation()
         .iter()
         .rev()
-        .filter_map(|item| call_in(request.api, item))
-        .collect()
+        .filter(|_| request.api.generates());
+    items.filter_map(|item| call_in(request.api, &Object::of(item)))
 }
 
 /// Puts recorded reasoning back into the items that a provider is sent. Returns whether there was any.

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use anthill_contracts::job::protocol::LESSONS_HEADING;
 use anthill_contracts::ports::clock::Timestamp;
 use anthill_contracts::ports::model::{Delivery, ModelApi, RawRequest, Resolved};
+use serde_json::value::RawValue;
 
 use crate::Call;
 use crate::json::{Object, Raw, Read, object, raw, typed};
@@ -90,7 +91,7 @@ fn has_lone_surrogate(mut json: &[u8]) -> bool {
         [b'\\', b'u', b'd' | b'D', digit, ..] => char::from(*digit).to_digit(16).map_or(0, |digit| digit / 4),
         _ => 0,
     };
-    while let Some(at) = json.iter().position(|byte| *byte == b'\\') {
+    while let Some(at) = memchr::memchr(b'\\', json) {
         json = &json[at..];
         let length = match half(json) {
             2 if json.get(6..).map(half) == Some(3) => 12,
@@ -105,7 +106,7 @@ fn has_lone_surrogate(mut json: &[u8]) -> bool {
 /// Removes the conversation if it is a list. A prompt that is one string stays among the fields.
 fn items_of(api: ModelApi, fields: &mut Object) -> Read<Vec<String>> {
     let name = conversation_field(api);
-    match fields.get(name).map(serde_json::value::RawValue::get) {
+    match fields.get(name).map(RawValue::get) {
         Some(input)
             if api == ModelApi::Embeddings || api == ModelApi::Responses && input.starts_with('"') =>
         {
@@ -148,7 +149,8 @@ pub(crate) fn body(request: &RawRequest) -> Read<Object> {
     let name = conversation_field(request.api);
     if request.resolved.items.is_some() || body.get(name).is_none() {
         let list = format!("[{}]", request.conversation().join(","));
-        body.set(name, &typed::<Raw>(name, &list)?);
+        let list = RawValue::from_string(list).map_err(|error| format!("invalid `{name}`: {error}"))?;
+        body.set_raw(name, list);
     }
     Ok(body)
 }

@@ -134,9 +134,9 @@ fn tools(holder: &Object, found: &mut Resolved, depth: usize) {
 fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
     let kind = part.text("type");
     let source = match kind.as_str() {
-        "file" => part.object("file"),
-        "image" | "document" => part.object("source"),
-        _ => part.clone(),
+        "file" => &part.object("file"),
+        "image" | "document" => &part.object("source"),
+        _ => part,
     };
     tools(part, found, 0);
     if source.get("file_id").is_some() {
@@ -163,7 +163,7 @@ fn part(part: &Object, found: &mut Resolved, depth: usize) -> usize {
             + encoded.map_or(0, |data| data.get().len());
         found.images += usize::from(is_image);
         found.file_bytes += if is_image { 0 } else { bytes };
-        return bytes + inner_parts(&source, found, depth);
+        return bytes + inner_parts(source, found, depth);
     }
     if ["input_audio", "audio_url", "video_url", "input_video"].contains(&kind.as_str()) {
         found.guarded.insert(kind);

@@ -152,3 +152,12 @@ def test_a_redirect_is_not_followed(world):
     with answering(307, location=world.url) as (client, keys), pytest.raises(AnthillError, match="307"):
         client.submit("role", "goal")
     assert (len(keys), world.log) == (1, [])
+
+
+def test_a_request_can_wait_for_the_end_of_a_job(client, run, world):
+    world.hold("model0")
+    job = run(echo)
+    until(lambda: world.log)
+    assert client._get(f"/jobs/{job}?wait_ms=1")["status"] == "running"
+    threading.Timer(0.3, world.release).start()
+    assert client._get(f"/jobs/{job}?wait_ms=10000")["status"] == "succeeded"

@@ -5,7 +5,7 @@ import contextlib
 import threading
 from concurrent.futures import Future
 from multiprocessing.pool import ThreadPool
-from queue import SimpleQueue
+from queue import Queue, SimpleQueue
 
 import anyio.from_thread
 import anyio.to_thread
@@ -19,9 +19,9 @@ each_framework = pytest.mark.parametrize("framework", FRAMEWORKS.values(), ids=F
 
 
 @pytest.fixture
-def by_queue():
+def by_queue(request):
     """Calls a function in a thread that reads a queue."""
-    queue = SimpleQueue()
+    queue = getattr(request, "param", SimpleQueue)()
 
     def serve():
         for function, future in iter(queue.get, None):
@@ -111,6 +111,48 @@ def test_a_stand_in_belongs_to_its_task_in_any_thread(framework, client, run, wo
     assert client.result(job, through_pauses=True) == "refunded 3"
     assert ([point for _, point, _ in world.log], warnings()) == (["model0", "refund", "model1"], 0)
     assert client.show(job)["spent"]["tokens_out"] == 200
+
+
+@each_framework
+@pytest.mark.parametrize("by_queue", [Queue], indirect=True)
+def test_the_reader_of_a_queue_works_for_the_sender_of_each_item(framework, client, run, world, by_queue):
+    agent = framework.agent(world.url, shop_tools(world.url))
+    world.script = lambda order: [[("refund", {"order": order, "amount": 3})]]
+    sent, checked = threading.Event(), threading.Event()
+
+    def handler(task, prompt) -> str:
+        task.wrap(agent, effects={"refund": "ask"})
+        result = by_queue(lambda: framework.run_sync(agent, prompt))
+        sent.set()
+        checked.wait(120)
+        return result
+
+    approve(client, job := run(handler))
+    sent.wait(120)
+    outside = by_queue(hooks.current)
+    checked.set()
+    assert (client.result(job, through_pauses=True), outside) == ("refunded 3", None)
+    assert [point for _, point, _ in world.log] == ["model0", "refund", "model1"]
+
+
+def test_an_asyncio_queue_is_followed_and_a_pool_is_not(client, run, world, by_queue):
+    work, pool = asyncio.Queue(), Queue()
+    pool.put("connection")
+
+    async def read():
+        await work.get()
+        return hooks.current()
+
+    with anyio.from_thread.start_blocking_portal() as portal:
+        reader = portal.start_task_soon(read)
+
+        def handler(task) -> str:
+            task.wrap(LangChain.agent(world.url, []))
+            portal.call(work.put, "item")
+            pool.put(pool.get())
+            return f"{reader.result(120) is hooks.current()} {by_queue(lambda: pool.get() and hooks.current())}"
+
+        assert client.result(run(handler)) == "True None"
 
 
 @each_framework

@@ -5,7 +5,7 @@ import functools
 from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from ._client import Client, Event, Row, is_pending, poll_delays
+from ._client import Client, Event, Row, deadline_after, is_pending, poll_delays
 from ._threads import in_thread
 
 P = ParamSpec("P")
@@ -55,8 +55,8 @@ class AsyncClient:
 
     async def wait(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> Row:
         """Returns a job's row once it has ended or paused. Raises TimeoutError after `timeout` seconds."""
-        delays = poll_delays(job_id, timeout)
-        while is_pending(job := await self.show(job_id), through_pauses):
+        delays = poll_delays(job_id, deadline := deadline_after(timeout), timeout)
+        while is_pending(job := await in_thread(lambda: self._client._show_at_end(job_id, deadline)), through_pauses):
             await asyncio.sleep(next(delays))
         return job
 

@@ -1,6 +1,7 @@
 """The blocking client."""
 
 import itertools
+import threading
 import time
 import uuid
 from collections.abc import Generator, Iterable, Iterator, Mapping
@@ -13,6 +14,10 @@ from ._http import Transport, delay, is_transient
 from ._wire import decode, encode
 
 Row = dict[str, Any]
+
+# The number of a client's requests that wait in the daemon for the end of a job. Further waits poll.
+_LONG_POLLS_MAX = 8
+_LONG_POLL_SECONDS_MAX = 5
 
 
 @dataclass(frozen=True)
@@ -34,6 +39,7 @@ class Client:
     def __init__(self, server: str | None = None, key: str | None = None, *, retries: int = 6) -> None:
         self._transport = Transport(server, key)
         self._retries = retries
+        self._long_polls = threading.Semaphore(_LONG_POLLS_MAX)
 
     def __repr__(self) -> str:
         return f"Client({self._transport.server!r})"
@@ -72,10 +78,19 @@ class Client:
 
     def wait(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> Row:
         """Returns a job's row once it has ended or paused. Raises TimeoutError after `timeout` seconds."""
-        delays = poll_delays(job_id, timeout)
-        while is_pending(job := self.show(job_id), through_pauses):
+        delays = poll_delays(job_id, deadline := deadline_after(timeout), timeout)
+        while is_pending(job := self._show_at_end(job_id, deadline), through_pauses):
             time.sleep(next(delays))
         return job
+
+    def _show_at_end(self, job_id: str, deadline: float) -> Row:
+        if not self._long_polls.acquire(blocking=False):
+            return self.show(job_id)
+        try:
+            seconds = max(min(deadline - time.monotonic(), _LONG_POLL_SECONDS_MAX), 0)
+            return dict(self._get(f"/jobs/{_part(job_id)}?wait_ms={int(seconds * 1000)}"))
+        finally:
+            self._long_polls.release()
 
     def result(self, job_id: str, *, timeout: float | None = None, through_pauses: bool = False) -> str:
         """Waits like `wait` and returns the job's output as text. Raises JobError unless the job has succeeded."""
@@ -215,8 +230,11 @@ def is_pending(job: Row, through_pauses: bool) -> bool:
     return bool(through_pauses or job.get("is_led") or job.get("reason") == "interrupted")
 
 
-def poll_delays(job_id: str, timeout: float | None) -> Iterator[float]:
-    deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
+def deadline_after(timeout: float | None) -> float:
+    return time.monotonic() + (float("inf") if timeout is None else timeout)
+
+
+def poll_delays(job_id: str, deadline: float, timeout: float | None) -> Iterator[float]:
     seconds = 0.025
     while (left := deadline - time.monotonic()) > 0:
         yield min(seconds, left)

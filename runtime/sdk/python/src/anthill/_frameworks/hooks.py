@@ -12,6 +12,7 @@ from multiprocessing.pool import ThreadPool
 from typing import Any, TypeVar
 
 from .._run import Run, Scope, open_steps, scope
+from .queues import follow_queues
 from .tools import Tools, wrapped
 
 T = TypeVar("T")
@@ -44,7 +45,7 @@ def owner_of(stand_in: object) -> Run | None:
 
 
 def note_outside() -> None:
-    """Notes that an agent runs outside any task. It cannot be told from one that a task has put into a queue."""
+    """Notes that an agent runs outside any task. It cannot be told from one that a task has sent by other means."""
     if wrapped and not _run_of_caller():
         _warn_of_escape()
 
@@ -131,6 +132,7 @@ def hook(owner: Any, name: str, otherwise: Callable[[], None] = lambda: None) ->
 def follow_threads() -> None:
     """Makes work that a task gives to another thread belong to that task. asyncio and anyio do that themselves."""
 
+    follow_queues()
     submit: Any = ThreadPoolExecutor.submit
     start: Any = threading.Thread.start
 

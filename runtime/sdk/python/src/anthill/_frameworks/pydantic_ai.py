@@ -70,6 +70,13 @@ _SIDE_EFFECTS = TypeAdapter(UnitSideEffects)
 _TOOL_RETURN: TypeAdapter[ToolReturn[Any]] = TypeAdapter(ToolReturn)
 
 
+def _capability_types(agent: Agent[Any, Any]) -> list[type]:
+    return [type(each) for each in agent._effective_root_capability().capabilities]
+
+
+_DEFAULT_CAPABILITIES = _capability_types(Agent())
+
+
 def wrap(agent: object, run: Run) -> object:
     if not isinstance(agent, AbstractAgent):
         raise PermanentError(f"cannot wrap a {type(agent).__name__}; pass the `Agent`")
@@ -89,7 +96,11 @@ class _StandIn(WrapperAgent[Any, Any]):
 async def _iter(tools: Tools, original: Any, agent: Agent[Any, Any], *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
     model = _recorded(tools, kwargs.get("model") or agent.model)
     durability = _Durability(agent.name or "agent", tools, model)
-    capabilities = [_RecordTools(durability), durability, *(kwargs.get("capabilities") or ())]
+    added = list(kwargs.get("capabilities") or ())
+    # Its hooks are costly, and needed only if something else may select a model or have durable operations.
+    is_changed = added or kwargs.get("spec") or agent._override_model.get()
+    is_plain = not is_changed and _capability_types(agent) == _DEFAULT_CAPABILITIES
+    capabilities = [_RecordTools(durability), *([] if is_plain else [durability]), *added]
     kwargs.update(model=model, infer_name=False, capabilities=capabilities)
     with entering(None):
         async with original(agent, *args, **kwargs) as run:
